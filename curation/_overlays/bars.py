@@ -1,4 +1,9 @@
-"""Finds bars in a source. Only the picture inside them counts for shares, and only that may be in the crop."""
+"""Find letterbox and pillarbox bars of any colour at the edges of a video.
+
+Only the content inside the bars counts when sizes are measured as fractions of the frame, and only the content may be
+in a crop. A *line* is a row or a column of pixels, counted inwards from one edge. A bar is a run of lines that have the
+edge's colour in every frame, and that ends abruptly. Colour differences are in levels from 0 to 255.
+"""
 
 from collections.abc import Iterable
 
@@ -6,81 +11,112 @@ import numpy as np
 
 from faceloom.landmarks.landmarker import Region
 
-_LEAST_SHARE = 0.02
-"""Minimum size of a bar, as a share of the frame's height or width. Less is taken for the edge of a worn or badly cropped
-picture, and is not cut off."""
+_MIN_BAR_FRACTION = 0.02
+"""The minimum size of a bar, as a fraction of the frame's height or width. Anything thinner is taken for the edge of a
+worn or badly cropped image, and is not cut off.
+"""
 _TOLERANCE = 12
-"""Largest difference from the bar's colour, in levels. Strong compression (crf 35) leaves that much on a flat surface."""
-_FLAT = 0.97
-"""A line belongs to a bar if at least this share of its pixels has the bar's colour."""
-_EDGE = 0.7
-"""Where a bar ends, that share falls to this value within a few lines. A backdrop of one colour ends gradually, at hair and
-shoulders."""
-_SMEAR = 0.015
-"""Width within which that share falls, as a share of the frame's height or width."""
-_BLENDED, _MOST_BLENDED = 0.8, 3
-"""Compression and resizing blend a few lines at the edge with the bar, so they are not part of the picture. Such a line
-differs from the bar's colour by less than this share of what the lines behind it do."""
-_SAMPLES = 120  # pixels checked per line
+"""The largest difference from the bar's colour, in levels. Strong compression (crf 35) leaves that much on a flat
+surface.
+"""
+_MIN_FLAT_FRACTION = 0.97
+"""A line belongs to a bar if at least this fraction of its pixels has the bar's colour."""
+_MAX_EDGE_FRACTION = 0.7
+"""Where a bar ends, the fraction of pixels with its colour falls below this within a few lines. A backdrop of one
+colour ends gradually instead, at hair and shoulders.
+"""
+_EDGE_WIDTH_FRACTION = 0.015
+"""The distance within which a bar's colour must disappear, as a fraction of the frame's height or width."""
+_BLENDED_RATIO = 0.8
+"""Compression and resizing blend a few lines at the edge with the bar, so they are not part of the content. Such a line
+differs from the bar's colour by less than this fraction of what the lines further inside do.
+"""
+_MAX_BLENDED_LINES = 3
+"""The largest number of blended lines that are added to a bar."""
+_SAMPLES_PER_LINE = 120
+"""Roughly how many pixels of each line are checked."""
 
 
-class _Side:
-    """One side of the frame: for each line from the edge, the share that has the edge's ``colour`` in every frame."""
+class _BarSide:
+    """Measures the bar at one side of the frame.
 
-    def __init__(self, colour: np.ndarray, lines: int) -> None:
+    For each line from the edge inwards, it keeps the smallest fraction of pixels that had the edge's ``colour`` in any
+    frame.
+    """
+
+    def __init__(self, colour: np.ndarray, num_lines: int) -> None:
         self._colour = colour.astype(np.int16)
-        self._shares = np.ones(lines)
-        self._differences = np.zeros(lines)
-        self._least = max(1, int(np.ceil(_LEAST_SHARE * 2 * (lines - 1))))
+        self._flat_fractions = np.ones(num_lines)
+        self._differences = np.zeros(num_lines)
+        """For each line, its mean difference from the edge's colour, summed over the frames."""
+        self._min_lines = max(1, int(np.ceil(_MIN_BAR_FRACTION * 2 * (num_lines - 1))))
 
-    def add(self, view: np.ndarray) -> None:
-        """Add the lines of the next frame, ``[n, pixels, 3]``."""
-        self._look(view, slice(0, self._least))
-        # Most sources have no bars, which the first lines already show.
-        if (self._shares[: self._least] >= _FLAT).all():
-            self._look(view, slice(self._least, None))
+    def add(self, lines: np.ndarray) -> None:
+        """Add the lines of the next frame, ``[num_lines, pixels, 3]``, ordered from the edge inwards."""
+        self._update_lines(lines, slice(0, self._min_lines))
+        # Most videos have no bars. The first lines already show that, so the others can be skipped.
+        if (self._flat_fractions[: self._min_lines] >= _MIN_FLAT_FRACTION).all():
+            self._update_lines(lines, slice(self._min_lines, None))
 
     def lines(self) -> int:
-        """Number of lines in the bar; 0 if there is none."""
-        inner = np.flatnonzero(self._shares < _FLAT)
-        if not len(inner) or inner[0] < self._least:
+        """Return the number of lines in the bar, or 0 if there is none."""
+        content_lines = np.flatnonzero(self._flat_fractions < _MIN_FLAT_FRACTION)
+        if not len(content_lines) or content_lines[0] < self._min_lines:
             return 0
-        reach = self._shares[inner[0] : inner[0] + max(6, round(_SMEAR * 2 * len(self._shares)))]
-        sharp = np.flatnonzero(reach < _EDGE)
-        if not len(sharp):
-            return 0
-        edge = int(inner[0] + sharp[0])
-        near, behind = np.split(self._differences[edge : edge + 2 * _MOST_BLENDED], [_MOST_BLENDED])
-        return edge + int(np.cumprod(near < _BLENDED * behind.mean()).sum()) if len(behind) else edge
 
-    def _look(self, view: np.ndarray, part: slice) -> None:
-        # In 16 bits, because differences of unsigned bytes wrap around.
-        red, green, blue = (np.abs(view[part, :, at].astype(np.int16) - self._colour[at]) for at in range(3))
-        difference = np.maximum(np.maximum(red, green), blue)  # many times as fast as max over a last axis of 3
-        self._differences[part] += difference.mean(axis=1)
-        self._shares[part] = np.minimum(self._shares[part], 1 - (difference > _TOLERANCE).mean(axis=1))
+        # A real bar ends abruptly.
+        edge_fractions = self._flat_fractions[
+            content_lines[0] : content_lines[0] + max(6, round(_EDGE_WIDTH_FRACTION * 2 * len(self._flat_fractions)))
+        ]
+        sharp_lines = np.flatnonzero(edge_fractions < _MAX_EDGE_FRACTION)
+        if not len(sharp_lines):
+            return 0
+
+        # Also count the lines at the edge that are blended with the bar.
+        edge = int(content_lines[0] + sharp_lines[0])
+        edge_differences, inner_differences = np.split(
+            self._differences[edge : edge + 2 * _MAX_BLENDED_LINES], [_MAX_BLENDED_LINES]
+        )
+        return (
+            edge + int(np.cumprod(edge_differences < _BLENDED_RATIO * inner_differences.mean()).sum())
+            if len(inner_differences)
+            else edge
+        )
+
+    def _update_lines(self, lines: np.ndarray, line_range: slice) -> None:
+        """Compare a range of one frame's lines with the edge's colour, and update their statistics."""
+        # Subtract in 16 bits, because differences of unsigned bytes wrap around.
+        red, green, blue = (
+            np.abs(lines[line_range, :, channel].astype(np.int16) - self._colour[channel]) for channel in range(3)
+        )
+        difference = np.maximum(np.maximum(red, green), blue)  # This is many times faster than max over an axis of 3.
+        self._differences[line_range] += difference.mean(axis=1)
+        self._flat_fractions[line_range] = np.minimum(
+            self._flat_fractions[line_range], 1 - (difference > _TOLERANCE).mean(axis=1)
+        )
 
 
 class BarFinder:
-    """Finds constant bars, of any colour, at the edges of all frames of a clip. Frames are added one by one."""
+    """Finds constant bars of any colour at the edges of a clip. Add its frames one by one, then call :meth:`content`."""
 
     def __init__(self) -> None:
         self._size: tuple[int, int] | None = None
-        self._sides: list[_Side] = []
+        self._sides: list[_BarSide] = []
 
     def add(self, frame: np.ndarray) -> None:
         """Add the next frame, uint8 RGB ``[H, W, 3]``."""
-        views = _from_each_side(frame)
+        lines_by_side = _sample_lines_by_side(frame)
         if self._size is None:
             self._size = (frame.shape[1], frame.shape[0])
-            self._sides = [_Side(np.median(view[0], axis=0), len(view)) for view in views]
-        for side, view in zip(self._sides, views, strict=True):
-            side.add(view)
+            self._sides = [_BarSide(np.median(lines[0], axis=0), len(lines)) for lines in lines_by_side]
+        for side, lines in zip(self._sides, lines_by_side, strict=True):
+            side.add(lines)
 
     def content(self) -> Region:
-        """The picture inside the bars, ``x, y, w, h`` in source px; the whole frame if there are none.
+        """Return the region inside the bars as ``x, y, w, h`` in source px, or the whole frame if there are no bars.
 
-        Raises ``ValueError`` if no frame was added.
+        Raises:
+            ValueError: If no frame was added.
         """
         if self._size is None:
             raise ValueError("no frame was added")
@@ -90,18 +126,21 @@ class BarFinder:
 
 
 def content_of(frames: Iterable[np.ndarray]) -> Region:
-    """The picture inside the bars that all ``frames`` (uint8 RGB ``[H, W, 3]``, of one size) have; see :class:`BarFinder`."""
+    """Return the region inside the bars that all ``frames`` have, as ``x, y, w, h`` in px.
+
+    The frames are uint8 RGB ``[H, W, 3]``, all of the same size.
+    """
     finder = BarFinder()
     for frame in frames:
         finder.add(frame)
     return finder.content()
 
 
-def _from_each_side(frame: np.ndarray) -> list[np.ndarray]:
-    """Lines of ``frame`` from each side inwards (top, bottom, left, right): half the frame, ``_SAMPLES`` pixels per line."""
+def _sample_lines_by_side(frame: np.ndarray) -> list[np.ndarray]:
+    """Return the subsampled lines of ``frame`` from each edge to the middle, in the order top, bottom, left, right."""
     height, width = frame.shape[:2]
-    rows = frame[:, :: max(1, width // _SAMPLES)]
-    columns = frame[:: max(1, height // _SAMPLES)].transpose(1, 0, 2)
+    rows = frame[:, :: max(1, width // _SAMPLES_PER_LINE)]
+    columns = frame[:: max(1, height // _SAMPLES_PER_LINE)].transpose(1, 0, 2)
     return [
         rows[: height // 2 + 1],
         rows[::-1][: height // 2 + 1],

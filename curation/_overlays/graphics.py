@@ -1,7 +1,10 @@
-"""Finds overlays that need no letters, such as stickers, logos and figures, by edges that keep their place in the frame.
+"""Find overlays without letters, such as stickers, logos and figures, by edges that keep their position in the frame.
 
-Such a shape is an overlay if the room moves meanwhile, or if the same room shows without it at another time. Otherwise,
-a crisp shape that stands alone may be a logo, or a picture on a wall.
+A shape of such *static* edges is an overlay if the background moves meanwhile, or if the same background appears
+without it at another time. Otherwise, a crisp shape that stands alone may be a logo, or a picture on a wall.
+
+The search works on the small grey copies of frames that are about half a second apart (:class:`OverlaySearchFrames`).
+Gradients are complex numbers, in grey levels per px. The *room* is the part of a frame away from people.
 """
 
 from collections.abc import Iterator
@@ -23,130 +26,227 @@ from faceloom.curation._overlays.views import (
 )
 from faceloom.landmarks.landmarker import Box
 
-_EDGE, _CLEAR, _CRISP = 6.0, 12.0, 28.0  # levels per px: of any edge, of a translucent logo, and of an opaque one
-_HELD = 3  # views
-_EXACT, _BRIEF, _LASTING, _OTHER = 0.06, 0.12, 0.3, 0.6
-"""Change of a gradient, as a share of it: of a drawing, of an edge that stands for some views or all, and of a lost one."""
+_MIN_EDGE_STRENGTH = 6.0
+"""The weakest gradient that counts as an edge, in levels per px."""
+_CLEAR_EDGE_STRENGTH = 12.0
+"""The mean gradient at the edges of a translucent logo, in levels per px."""
+_CRISP_EDGE_STRENGTH = 28.0
+"""The mean gradient at the edges of an opaque logo, in levels per px."""
+_BRIEF_SPAN_FRAMES = 3
+"""The number of consecutive frames for which a briefly shown graphic must stay."""
+_MAX_DRAWN_CHANGE = 0.06
+"""The largest relative change of the gradient at the edges of a computer-drawn graphic."""
+_MAX_BRIEF_CHANGE = 0.12
+"""The largest relative change of the gradient at an edge that is static for a few frames."""
+_MAX_LASTING_CHANGE = 0.3
+"""The largest relative change of the gradient at an edge that is static in all frames."""
+_MIN_LOST_CHANGE = 0.6
+"""An edge has disappeared if its gradient has changed by more than this fraction."""
 _MOVED_PX = 1.0
-_LEAST_EDGES = 80  # px
-_ROUND = 0.3  # 0 if all edges are parallel, so that they may move unseen, and 1 for a circle
-_WHOLE = 0.4  # share of the edges in a shape's box that stand
-_JOINING = np.ones((7, 7), np.uint8)
-_AROUND_PX, _ALONE = 10, 0.04  # and the share of edges within that distance
-_LOGO = 0.05  # of the picture, at most
-_SAME = 0.3  # overlap
-_FOUND = 0.6  # correlation
-_ZOOM = 0.08  # change of a face's height
+"""The background counts as moving if its median distance from its median position reaches this, in px of the small
+frames.
+"""
+_MIN_EDGE_PIXELS = 80
+"""The minimum number of edge pixels in a shape, or in a background whose motion is to be judged."""
+_MIN_ROUNDNESS = 0.3
+"""How varied the directions of a shape's edges must be. The value is 1 for a circle, and 0 if all edges are parallel,
+in which case the shape could move along them unnoticed.
+"""
+_MIN_STATIC_FRACTION = 0.4
+"""The fraction of the edges in an area, such as a shape's box, that must be static for the area to count as static."""
+_JOINING_KERNEL = np.ones((7, 7), np.uint8)
+"""The dilation kernel that joins nearby edges into one shape."""
+_AROUND_PX = 10
+"""The width of the margin around a shape that is checked for other edges."""
+_MAX_MARGIN_EDGE_FRACTION = 0.04
+"""A shape stands alone if at most this fraction of the margin around it has static edges."""
+_MAX_LOGO_FRACTION = 0.05
+"""The largest area of a shape that stands alone, as a fraction of the frame."""
+_SAME_GRAPHIC_IOU = 0.3
+"""The IoU from which two detections are the same graphic."""
+_MIN_MATCH_CORRELATION = 0.6
+"""The correlation from which a shape counts as found again in another frame."""
+_MAX_FACE_HEIGHT_CHANGE = 0.08
+"""A larger relative change of a face's height indicates a zoom."""
 
 
-class _Shape(NamedTuple):
-    """Standing ``edges`` (bool ``[h, w]``), their ``box`` in small px, and their mean ``strength``."""
+class _EdgeShape(NamedTuple):
+    """A connected group of static edges.
+
+    Attributes:
+        edges: The mask of its edge pixels, bool ``[h, w]``.
+        box: Its bounding box, in px of the small frames.
+        strength: The mean magnitude of its gradients.
+    """
 
     edges: np.ndarray
     box: Box
     strength: float
 
 
-def find_graphics(views: OverlaySearchFrames) -> Iterator[OverlayDetection]:
-    """The graphics in ``views``. One graphic may have many marks."""
-    gradients = np.stack([compute_gradient(grey) for grey in views.small])
-    gradients[:, :3] = gradients[:, -3:] = gradients[..., :3] = gradients[..., -3:] = 0  # often a dark line
-    lasting: list[OverlayDetection] = []
-    if len(gradients) > _HELD:
-        whole = _Span(views, gradients, slice(0, len(gradients)), _LASTING)
-        lasting = [*whole.find_floating()]
-        yield from (*lasting, *whole.find_lone())
-    for start in range(len(gradients) - _HELD + 1):
-        brief = _Span(views, gradients, slice(start, start + _HELD), _BRIEF)
-        for mark in (*brief.find_floating(), *brief.find_passing()):
-            # A brief mark is less exact: a collar that rests for a second joins it.
-            if not any(known.chance >= mark.chance and known.box.iou(mark.box) >= _SAME for known in lasting):
-                yield mark
+def find_graphics(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
+    """Yield the graphics that are found in a batch of frames. One graphic may be detected many times."""
+    gradients = np.stack([compute_gradient(grey) for grey in frames.small])
+    # The border is often a dark line.
+    gradients[:, :3] = gradients[:, -3:] = gradients[..., :3] = gradients[..., -3:] = 0
+    lasting_detections: list[OverlayDetection] = []
+    if len(gradients) > _BRIEF_SPAN_FRAMES:
+        whole_span = _StaticEdges(frames, gradients, slice(0, len(gradients)), _MAX_LASTING_CHANGE)
+        lasting_detections = [*whole_span.find_floating()]
+        yield from (*lasting_detections, *whole_span.find_lone())
+
+    for start in range(len(gradients) - _BRIEF_SPAN_FRAMES + 1):
+        brief_span = _StaticEdges(frames, gradients, slice(start, start + _BRIEF_SPAN_FRAMES), _MAX_BRIEF_CHANGE)
+        for detection in (*brief_span.find_floating(), *brief_span.find_passing()):
+            # Prefer the lasting detection. A brief one is less exact, because a collar that rests for a second becomes
+            # part of it.
+            if not any(
+                lasting.chance >= detection.chance and lasting.box.iou(detection.box) >= _SAME_GRAPHIC_IOU
+                for lasting in lasting_detections
+            ):
+                yield detection
 
 
-class _Span:
-    """The edges among ``gradients[N, h, w]`` that change by less than ``tolerance`` in a ``part`` of the ``views``."""
+class _StaticEdges:
+    """The edges that stay the same during a range of frames, with three tests for graphics among them.
 
-    def __init__(self, views: OverlaySearchFrames, gradients: np.ndarray, part: slice, tolerance: float) -> None:
-        self._views = views
+    Args:
+        frames: All frames of the batch.
+        gradients: Their gradients, ``[N, h, w]``.
+        frame_range: The frames in which the edges must stay.
+        tolerance: The mean relative change of the gradient below which an edge is static.
+    """
+
+    def __init__(
+        self, frames: OverlaySearchFrames, gradients: np.ndarray, frame_range: slice, tolerance: float
+    ) -> None:
+        self._frames = frames
         self._gradients = gradients
-        self._part = part
-        self._usual = gradients[part].sum(axis=0) * np.float32(1 / (part.stop - part.start))
-        self._strength = np.abs(self._usual)
-        self._first = np.abs(gradients[part.start])
-        self._change = np.abs(gradients[part] - self._usual).mean(axis=0) / np.maximum(self._strength, _EDGE)
-        self._standing = (self._strength >= _EDGE) & (self._change < tolerance)
-        # Single px of an edge that moves stand by chance.
-        near, edges = (
-            cv2.blur(each.astype(np.float32), _JOINING.shape) for each in (self._standing, self._first >= _EDGE)
+        self._frame_range = frame_range
+        self._mean_gradient = gradients[frame_range].sum(axis=0) * np.float32(
+            1 / (frame_range.stop - frame_range.start)
         )
-        self._standing &= near >= _WHOLE * edges
-        self._room = ~views.near_people[part.start]
+        self._strength = np.abs(self._mean_gradient)
+        self._first_strength = np.abs(gradients[frame_range.start])
+        self._change = np.abs(gradients[frame_range] - self._mean_gradient).mean(axis=0) / np.maximum(
+            self._strength, _MIN_EDGE_STRENGTH
+        )
+        self._is_static = (self._strength >= _MIN_EDGE_STRENGTH) & (self._change < tolerance)
+        # Single pixels of a moving edge are static by chance, so require enough of the edges around them to be static
+        # too.
+        static_density, edge_density = (
+            cv2.blur(mask.astype(np.float32), _JOINING_KERNEL.shape)
+            for mask in (self._is_static, self._first_strength >= _MIN_EDGE_STRENGTH)
+        )
+        self._is_static &= static_density >= _MIN_STATIC_FRACTION * edge_density
+        self._is_room = ~frames.near_people[frame_range.start]
 
     def find_floating(self) -> Iterator[OverlayDetection]:
-        """What stands while the room moves."""
-        path = self._views.background_shift[self._part]
-        if np.median(np.linalg.norm(path - np.median(path, axis=0), axis=1)) < _MOVED_PX:
+        """Yield the shapes that stay in place while the background moves."""
+        background_shifts = self._frames.background_shift[self._frame_range]
+        if np.median(np.linalg.norm(background_shifts - np.median(background_shifts, axis=0), axis=1)) < _MOVED_PX:
             return
-        for shape in self._split(self._standing):
-            # Shadows on a bare wall look like a moving room, too.
-            rest = self._standing[(self._first >= _EDGE) & self._room & ~shape.edges]
-            moves = len(rest) >= _LEAST_EDGES and rest.mean() < _WHOLE
-            if moves or shape.strength >= _CRISP:
-                yield self._mark(shape, SURE_PROBABILITY if moves and shape.strength >= _CRISP else LIKELY_PROBABILITY)
+        for shape in self._split_into_shapes(self._is_static):
+            # Moving shadows on a bare wall also look like camera motion, so check that the room's other edges really
+            # move.
+            is_other_edge_static = self._is_static[
+                (self._first_strength >= _MIN_EDGE_STRENGTH) & self._is_room & ~shape.edges
+            ]
+            is_room_moving = (
+                len(is_other_edge_static) >= _MIN_EDGE_PIXELS and is_other_edge_static.mean() < _MIN_STATIC_FRACTION
+            )
+            if is_room_moving or shape.strength >= _CRISP_EDGE_STRENGTH:
+                yield self._make_detection(
+                    shape,
+                    SURE_PROBABILITY
+                    if is_room_moving and shape.strength >= _CRISP_EDGE_STRENGTH
+                    else LIKELY_PROBABILITY,
+                )
 
     def find_passing(self) -> Iterator[OverlayDetection]:
-        """What is missing in the first or the last view, although nobody hides it there."""
-        views = self._views
-        at = self._part.start
-        for other in sorted({0, len(views.small) - 1} - {at, self._part.stop - 1}):
-            visible = self._standing & ~(self._room & views.near_people[other])
-            lost = np.abs(self._gradients[other] - self._usual) > _OTHER * self._strength
-            for shape in self._split(visible & lost):
-                if self._change[shape.edges].mean() > _EXACT:
+        """Yield the shapes that are absent from the batch's first or last frame, although nobody hides them there."""
+        frames = self._frames
+        start = self._frame_range.start
+        for other_index in sorted({0, len(frames.small) - 1} - {start, self._frame_range.stop - 1}):
+            is_visible = self._is_static & ~(self._is_room & frames.near_people[other_index])
+            is_lost = np.abs(self._gradients[other_index] - self._mean_gradient) > _MIN_LOST_CHANGE * self._strength
+            for shape in self._split_into_shapes(is_visible & is_lost):
+                if self._change[shape.edges].mean() > _MAX_DRAWN_CHANGE:
                     continue
-                own, nearby = (_box_to_slices(shape.box, 1, lost.shape, reach) for reach in (0, 3 * _AROUND_PX))
-                if correlate(views.small[other][nearby], views.small[at][own]).max() >= _FOUND:
+
+                # Skip a shape that has only moved a little.
+                shape_slices, nearby_slices = (
+                    _box_to_slices(shape.box, 1, is_lost.shape, margin) for margin in (0, 3 * _AROUND_PX)
+                )
+                if (
+                    correlate(frames.small[other_index][nearby_slices], frames.small[start][shape_slices]).max()
+                    >= _MIN_MATCH_CORRELATION
+                ):
                     continue
-                rest = lost[visible & self._room & ~shape.edges]
-                now, then = (max((face.height for face in views.faces[view]), default=0) for view in (at, other))
-                stays = rest.mean() < _WHOLE if len(rest) >= _LEAST_EDGES else abs(now - then) < _ZOOM * now
-                if stays and self._room[shape.edges].mean() >= 0.5:
-                    yield self._mark(shape, SURE_PROBABILITY)
-                elif shape.strength >= _CRISP:  # it may be a hand at rest
-                    yield self._mark(shape, LIKELY_PROBABILITY)
+
+                # Check that the rest of the room is unchanged. If it has too few edges to tell, compare the faces'
+                # sizes.
+                is_other_edge_lost = is_lost[is_visible & self._is_room & ~shape.edges]
+                face_height, other_face_height = (
+                    max((face.height for face in frames.faces[index]), default=0) for index in (start, other_index)
+                )
+                is_same_room = (
+                    is_other_edge_lost.mean() < _MIN_STATIC_FRACTION
+                    if len(is_other_edge_lost) >= _MIN_EDGE_PIXELS
+                    else abs(face_height - other_face_height) < _MAX_FACE_HEIGHT_CHANGE * face_height
+                )
+                if is_same_room and self._is_room[shape.edges].mean() >= 0.5:
+                    yield self._make_detection(shape, SURE_PROBABILITY)
+                elif shape.strength >= _CRISP_EDGE_STRENGTH:  # It is not certain, because it may be a hand at rest.
+                    yield self._make_detection(shape, LIKELY_PROBABILITY)
 
     def find_lone(self) -> Iterator[OverlayDetection]:
-        """What is much crisper than all that stands around it."""
-        for least in (_EDGE, _CLEAR, _CRISP):
-            edges = self._standing & (self._strength >= least)
-            for shape in self._split(edges, least):
-                inner, outer = (edges[_box_to_slices(shape.box, 1, edges.shape, reach)] for reach in (0, _AROUND_PX))
-                is_alone = outer.sum() - inner.sum() <= _ALONE * (outer.size - inner.size)
-                is_drawn = shape.strength >= 1.5 * least and np.median(self._change[shape.edges]) <= _EXACT
-                if is_alone and is_drawn and inner.size <= _LOGO * edges.size:
-                    yield self._mark(shape, POSSIBLE_PROBABILITY)
+        """Yield the small static shapes that are much crisper than the static edges around them."""
+        for min_strength in (_MIN_EDGE_STRENGTH, _CLEAR_EDGE_STRENGTH, _CRISP_EDGE_STRENGTH):
+            edges = self._is_static & (self._strength >= min_strength)
+            for shape in self._split_into_shapes(edges, min_strength):
+                box_edges, padded_edges = (
+                    edges[_box_to_slices(shape.box, 1, edges.shape, margin)] for margin in (0, _AROUND_PX)
+                )
+                is_alone = padded_edges.sum() - box_edges.sum() <= _MAX_MARGIN_EDGE_FRACTION * (
+                    padded_edges.size - box_edges.size
+                )
+                is_drawn = (
+                    shape.strength >= 1.5 * min_strength and np.median(self._change[shape.edges]) <= _MAX_DRAWN_CHANGE
+                )
+                if is_alone and is_drawn and box_edges.size <= _MAX_LOGO_FRACTION * edges.size:
+                    yield self._make_detection(shape, POSSIBLE_PROBABILITY)
 
-    def _split(self, edges: np.ndarray, least: float = _EDGE) -> Iterator[_Shape]:
-        """The shapes in ``edges[h, w]`` that may be drawn. ``least`` is the strength of an edge."""
-        if np.count_nonzero(edges) < _LEAST_EDGES:
+    def _split_into_shapes(self, edges: np.ndarray, min_strength: float = _MIN_EDGE_STRENGTH) -> Iterator[_EdgeShape]:
+        """Group the mask ``edges[h, w]`` into shapes, and yield those that may be graphics.
+
+        Such a shape has enough clear edges in varied directions, and does not contain the centre of a face. Its edges
+        also make up a large enough part of all edges in its box that reach ``min_strength``.
+        """
+        if np.count_nonzero(edges) < _MIN_EDGE_PIXELS:
             return
-        faces = [scale_box(face, self._views.scale) for face in self._views.faces[self._part.start]]
-        _, labels = cv2.connectedComponents(cv2.dilate(edges.view(np.uint8), _JOINING))
-        for label in np.flatnonzero(np.bincount(labels[edges]) >= _LEAST_EDGES).tolist():
-            own = edges & (labels == label)
-            x, y, wide, tall = cv2.boundingRect(own.view(np.uint8))
-            box, gradients = Box(x, y, x + wide, y + tall), self._usual[own]
+        faces = [scale_box(face, self._frames.scale) for face in self._frames.faces[self._frame_range.start]]
+        _, labels = cv2.connectedComponents(cv2.dilate(edges.view(np.uint8), _JOINING_KERNEL))
+        for label in np.flatnonzero(np.bincount(labels[edges]) >= _MIN_EDGE_PIXELS).tolist():
+            shape_edges = edges & (labels == label)
+            x, y, width, height = cv2.boundingRect(shape_edges.view(np.uint8))
+            box = Box(x, y, x + width, y + height)
+            gradients = self._mean_gradient[shape_edges]
             strengths = np.abs(gradients)
             if (
-                strengths.mean() >= _CLEAR
-                and len(gradients) >= _WHOLE * (self._first[y : y + tall, x : x + wide] >= least).sum()
-                and abs((gradients**2).sum()) <= (1 - _ROUND) * (strengths**2).sum()
+                strengths.mean() >= _CLEAR_EDGE_STRENGTH
+                and len(gradients)
+                >= _MIN_STATIC_FRACTION * (self._first_strength[y : y + height, x : x + width] >= min_strength).sum()
+                and abs((gradients**2).sum()) <= (1 - _MIN_ROUNDNESS) * (strengths**2).sum()
                 and not any(box.holds(face.centre) for face in faces)
             ):
-                yield _Shape(own, box, float(strengths.mean()))
+                yield _EdgeShape(shape_edges, box, float(strengths.mean()))
 
-    def _mark(self, shape: _Shape, chance: float) -> OverlayDetection:
+    def _make_detection(self, shape: _EdgeShape, probability: float) -> OverlayDetection:
+        """Create the detection of ``shape`` for this range of frames, with its box scaled to the full-size frames."""
         return OverlayDetection(
-            scale_box(shape.box, 1 / self._views.scale), self._part.start, self._part.stop - 1, chance
+            scale_box(shape.box, 1 / self._frames.scale),
+            self._frame_range.start,
+            self._frame_range.stop - 1,
+            probability,
         )

@@ -1,4 +1,8 @@
-"""Finds a picture in the picture: a rectangle around the main character that is not the frame's own edge."""
+"""Find a picture-in-picture (an *inset*): a rectangle around the main face that is not the frame's own edge.
+
+The rectangle's sides are straight edges that stay in place over the *census* frames, the sparse frames on which faces
+are detected. ``panels.py`` and ``own_picture.py`` use the same static edges.
+"""
 
 import itertools
 
@@ -22,26 +26,41 @@ class InsetConfig(Section):
 
 
 _WIDTH = 480
-_STEP = 6  # minimum difference between neighbouring px at an edge, in levels ...
-_CONTRAST = 2.0  # ... and as a multiple of the usual difference around it, because foliage and carpets stand still, too
-_AROUND = 17  # ... px, centred on the edge
-_MIN_EDGE_FRAME_FRACTION = (
-    0.6  # minimum share of census frames: an edge vanishes where the inset picture has the colour of its border
-)
-_MARGIN = 0.02  # share of the picture: a line that is nearer to its edge is the picture's own
-_CANDIDATES = 8  # per side
+"""The width in px to which wider frames are downscaled."""
+_MIN_STEP_LEVELS = 6
+"""The minimum difference between neighbouring pixels at an edge, in grey levels."""
+_MIN_CONTRAST = 2.0
+"""The minimum difference at an edge, as a multiple of the mean difference around it. Foliage and carpets are static
+too, and this excludes them.
+"""
+_CONTRAST_WINDOW_PX = 17
+"""The length of the window, centred on an edge, in which the mean difference is measured."""
+_MIN_EDGE_FRAME_FRACTION = 0.6
+"""The fraction of the census frames in which a static edge must be visible. An edge vanishes wherever the inset has the
+colour of its border.
+"""
+_MARGIN = 0.02
+"""A line that is nearer to the content's edge than this fraction of its size is taken for that edge itself."""
+_MAX_CANDIDATES = 8
+"""The number of lines that are tried for each side of a rectangle."""
 
 
 class InsetFinder:
-    """Finds edges that stand still over the frames of a census. Frames are added one by one."""
+    """Finds horizontal and vertical edges that stay in place over the census frames, which are added one by one."""
 
     def __init__(self) -> None:
         self._looks = 0
+        """The number of frames added."""
         self._scale = 1.0
-        self._grey: np.ndarray | None = None  # the last frame
+        """The width of the downscaled frames divided by that of the source."""
+        self._grey: np.ndarray | None = None
+        """The last frame, grey and downscaled."""
         self._first: np.ndarray | None = None
-        self._across: NDArray[np.int32] | None = None  # edges from one column to the next
-        self._along: NDArray[np.int32] | None = None  # edges from one row to the next
+        """The first frame, grey and downscaled."""
+        self._across: NDArray[np.int32] | None = None
+        """For each pixel, the number of frames with a vertical edge there, between one column and the next."""
+        self._along: NDArray[np.int32] | None = None
+        """For each pixel, the number of frames with a horizontal edge there, between one row and the next."""
 
     def add(self, frame: np.ndarray) -> None:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
@@ -49,60 +68,84 @@ class InsetFinder:
         self._scale = grey.shape[1] / frame.shape[1]
         self._grey = grey
         self._first = grey if self._first is None else self._first
-        across = _detect_edges(grey, 1)
-        along = _detect_edges(grey, 0)
-        self._across = across if self._across is None else self._across + across
-        self._along = along if self._along is None else self._along + along
+        vertical_edges = _detect_edges(grey, 1)
+        horizontal_edges = _detect_edges(grey, 0)
+        self._across = vertical_edges if self._across is None else self._across + vertical_edges
+        self._along = horizontal_edges if self._along is None else self._along + horizontal_edges
         self._looks += 1
 
     def support(self, face: Box, content: Region) -> float:
-        """Visible part of the faintest side of the best rectangle around ``face``, 0 to 1; 0 if there is no rectangle.
+        """Return how clearly a rectangle encloses ``face``, from 0 to 1.
 
-        ``face`` and ``content`` are in px of the frames added. A side must also be visible next to the face, because the
-        person's body would hide a line behind it.
+        This is the visible fraction of the faintest side of the best rectangle, or 0 if there is none. A side must also
+        be visible next to the face, because the person's body would hide a line behind it.
+
+        Args:
+            face: The face's box, in px of the frames that were added.
+            content: The region to search, in the same px.
         """
         if self._across is None or self._along is None:
             return 0.0
-        x0, y0, x1, y1 = (round(v * self._scale) for v in (face.x0, face.y0, face.x1, face.y1))
-        cx, cy, cw, ch = (round(v * self._scale) for v in content)
+        x0, y0, x1, y1 = (round(value * self._scale) for value in (face.x0, face.y0, face.x1, face.y1))
+        content_x, content_y, content_width, content_height = (round(value * self._scale) for value in content)
+
+        # List the candidate lines on each side of the face.
         columns = self._find_static_edges(self._across, 1)
         rows = self._find_static_edges(self._along, 0).T
-        margin_x = max(2, round(_MARGIN * cw))
-        margin_y = max(2, round(_MARGIN * ch))
-        left = _find_candidate_lines(columns, range(cx + margin_x, min(x0, columns.shape[1])), y0, y1)
-        right = _find_candidate_lines(columns, range(max(x1, 0), min(cx + cw - margin_x, columns.shape[1])), y0, y1)
-        top = _find_candidate_lines(rows, range(cy + margin_y, min(y0, rows.shape[1])), x0, x1)
-        bottom = _find_candidate_lines(rows, range(max(y1, 0), min(cy + ch - margin_y, rows.shape[1])), x0, x1)
-        seen_x = np.cumsum(columns, axis=0)
-        seen_y = np.cumsum(rows, axis=0)
-        best = 0.0
-        for a, b, c, d in itertools.product(left, right, top, bottom):
-            sides = [(seen_x[d, x] - seen_x[c, x]) / (d - c) for x in (a, b)]
-            sides += [(seen_y[b, y] - seen_y[a, y]) / (b - a) for y in (c, d)]
-            best = max(best, float(min(sides)))
-        return best
+        margin_x = max(2, round(_MARGIN * content_width))
+        margin_y = max(2, round(_MARGIN * content_height))
+        lefts = _find_candidate_lines(columns, range(content_x + margin_x, min(x0, columns.shape[1])), y0, y1)
+        rights = _find_candidate_lines(
+            columns, range(max(x1, 0), min(content_x + content_width - margin_x, columns.shape[1])), y0, y1
+        )
+        tops = _find_candidate_lines(rows, range(content_y + margin_y, min(y0, rows.shape[1])), x0, x1)
+        bottoms = _find_candidate_lines(
+            rows, range(max(y1, 0), min(content_y + content_height - margin_y, rows.shape[1])), x0, x1
+        )
 
-    def _find_static_edges(self, steps: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
-        """Where an edge stands still, to within one px on either side; 0/1."""
-        often = (steps >= _MIN_EDGE_FRAME_FRACTION * self._looks).astype(np.uint8)
+        # Try every combination of four lines. Cumulative sums give the visible length of each side.
+        column_sums = np.cumsum(columns, axis=0)
+        row_sums = np.cumsum(rows, axis=0)
+        best_support = 0.0
+        for left, right, top, bottom in itertools.product(lefts, rights, tops, bottoms):
+            visible_fractions = [(column_sums[bottom, x] - column_sums[top, x]) / (bottom - top) for x in (left, right)]
+            visible_fractions += [(row_sums[right, y] - row_sums[left, y]) / (right - left) for y in (top, bottom)]
+            best_support = max(best_support, float(min(visible_fractions)))
+        return best_support
+
+    def _find_static_edges(self, edge_counts: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
+        """Return a 0/1 mask of the edges that occur in most frames, widened by one pixel on either side.
+
+        Args:
+            edge_counts: For each pixel, the number of frames with an edge there.
+            axis: 1 for vertical edges, and 0 for horizontal ones.
+        """
+        is_frequent = (edge_counts >= _MIN_EDGE_FRAME_FRACTION * self._looks).astype(np.uint8)
         kernel = np.ones((1, 3) if axis == 1 else (3, 1), np.uint8)
-        return np.asarray(cv2.dilate(often, kernel)).astype(np.int64)
+        return np.asarray(cv2.dilate(is_frequent, kernel)).astype(np.int64)
 
 
 def _detect_edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
-    """Where ``grey[h, w]`` has an edge between one column (``axis`` 1) or row (0) and the next; 0/1."""
-    before = np.hstack([grey[:, :1], grey[:, :-1]]) if axis == 1 else np.vstack([grey[:1], grey[:-1]])
-    steps = cv2.absdiff(grey, before)
-    usual = cv2.boxFilter(steps, cv2.CV_32F, (_AROUND, 1) if axis == 1 else (1, _AROUND))
-    return np.asarray((steps >= _STEP) & (steps >= _CONTRAST * usual)).astype(np.int32)
+    """Return a 0/1 mask of the edges in ``grey[h, w]`` between neighbouring columns (``axis`` 1) or rows (``axis`` 0)."""
+    shifted = np.hstack([grey[:, :1], grey[:, :-1]]) if axis == 1 else np.vstack([grey[:1], grey[:-1]])
+    steps = cv2.absdiff(grey, shifted)
+    mean_steps = cv2.boxFilter(steps, cv2.CV_32F, (_CONTRAST_WINDOW_PX, 1) if axis == 1 else (1, _CONTRAST_WINDOW_PX))
+    return np.asarray((steps >= _MIN_STEP_LEVELS) & (steps >= _MIN_CONTRAST * mean_steps)).astype(np.int32)
 
 
-def _find_candidate_lines(lines: NDArray[np.int64], at: range, start: int, stop: int) -> list[int]:
-    """Those of the lines ``at`` (columns of ``lines``) that are most visible from ``start`` to ``stop``, by half at least."""
+def _find_candidate_lines(lines: NDArray[np.int64], positions: range, start: int, stop: int) -> list[int]:
+    """Return the positions of the most visible lines, the best first. Each is visible along at least half of the range.
+
+    Args:
+        lines: A 0/1 mask of edges, in which each column is one line.
+        positions: The columns to consider.
+        start: The first row of the range in which visibility is measured.
+        stop: The end of that range.
+    """
     start = max(0, start)
     stop = min(len(lines), stop)
-    if not at or stop <= start:
+    if not positions or stop <= start:
         return []
-    seen = lines[start:stop, at.start : at.stop].mean(axis=0)
-    order = np.argsort(-seen, kind="stable")[:_CANDIDATES]
-    return [at.start + int(i) for i in order if seen[i] >= 0.5]
+    visible_fractions = lines[start:stop, positions.start : positions.stop].mean(axis=0)
+    order = np.argsort(-visible_fractions, kind="stable")[:_MAX_CANDIDATES]
+    return [positions.start + int(i) for i in order if visible_fractions[i] >= 0.5]

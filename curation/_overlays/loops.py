@@ -1,4 +1,8 @@
-"""Finds animated stickers by their loop: their pixels change much, and then come back as nothing real does."""
+"""Find animated stickers by their loop: their pixels change a lot, and then return more exactly than anything real does.
+
+For each time lag, the mean difference between frames is measured in a grid of cells. In the cells of a looping sticker,
+that difference dips sharply at the lag that equals the loop's length.
+"""
 
 from collections.abc import Iterable
 
@@ -8,45 +12,72 @@ import numpy as np
 from faceloom.curation._overlays.views import scale_box, shrink_to
 from faceloom.landmarks.landmarker import Box
 
-_WATCHED_S, _FPS = 4.0, 30
-"""Enough for a loop of 2.4 s."""
+_WATCHED_S = 4.0
+"""The duration that is examined. It is enough for a loop of 2.4 s."""
+_FPS = 30
+"""The rate at which frames are sampled."""
 _PIXELS = 256 * 144
+"""The number of pixels to which larger frames are downscaled."""
 _CELL_PX = 4
-_CHANGE = 12.0  # grey levels
-_BACK, _NEAR = 0.4, 5  # the change after one loop, as a share of the change so many frames sooner and later
-_FEWEST_FRAMES = 30
-_FEWEST_CELLS = 8
-_JOINING = np.ones((5, 5), np.uint8)
+"""The side of a cell in the downscaled frames."""
+_MIN_CHANGE_LEVELS = 12.0
+"""How much a cell must change at the lags before and after the loop's length, in grey levels."""
+_MAX_DIP_RATIO = 0.4
+"""The largest change after one loop, as a fraction of the change at the lags before and after it."""
+_DIP_OFFSET_FRAMES = 5
+"""How many frames before and after the loop's length the change is compared."""
+_MIN_FRAMES = 30
+"""With fewer frames than this, no loop is searched."""
+_MIN_CELLS = 8
+"""The number of a sticker's cells that must repeat at the same lag."""
+_JOINING_KERNEL = np.ones((5, 5), np.uint8)
+"""The dilation kernel that joins nearby cells into one sticker."""
 
 
 def choose_loop_times(time_s: float, t0_s: float, t1_s: float) -> list[float]:
-    """The times to watch for ``time_s`` in a shot from ``t0_s`` to ``t1_s``. Nearby moments share them."""
+    """Return the times of the frames to examine for loops around ``time_s``, in a shot from ``t0_s`` to ``t1_s``.
+
+    The shot is divided into fixed intervals, so nearby moments get the same times and can share the result.
+    """
     start_s = max(t0_s, min(t0_s + (time_s - t0_s) // _WATCHED_S * _WATCHED_S, t1_s - _WATCHED_S))
-    # The frame after the shot's last may be damaged.
-    return [start_s + at / _FPS for at in range(max(1, int(min(_WATCHED_S, t1_s - start_s) * _FPS) - 3))]
+    # Stop a little early, because the frame after the shot's last one may be damaged.
+    return [start_s + index / _FPS for index in range(max(1, int(min(_WATCHED_S, t1_s - start_s) * _FPS) - 3))]
 
 
 def find_loops(frames: Iterable[np.ndarray], face: Box) -> list[Box]:
-    """What loops in the ``frames`` at those times (uint8 RGB ``[H, W, 3]``), in their px. Nothing, if the ``face`` does."""
-    small = [(each.shape[1], shrink_to(cv2.cvtColor(each, cv2.COLOR_RGB2GRAY), _PIXELS)) for each in frames]
-    if len(small) < _FEWEST_FRAMES:
+    """Return the boxes of the regions that loop, in px of the frames.
+
+    The result is empty if there are too few frames, or if the face itself loops.
+
+    Args:
+        frames: The frames at the times from :func:`choose_loop_times`, uint8 RGB ``[H, W, 3]``.
+        face: The box of the person's face.
+    """
+    widths_and_greys = [
+        (frame.shape[1], shrink_to(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY), _PIXELS)) for frame in frames
+    ]
+    if len(widths_and_greys) < _MIN_FRAMES:
         return []
-    greys = np.stack([grey for _, grey in small])
+    greys = np.stack([grey for _, grey in widths_and_greys])
     changes = np.stack([_measure_change(greys, lag) for lag in range(1, 2 * len(greys) // 3)])
-    # A head that sways comes back, too, but not as suddenly.
-    around = np.minimum(changes[: -2 * _NEAR], changes[2 * _NEAR :])
-    is_back = (around >= _CHANGE) & (changes[_NEAR:-_NEAR] <= _BACK * around)
-    _, labels, rects, _ = cv2.connectedComponentsWithStats(cv2.dilate(is_back.any(axis=0).view(np.uint8), _JOINING))
+    # A swaying head returns too, but not as suddenly.
+    neighbour_changes = np.minimum(changes[: -2 * _DIP_OFFSET_FRAMES], changes[2 * _DIP_OFFSET_FRAMES :])
+    is_dip = (neighbour_changes >= _MIN_CHANGE_LEVELS) & (
+        changes[_DIP_OFFSET_FRAMES:-_DIP_OFFSET_FRAMES] <= _MAX_DIP_RATIO * neighbour_changes
+    )
+    _, labels, rects, _ = cv2.connectedComponentsWithStats(
+        cv2.dilate(is_dip.any(axis=0).view(np.uint8), _JOINING_KERNEL)
+    )
     boxes = [
-        scale_box(Box(x, y, x + wide, y + tall), small[0][0] / changes.shape[2])
-        for label, (x, y, wide, tall, _) in enumerate(rects.tolist())
-        if is_back[:, labels == label].sum(axis=1).max() >= _FEWEST_CELLS
+        scale_box(Box(x, y, x + width, y + height), widths_and_greys[0][0] / changes.shape[2])
+        for label, (x, y, width, height, _) in enumerate(rects.tolist())
+        if is_dip[:, labels == label].sum(axis=1).max() >= _MIN_CELLS
     ]
     return [] if any(box.holds(face.centre) for box in boxes) else boxes
 
 
 def _measure_change(greys: np.ndarray, lag: int) -> np.ndarray:
-    """The mean difference between frames that are ``lag`` apart, in each cell."""
+    """Return the mean absolute difference between the frames of ``greys[T, h, w]`` that are ``lag`` apart, for each cell."""
     rows = greys.reshape(len(greys), -1)
     (height, width) = greys.shape[1:]
     change = cv2.absdiff(rows[lag:], rows[:-lag]).mean(axis=0, dtype=np.float32).reshape(height, width)

@@ -1,4 +1,7 @@
-"""Finds patches of a vivid colour that the whole picture lacks at another time. Animated stickers show only like this."""
+"""Find patches of a vivid colour that the whole image lacks at another time.
+
+The thorough overlay search looks at frames half a second apart, in which an animated sticker shows in no other way.
+"""
 
 from collections.abc import Iterator
 
@@ -10,24 +13,50 @@ from faceloom.curation._overlays.views import POSSIBLE_PROBABILITY, OverlayDetec
 from faceloom.landmarks.landmarker import Box
 
 _STEP_PX = 4
+"""The stride with which pixels are sampled."""
 _BINS = (16, 16, 16)
-_VIVID = np.ptp(np.indices(_BINS), axis=0).ravel() >= 6
-_NEAR = 6  # views
-_LACKING = 0.03  # of the px that have the colour now
-_LEAST = 0.004  # of the picture
-_JOINING = np.ones((7, 7), np.uint8)
+"""The number of histogram bins for red, green and blue."""
+_IS_VIVID = np.ptp(np.indices(_BINS), axis=0).ravel() >= 6
+"""For each bin of the flattened histogram, whether its colour is saturated."""
+_NEIGHBOUR_FRAMES = 6
+"""How many frames before and after are checked for the absence of a colour."""
+_MAX_ABSENT_RATIO = 0.03
+"""Another frame lacks a colour if it has less than this fraction of the pixels that have the colour now."""
+_MIN_PATCH_FRACTION = 0.004
+"""The minimum area of a patch, as a fraction of the image."""
+_JOINING_KERNEL = np.ones((7, 7), np.uint8)
+"""The dilation kernel that joins nearby pixels into one patch."""
 
 
-def find_new_colours(views: OverlaySearchFrames) -> Iterator[OverlayDetection]:
-    """The patches in ``views``. None is sure, because a thing that somebody holds up looks the same."""
-    sparse = np.stack([picture[::_STEP_PX, ::_STEP_PX] for picture in views.pictures]) // (256 // _BINS[0])
-    colours = np.asarray(np.ravel_multi_index(tuple(np.moveaxis(sparse, 3, 0)), _BINS))
-    counts = np.stack([np.bincount(each.ravel(), minlength=len(_VIVID)).reshape(_BINS) for each in colours])
-    # With the neighbouring colours, because the light changes.
-    counts = scipy.ndimage.uniform_filter(counts, (1, 3, 3, 3), float, "constant").reshape(len(colours), -1)
-    for at, own in enumerate(colours):
-        new = (_VIVID & (counts[max(at - _NEAR, 0) : at + _NEAR + 1].min(axis=0) < _LACKING * counts[at]))[own]
-        _, labels, rects, _ = cv2.connectedComponentsWithStats(cv2.dilate(new.view(np.uint8), _JOINING))
-        for x, y, wide, tall, _ in rects[np.flatnonzero(np.bincount(labels[new]) >= _LEAST * new.size)].tolist():
-            if x and y and x + wide < new.shape[1] and y + tall < new.shape[0]:  # else it may have come into view
-                yield OverlayDetection(scale_box(Box(x, y, x + wide, y + tall), _STEP_PX), at, at, POSSIBLE_PROBABILITY)
+def find_new_colours(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
+    """Yield the patches of a new vivid colour in each frame.
+
+    None is reported as sure, because an object that somebody holds up looks the same.
+    """
+    quantised = np.stack([image[::_STEP_PX, ::_STEP_PX] for image in frames.pictures]) // (256 // _BINS[0])
+    colour_bins = np.asarray(np.ravel_multi_index(tuple(np.moveaxis(quantised, 3, 0)), _BINS))
+    counts = np.stack(
+        [np.bincount(frame_bins.ravel(), minlength=len(_IS_VIVID)).reshape(_BINS) for frame_bins in colour_bins]
+    )
+    # Count the neighbouring colours too, because the light changes.
+    counts = scipy.ndimage.uniform_filter(counts, (1, 3, 3, 3), float, "constant").reshape(len(colour_bins), -1)
+    for frame_index, frame_bins in enumerate(colour_bins):
+        is_new = (
+            _IS_VIVID
+            & (
+                counts[max(frame_index - _NEIGHBOUR_FRAMES, 0) : frame_index + _NEIGHBOUR_FRAMES + 1].min(axis=0)
+                < _MAX_ABSENT_RATIO * counts[frame_index]
+            )
+        )[frame_bins]
+        _, labels, rects, _ = cv2.connectedComponentsWithStats(cv2.dilate(is_new.view(np.uint8), _JOINING_KERNEL))
+        for x, y, width, height, _ in rects[
+            np.flatnonzero(np.bincount(labels[is_new]) >= _MIN_PATCH_FRACTION * is_new.size)
+        ].tolist():
+            # A patch at the edge may have just come into view.
+            if x and y and x + width < is_new.shape[1] and y + height < is_new.shape[0]:
+                yield OverlayDetection(
+                    scale_box(Box(x, y, x + width, y + height), _STEP_PX),
+                    frame_index,
+                    frame_index,
+                    POSSIBLE_PROBABILITY,
+                )

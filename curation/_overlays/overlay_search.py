@@ -1,4 +1,9 @@
-"""The thorough search for overlays: text, graphics and strips in two views a second."""
+"""Run the thorough search for overlays (text, graphics and strips) on two frames per second of a shot.
+
+The frames are processed in batches. Each detection has a probability. The result separates *sure* overlays from
+*doubtful* ones, which may be things in the room. A *probe* is an optional DINOv2 classifier that gives a second opinion
+(``patches.py``).
+"""
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
@@ -29,25 +34,44 @@ from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.litert import load
 from faceloom.weights._own import WeightsConfig
 
-_APART_S = 0.5
-_MOST_VIEWS = 24  # in memory at once
-_QUICK_PIXELS, _SHARP_EVERY = 448 * 256, 6  # captions are large, and small text stays for many views
+_FRAME_INTERVAL_S = 0.5
+"""The approximate time between the frames that are searched."""
+_MAX_BATCH_FRAMES = 24
+"""The largest number of frames that are in memory at once."""
+_QUICK_PIXELS = 448 * 256
+"""The number of pixels at which most frames are searched for text. It suffices because captions are large."""
+_SHARP_EVERY = 6
+"""One in this many frames is searched at a higher resolution. It suffices because small text stays for many frames."""
 _MASK_PX = 256
-_SAME = 0.7  # overlap
-_OUTLINE, _HALO = 0.015, 0.06  # of the frame's short side: for a shadow, and for a plate, an emoji or a second line
+"""The side of the person segmentation model's input."""
+_SAME_PLACE_IOU = 0.7
+"""The IoU from which two detections can be merged."""
+_OUTLINE_MARGIN = 0.015
+"""The margin for an overlay's shadow, as a fraction of the frame's shorter side."""
+_HALO_MARGIN = 0.06
+"""The wider margin for a background plate, an emoji or a second line, as a fraction of the frame's shorter side."""
 
 
 def choose_search_frames(times_s: np.ndarray) -> list[int]:
-    """Which of a shot's frames at ``times_s[T]`` to search; at least two."""
-    count = max(2, 1 + round((times_s[-1] - times_s[0]) / _APART_S))
-    return [round(at) for at in np.linspace(0, len(times_s) - 1, count)]
+    """Return the indices of the frames to search, evenly spaced over a shot with the frame times ``times_s[T]``.
+
+    There are about two per second, and at least two.
+    """
+    num_frames = max(2, 1 + round((times_s[-1] - times_s[0]) / _FRAME_INTERVAL_S))
+    return [round(position) for position in np.linspace(0, len(times_s) - 1, num_frames)]
 
 
 class OverlaySearch:
-    """The networks for text and for people, from their files."""
+    """The thorough search for overlays, with the models that it needs.
+
+    Args:
+        detector: The file of the text detector.
+        segmentation: The file of the person segmentation model.
+        weights: Locates the fitted weights of the model that classifies text.
+    """
 
     def __init__(self, detector: Path, segmentation: Path, *, weights: WeightsConfig) -> None:
-        self._fitted = json.loads(weights.locate("laid_text").read_bytes())
+        self._text_weights = json.loads(weights.locate("laid_text").read_bytes())
         self.finder = LineFinder(detector, "overlays.find", quick=True)
         self._people = load(segmentation.read_bytes())
 
@@ -58,98 +82,144 @@ class OverlaySearch:
         faces: Sequence[Sequence[Box]],
         probe: PatchProbe | None = None,
     ) -> ShotOverlays:
-        """The overlays in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px.
+        """Find the overlays in the sampled frames of one shot.
 
-        A ``probe`` may refute a graphic that seems sure. It also replaces the search for new colours.
+        Args:
+            frames: The frames from :func:`choose_search_frames`, uint8 RGB ``[H, W, 3]``.
+            times_s: The time of each of these frames.
+            faces: The faces in each frame, in source px.
+            probe: If given, it may refute a graphic that seems sure. It also replaces the search for new colours.
+
+        Returns:
+            The overlays in source px. Among the doubtful ones, the more likely kinds come first.
         """
-        # An overlay may come just after the view before its first, and stay until the view after its last.
+        # An overlay may appear just after the frame before its first detection, and stay until the frame after its
+        # last.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
         sure, likely, halos, possible = (list[TimedBox]() for _ in range(4))
-        for start, scale, views in self.iter_frame_batches(frames, faces):
-            short, ends_s = min(views.greys[0].shape), (bounds_s[start], bounds_s[start + len(views.greys) + 1])
+        for start, scale, batch in self.iter_frame_batches(frames, faces):
+            short_side = min(batch.greys[0].shape)
+            batch_t0_s = bounds_s[start]
+            batch_t1_s = bounds_s[start + len(batch.greys) + 1]
             zones = []
-            text = [*find_overlaid_text(views, self.find_lines(views), self._fitted)]
-            graphics = _confirm_graphics(views, text, probe) if probe else find_graphics(views)
-            colours = () if probe else find_new_colours(views)
-            for mark in _join([*text, *graphics, *colours]):
-                span_s = bounds_s[start + mark.first], bounds_s[start + mark.last + 2]
-                box, zone, halo = (scale_box(_grow(mark.box, share * short), scale) for share in (0, _OUTLINE, _HALO))
-                kind = (
+            text_detections = [*find_overlaid_text(batch, self.find_lines(batch), self._text_weights)]
+            graphics = _confirm_graphics(batch, text_detections, probe) if probe else find_graphics(batch)
+            colours = () if probe else find_new_colours(batch)
+
+            for detection in _merge_detections([*text_detections, *graphics, *colours]):
+                t0_s = bounds_s[start + detection.first]
+                t1_s = bounds_s[start + detection.last + 2]
+                box, zone, halo = (
+                    scale_box(_grow_box(detection.box, fraction * short_side), scale)
+                    for fraction in (0, _OUTLINE_MARGIN, _HALO_MARGIN)
+                )
+                category = (
                     sure
-                    if mark.chance >= SURE_PROBABILITY
+                    if detection.chance >= SURE_PROBABILITY
                     else likely
-                    if mark.chance >= LIKELY_PROBABILITY
+                    if detection.chance >= LIKELY_PROBABILITY
                     else possible
                 )
-                kind.append(TimedBox(box, *span_s))
-                if kind is not possible:
-                    halos.append(TimedBox(halo, *span_s))
-                    zones.append(TimedBox(zone, *ends_s))
-            # A caption that no view shows is where the others are.
-            likely += [TimedBox(zone, *ends_s) for zone in merge_boxes_during(zones, *ends_s)]
-            strips = find_strips(views.greys[0], views.greys[-1], max(views.faces, key=len))
-            possible += [TimedBox(scale_box(strip, scale), *ends_s) for strip in strips]
+                category.append(TimedBox(box, t0_s, t1_s))
+                if category is not possible:
+                    halos.append(TimedBox(halo, t0_s, t1_s))
+                    zones.append(TimedBox(zone, batch_t0_s, batch_t1_s))
+
+            # A caption that falls between the sampled frames is probably where the others are, so mark those zones for
+            # the whole batch.
+            likely += [
+                TimedBox(zone, batch_t0_s, batch_t1_s) for zone in merge_boxes_during(zones, batch_t0_s, batch_t1_s)
+            ]
+            strips = find_strips(batch.greys[0], batch.greys[-1], max(batch.faces, key=len))
+            possible += [TimedBox(scale_box(strip, scale), batch_t0_s, batch_t1_s) for strip in strips]
         return ShotOverlays(sure, likely + halos + possible)
 
     def iter_frame_batches(
         self, frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]]
     ) -> Iterator[tuple[int, float, OverlaySearchFrames]]:
-        """``frames`` in even parts: the position of each, its source px per px, and its views."""
-        shrunk = ((frame.shape[1], shrink_to(frame, _TEXT_SEARCH_PIXELS)) for frame in frames)
-        for start, stop in pairwise(np.linspace(0, len(faces), 1 - (-len(faces) // _MOST_VIEWS), dtype=int).tolist()):
-            widths, pictures = zip(*islice(shrunk, stop - start), strict=True)
-            scale = widths[0] / pictures[0].shape[1]
-            own = [[scale_box(face, 1 / scale) for face in present] for present in faces[start:stop]]
-            yield start, scale, OverlaySearchFrames(pictures, own, [*map(self._mask_people, pictures)])
+        """Downscale the frames, and split them into batches of nearly equal size.
 
-    def find_lines(self, views: OverlaySearchFrames) -> list[list[Line]]:
-        """The text in each view. A view between two without text is skipped."""
-        lines = [self._search(views, at) if at % 2 else [] for at in range(len(views.pictures))]
-        for at in range(0, len(lines), 2):
-            if at == 0 or any(lines[at - 1 : at + 2]):
-                lines[at] = self._search(views, at)
+        ``faces`` lists the faces in each frame, in source px.
+
+        Yields:
+            The index of a batch's first frame, the number of source px per px of the batch, and the batch.
+        """
+        downscaled = ((frame.shape[1], shrink_to(frame, _TEXT_SEARCH_PIXELS)) for frame in frames)
+        for start, stop in pairwise(
+            np.linspace(0, len(faces), 1 - (-len(faces) // _MAX_BATCH_FRAMES), dtype=int).tolist()
+        ):
+            widths, images = zip(*islice(downscaled, stop - start), strict=True)
+            scale = widths[0] / images[0].shape[1]
+            batch_faces = [[scale_box(face, 1 / scale) for face in frame_faces] for frame_faces in faces[start:stop]]
+            yield start, scale, OverlaySearchFrames(images, batch_faces, [*map(self._mask_people, images)])
+
+    def find_lines(self, batch: OverlaySearchFrames) -> list[list[Line]]:
+        """Return the text lines in each frame of a batch.
+
+        The first frame and those with odd indices are always searched. Any other is skipped if its neighbours have no
+        text.
+        """
+        lines = [self._search(batch, index) if index % 2 else [] for index in range(len(batch.pictures))]
+        for index in range(0, len(lines), 2):
+            if index == 0 or any(lines[index - 1 : index + 2]):
+                lines[index] = self._search(batch, index)
         return lines
 
-    def _search(self, views: OverlaySearchFrames, at: int) -> list[Line]:
-        whole = views.pictures[at]
-        picture = whole if at % _SHARP_EVERY == 1 else shrink_to(whole, _QUICK_PIXELS)
-        scale = whole.shape[1] / picture.shape[1]
-        lines = (Line(line.corners * scale, line.score) for line in self.finder(picture, _MIN_SCORE))
+    def _search(self, batch: OverlaySearchFrames, index: int) -> list[Line]:
+        """Return the text lines in one frame of a batch, in its px, without those that are really parts of a face."""
+        full_image = batch.pictures[index]
+        image = full_image if index % _SHARP_EVERY == 1 else shrink_to(full_image, _QUICK_PIXELS)
+        scale = full_image.shape[1] / image.shape[1]
+        lines = (Line(line.corners * scale, line.score) for line in self.finder(image, _MIN_SCORE))
         return [
-            line for line in lines if not any(_is_facial_feature(face, bound_line(line)) for face in views.faces[at])
+            line for line in lines if not any(_is_facial_feature(face, bound_line(line)) for face in batch.faces[index])
         ]
 
-    def _mask_people(self, picture: np.ndarray) -> np.ndarray:
-        return np.array(self._people(cv2.resize(picture, (_MASK_PX, _MASK_PX)) / np.float32(255))[0][0, :, :, 0])
+    def _mask_people(self, image: np.ndarray) -> np.ndarray:
+        """Return the probability of a person at each position of ``image``, at the segmentation model's resolution."""
+        return np.array(self._people(cv2.resize(image, (_MASK_PX, _MASK_PX)) / np.float32(255))[0][0, :, :, 0])
 
 
 def _confirm_graphics(
-    views: OverlaySearchFrames, text: Sequence[OverlayDetection], probe: PatchProbe
+    batch: OverlaySearchFrames, text_detections: Sequence[OverlayDetection], probe: PatchProbe
 ) -> Iterator[OverlayDetection]:
-    """The graphics, without the sure ones that ``probe`` refutes. It is asked once for each place without sure ``text``."""
-    verdicts = {mark.box: True for mark in text if mark.chance >= SURE_PROBABILITY}
-    graphics = [*find_graphics(views)]
-    yield from (each for each in graphics if each.chance < SURE_PROBABILITY)
-    for mark in _join(each for each in graphics if each.chance >= SURE_PROBABILITY):
-        place = next((box for box in verdicts if box.holds(mark.box.centre)), mark.box)
-        if place not in verdicts:
-            verdicts[place] = not probe.refutes(views.pictures[(mark.first + mark.last) // 2], place)
-        if verdicts[place]:
-            yield mark
+    """Yield the graphics in a batch, except for the sure ones that ``probe`` refutes.
+
+    The probe is run once for each position, and not at all where sure text was found.
+    """
+    is_confirmed = {detection.box: True for detection in text_detections if detection.chance >= SURE_PROBABILITY}
+    graphics = [*find_graphics(batch)]
+    yield from (graphic for graphic in graphics if graphic.chance < SURE_PROBABILITY)
+    for detection in _merge_detections(graphic for graphic in graphics if graphic.chance >= SURE_PROBABILITY):
+        place = next((box for box in is_confirmed if box.holds(detection.box.centre)), detection.box)
+        if place not in is_confirmed:
+            is_confirmed[place] = not probe.refutes(batch.pictures[(detection.first + detection.last) // 2], place)
+        if is_confirmed[place]:
+            yield detection
 
 
-def _join(marks: Iterable[OverlayDetection]) -> list[OverlayDetection]:
-    """One mark for all that have the same place and chance, and follow each other; the likeliest first."""
-    joined: list[OverlayDetection] = []
-    for mark in sorted(marks, key=lambda mark: (-mark.chance, mark.first)):
-        for at, known in enumerate(joined):
-            if known.chance == mark.chance and mark.first <= known.last + 2 and known.box.iou(mark.box) >= _SAME:
-                joined[at] = known._replace(box=enclose_boxes([known.box, mark.box]), last=max(known.last, mark.last))
+def _merge_detections(detections: Iterable[OverlayDetection]) -> list[OverlayDetection]:
+    """Merge detections that have the same position and probability, and are at most one frame apart.
+
+    The most likely detections come first in the result.
+    """
+    merged: list[OverlayDetection] = []
+    for detection in sorted(detections, key=lambda detection: (-detection.chance, detection.first)):
+        for index, earlier in enumerate(merged):
+            if (
+                earlier.chance == detection.chance
+                and detection.first <= earlier.last + 2
+                and earlier.box.iou(detection.box) >= _SAME_PLACE_IOU
+            ):
+                merged[index] = earlier._replace(
+                    box=enclose_boxes([earlier.box, detection.box]), last=max(earlier.last, detection.last)
+                )
                 break
         else:
-            joined.append(mark)
-    return joined
+            merged.append(detection)
+    return merged
 
 
-def _grow(box: Box, px: float) -> Box:
-    return Box(box.x0 - px, box.y0 - px, box.x1 + px, box.y1 + px)
+def _grow_box(box: Box, margin_px: float) -> Box:
+    """Return ``box`` extended by ``margin_px`` on every side."""
+    return Box(box.x0 - margin_px, box.y0 - margin_px, box.x1 + margin_px, box.y1 + margin_px)

@@ -1,4 +1,12 @@
-"""Finds the camera's own picture where an editor has put it between blurred filler, or into an inset."""
+"""Find the region that the camera filmed, where an editor has placed it between blurred filler or in an inset.
+
+*Filler* is the blurred image that pads a video to another aspect ratio, and a *seam* is the straight edge where it
+meets the real image. An *inset* is a picture-in-picture. A *panel* is one rectangle of a split screen, or the whole
+content if there is no split.
+
+The search uses the static edges that :class:`InsetFinder` has collected in downscaled frames. Rectangles and face boxes
+in that image are ordered left, right, top, bottom.
+"""
 
 import itertools
 from collections.abc import Iterable
@@ -9,119 +17,210 @@ import scipy
 from faceloom.curation._overlays.insets import InsetFinder, _detect_edges, _find_candidate_lines
 from faceloom.landmarks.landmarker import Box, Region
 
-_RIM = 2  # lines of the shrunk picture that a border smears
-_MARGIN = 0.03  # of the picture: a line that is nearer to its edge is its own
-_SEAM = 0.3  # share of a filler's seam that must be visible; the filler has the picture's colours
-_BLURRED = 0.15  # the filler's share of edges, as a multiple of the picture's
-_CLOSED, _CORNER = 0.7, 0.8  # visible share of each side of an inset that has all four, and of one in a corner
-_FLAT, _FLAT_SHARE = 2, 0.7  # levels, and the share of the ground beside an inset that is within these
+_SMEAR_PX = 2
+"""The number of rows or columns of the downscaled image over which a border is smeared."""
+_MARGIN = 0.03
+"""A line that is nearer to the image's edge than this fraction of its size is taken for that edge itself."""
+_MIN_SEAM_FRACTION = 0.3
+"""The fraction of a filler's seam that must be visible. It is low because the filler has the image's own colours."""
+_MAX_FILLER_DETAIL = 0.15
+"""The largest density of edges in filler, as a multiple of the density in the real image."""
+_MIN_CLOSED_SUPPORT = 0.7
+"""The fraction of each side that must be visible for an inset that has all four sides."""
+_MIN_CORNER_SUPPORT = 0.8
+"""The fraction of each side that must be visible for an inset that has fewer sides, such as one in a corner."""
+_FLAT_LEVELS = 2
+"""How far the grey values of a flat background may be from their median."""
+_MIN_FLAT_FRACTION = 0.7
+"""The fraction of the background beside an inset that must be flat."""
 
 Bounds = tuple[int, int, int, int]
-"""Left, right, top and bottom in px of the shrunk picture."""
+"""Left, right, top and bottom, in px of the downscaled image."""
 
 
 def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Region) -> Region:
-    """The part of ``panel`` that the camera of ``face`` has filmed, in the picture ``content``. All are in source px."""
+    """Return the part of ``panel`` that the camera has filmed, without filler or the surroundings of an inset.
+
+    If nothing is found, the result is the whole panel. All boxes and regions are in source px.
+
+    Args:
+        edges: Holds the static edges of the shot.
+        face: The face whose camera image is wanted.
+        panel: The panel that contains the face.
+        content: The frame without its bars.
+    """
     if edges._across is None or edges._along is None or edges._grey is None:
         return panel
-    whole, frame = (np.array([x, x + width, y, y + height]) for x, y, width, height in (panel, content))
-    most = np.repeat(edges._grey.shape[::-1], 2)
-    start, outer = (np.minimum(np.round(each * edges._scale), most).astype(int) for each in (whole, frame))
-    own = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
+
+    # Convert everything to the downscaled image.
+    source_panel, source_content = (np.array([x, x + width, y, y + height]) for x, y, width, height in (panel, content))
+    max_bounds = np.repeat(edges._grey.shape[::-1], 2)
+    panel_bounds, content_bounds = (
+        np.minimum(np.round(source_bounds * edges._scale), max_bounds).astype(int)
+        for source_bounds in (source_panel, source_content)
+    )
+    face_bounds = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
     columns = edges._find_static_edges(edges._across, 1)
     rows = edges._find_static_edges(edges._along, 0).T
-    detail = (edges._across + edges._along) / edges._looks
-    left, right, top, bottom = outer.tolist()  # the panel may end at some of the seams
-    left, right = _between_filler(columns[top:bottom], detail[top:bottom], left, right, own[:2])
-    top, bottom = _between_filler(rows[left:right], detail.T[left:right], top, bottom, own[2:])
-    within = _clipped((left, right, top, bottom), start)
-    bounds = _inset(columns, rows, edges._grey, within, own)
-    if bounds == within and edges._first is not None:
-        bounds = _clipped(_moving_inset((edges._first, edges._grey), tuple(outer.tolist()), own), np.array(within))
-    if bounds == tuple(start):
+    edge_density = (edges._across + edges._along) / edges._looks
+
+    left, right, top, bottom = content_bounds.tolist()  # Search all content, because the panel may end at a seam.
+    left, right = _trim_filler(columns[top:bottom], edge_density[top:bottom], left, right, face_bounds[:2])
+    top, bottom = _trim_filler(rows[left:right], edge_density.T[left:right], top, bottom, face_bounds[2:])
+
+    # Look for a static inset, and then for one that moves.
+    search_bounds = _clip_bounds((left, right, top, bottom), panel_bounds)
+    bounds = _find_inset(columns, rows, edges._grey, search_bounds, face_bounds)
+    if bounds == search_bounds and edges._first is not None:
+        bounds = _clip_bounds(
+            _find_moving_inset((edges._first, edges._grey), tuple(content_bounds.tolist()), face_bounds),
+            np.array(search_bounds),
+        )
+    if bounds == tuple(panel_bounds):
         return panel
-    bounds = _without_bars(edges._grey, bounds, own)
-    x0, x1, y0, y1 = np.where(start == bounds, whole, np.round(np.array(bounds) / edges._scale)).astype(int).tolist()
+
+    # Trim any bars, and convert back to source px. Sides that have not moved keep their exact coordinates.
+    bounds = _trim_black_bars(edges._grey, bounds, face_bounds)
+    x0, x1, y0, y1 = (
+        np.where(panel_bounds == bounds, source_panel, np.round(np.array(bounds) / edges._scale)).astype(int).tolist()
+    )
     return x0, y0, x1 - x0, y1 - y0
 
 
-def _clipped(bounds: Bounds, within: np.ndarray) -> Bounds:
-    left, right, top, bottom = np.clip(bounds, within[[0, 0, 2, 2]], within[[1, 1, 3, 3]]).tolist()
+def _clip_bounds(bounds: Bounds, limits: np.ndarray) -> Bounds:
+    """Return ``bounds`` clipped to the rectangle ``limits``. Both are ordered left, right, top, bottom."""
+    left, right, top, bottom = np.clip(bounds, limits[[0, 0, 2, 2]], limits[[1, 1, 3, 3]]).tolist()
     return left, right, top, bottom
 
 
-def _between_filler(lines: np.ndarray, detail: np.ndarray, low: int, high: int, face: np.ndarray) -> tuple[int, int]:
-    """The columns between two seams that are equally far from ``low`` and ``high``, and have only blur outside."""
-    seen = lines.mean(axis=0)
-    sharp = detail.mean(axis=0)
-    best = 0.0
-    found = (low, high)
-    for depth in range(max(2 * _RIM, round(_MARGIN * (high - low))), min(face[0] - low, high - face[1]) - _RIM):
-        first = low + depth
-        end = high - depth
-        outside = max(sharp[low : first - _RIM].mean(), sharp[end + _RIM : high].mean())
-        support = min(seen[first], seen[end])
-        if support >= max(best, _SEAM) and outside <= _BLURRED * sharp[first + _RIM : end - _RIM].mean():
-            best = support
-            found = (first + _RIM, end - _RIM)
-    return found
+def _trim_filler(
+    lines: np.ndarray, edge_density: np.ndarray, start: int, stop: int, face_span: np.ndarray
+) -> tuple[int, int]:
+    """Find two symmetric seams that have only blur outside them, and return the range of columns between them.
+
+    If there are none, the range ``(start, stop)`` is returned unchanged. Pass transposed arrays to search rows.
+
+    Args:
+        lines: A 0/1 mask of the static vertical edges.
+        edge_density: The mean number of edges per frame at each pixel.
+        start: The first column to consider.
+        stop: The end of the columns to consider.
+        face_span: The left and right side of the face, which must lie between the seams.
+    """
+    visible_fractions = lines.mean(axis=0)
+    column_density = edge_density.mean(axis=0)
+    best_support = 0.0
+    best_span = (start, stop)
+    for depth in range(
+        max(2 * _SMEAR_PX, round(_MARGIN * (stop - start))), min(face_span[0] - start, stop - face_span[1]) - _SMEAR_PX
+    ):
+        first_seam = start + depth
+        second_seam = stop - depth
+        outside_density = max(
+            column_density[start : first_seam - _SMEAR_PX].mean(), column_density[second_seam + _SMEAR_PX : stop].mean()
+        )
+        support = min(visible_fractions[first_seam], visible_fractions[second_seam])
+        if (
+            support >= max(best_support, _MIN_SEAM_FRACTION)
+            and outside_density
+            <= _MAX_FILLER_DETAIL * column_density[first_seam + _SMEAR_PX : second_seam - _SMEAR_PX].mean()
+        ):
+            best_support = support
+            best_span = (first_seam + _SMEAR_PX, second_seam - _SMEAR_PX)
+    return best_span
 
 
-def _moving_inset(ends: Iterable[np.ndarray], within: Bounds, face: np.ndarray) -> Bounds:
-    """What is inside a rectangle around ``face`` in both grey ``ends`` of a shot; else ``within``."""
-    found = []
-    for grey in ends:
+def _find_moving_inset(end_frames: Iterable[np.ndarray], search_bounds: Bounds, face: np.ndarray) -> Bounds:
+    """Return the area that lies inside an inset around ``face`` in both the first and the last grey frame of a shot.
+
+    If either frame has no inset, return ``search_bounds``.
+    """
+    insets = []
+    for grey in end_frames:
         columns, rows = (scipy.ndimage.maximum_filter1d(_detect_edges(grey, axis), 3, axis) for axis in (1, 0))
-        found.append(_inset(columns, rows.T, None, within, face))
-        if found[-1] == within:
-            return within
-    lefts, rights, tops, bottoms = zip(*found, strict=True)
-    return max(lefts) + _RIM, min(rights) - _RIM, max(tops) + _RIM, min(bottoms) - _RIM
+        insets.append(_find_inset(columns, rows.T, None, search_bounds, face))
+        if insets[-1] == search_bounds:
+            return search_bounds
+    lefts, rights, tops, bottoms = zip(*insets, strict=True)
+    return max(lefts) + _SMEAR_PX, min(rights) - _SMEAR_PX, max(tops) + _SMEAR_PX, min(bottoms) - _SMEAR_PX
 
 
-def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray | None, within: Bounds, face: np.ndarray) -> Bounds:
-    """The smallest rectangle around ``face`` with four visible sides, or a corner on flat ``grey``; else ``within``."""
-    left, right, top, bottom = within
-    beside, above = (max(2 * _RIM + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
-    sides = (
-        [left, *_find_candidate_lines(columns, range(left + beside, min(face[0], right)), face[2], face[3])],
-        [right, *_find_candidate_lines(columns, range(max(face[1], left), right - beside), face[2], face[3])],
-        [top, *_find_candidate_lines(rows, range(top + above, min(face[2], bottom)), face[0], face[1])],
-        [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - above), face[0], face[1])],
+def _find_inset(
+    columns: np.ndarray, rows: np.ndarray, grey: np.ndarray | None, search_bounds: Bounds, face: np.ndarray
+) -> Bounds:
+    """Return the smallest inset around ``face``, or ``search_bounds`` if there is none.
+
+    An inset has four visible sides. It may also share some sides with the search area, as in a corner, if the
+    background beyond its other sides is flat.
+
+    Args:
+        columns: A 0/1 mask of the vertical edges, ``[h, w]``.
+        rows: A 0/1 mask of the horizontal edges, transposed to ``[w, h]``.
+        grey: The image in which the background is checked. With None, only insets with four visible sides are found.
+        search_bounds: The area to search.
+        face: The face's left, right, top and bottom.
+    """
+    left, right, top, bottom = search_bounds
+    margin_x, margin_y = (max(2 * _SMEAR_PX + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
+    candidates_by_side = (
+        [left, *_find_candidate_lines(columns, range(left + margin_x, min(face[0], right)), face[2], face[3])],
+        [right, *_find_candidate_lines(columns, range(max(face[1], left), right - margin_x), face[2], face[3])],
+        [top, *_find_candidate_lines(rows, range(top + margin_y, min(face[2], bottom)), face[0], face[1])],
+        [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - margin_y), face[0], face[1])],
     )
-    seen_x, seen_y = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))
-    found = [within]
-    for a, b, c, d in itertools.product(*sides):
-        upright = [x for x in (a, b) if x not in (left, right)]
-        level = [y for y in (c, d) if y not in (top, bottom)]
-        if not (upright and level):
+    column_sums, row_sums = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))
+
+    insets = [search_bounds]
+    for x0, x1, y0, y1 in itertools.product(*candidates_by_side):
+        vertical_sides = [x for x in (x0, x1) if x not in (left, right)]
+        horizontal_sides = [y for y in (y0, y1) if y not in (top, bottom)]
+        if not (vertical_sides and horizontal_sides):
             continue
-        shares = [(seen_x[d, x] - seen_x[c, x]) / (d - c) for x in upright]
-        shares += [(seen_y[b, y] - seen_y[a, y]) / (b - a) for y in level]
-        closed = len(shares) == 4
-        if min(shares) < (_CLOSED if closed else _CORNER):
+        visible_fractions = [(column_sums[y1, x] - column_sums[y0, x]) / (y1 - y0) for x in vertical_sides]
+        visible_fractions += [(row_sums[x1, y] - row_sums[x0, y]) / (x1 - x0) for y in horizontal_sides]
+        is_closed = len(visible_fractions) == 4
+        if min(visible_fractions) < (_MIN_CLOSED_SUPPORT if is_closed else _MIN_CORNER_SUPPORT):
             continue
-        if closed or (grey is not None and _is_on_flat_ground(grey, (a, b, c, d), upright, level)):
-            found.append(
-                (a + _RIM * (a != left), b - _RIM * (b != right), c + _RIM * (c != top), d - _RIM * (d != bottom))
+        if is_closed or (
+            grey is not None and _has_flat_background(grey, (x0, x1, y0, y1), vertical_sides, horizontal_sides)
+        ):
+            insets.append(
+                (
+                    x0 + _SMEAR_PX * (x0 != left),
+                    x1 - _SMEAR_PX * (x1 != right),
+                    y0 + _SMEAR_PX * (y0 != top),
+                    y1 - _SMEAR_PX * (y1 != bottom),
+                )
             )
-    return min(found, key=lambda each: (each[1] - each[0]) * (each[3] - each[2]))
+    return min(insets, key=lambda bounds: (bounds[1] - bounds[0]) * (bounds[3] - bounds[2]))
 
 
-def _without_bars(grey: np.ndarray, bounds: Bounds, face: np.ndarray) -> Bounds:
-    """The picture may have had black bars before it was put there."""
+def _trim_black_bars(grey: np.ndarray, bounds: Bounds, face: np.ndarray) -> Bounds:
+    """Return ``bounds`` without the black bars that the image may have had before it was placed there.
+
+    A bar that would reach the face is not removed.
+    """
     left, right, top, bottom = bounds
-    black = grey[top:bottom, left:right] <= 4 * _FLAT
-    lines = [np.asarray(black.all(axis=axis)) for axis in (0, 1)]
-    bars = [int(np.cumprod(each[::way]).sum()) for each in lines for way in (1, -1)]
-    room = face[0] - left, right - face[1], face[2] - top, bottom - face[3]
-    a, b, c, d = (bar + 1 if 0 < bar < most else 0 for bar, most in zip(bars, room, strict=True))
-    return left + a, right - b, top + c, bottom - d
+    is_black = grey[top:bottom, left:right] <= 4 * _FLAT_LEVELS
+    black_lines = [np.asarray(is_black.all(axis=axis)) for axis in (0, 1)]
+    bar_widths = [int(np.cumprod(is_black_line[::step]).sum()) for is_black_line in black_lines for step in (1, -1)]
+    face_distances = face[0] - left, right - face[1], face[2] - top, bottom - face[3]
+    trim_left, trim_right, trim_top, trim_bottom = (
+        bar_width + 1 if 0 < bar_width < face_distance else 0
+        for bar_width, face_distance in zip(bar_widths, face_distances, strict=True)
+    )
+    return left + trim_left, right - trim_right, top + trim_top, bottom - trim_bottom
 
 
-def _is_on_flat_ground(grey: np.ndarray, bounds: Bounds, upright: list[int], level: list[int]) -> bool:
-    """Whether it is flat beyond these sides of ``bounds``. Else they are those of a door, or a board behind the person."""
+def _has_flat_background(
+    grey: np.ndarray, bounds: Bounds, vertical_sides: list[int], horizontal_sides: list[int]
+) -> bool:
+    """Return whether the image is flat just outside the given sides of ``bounds``.
+
+    If it is not, the sides probably belong to a door, or to a board behind the person. ``vertical_sides`` lists x
+    coordinates, and ``horizontal_sides`` lists y coordinates.
+    """
     left, right, top, bottom = bounds
-    lines = [grey[top:bottom, x + 2 * _RIM * (1 if x == right else -1)] for x in upright]
-    lines += [grey[y + 2 * _RIM * (1 if y == bottom else -1), left:right] for y in level]
-    return all(np.mean(np.abs(line - np.median(line)) <= _FLAT) >= _FLAT_SHARE for line in lines)
+    lines = [grey[top:bottom, x + 2 * _SMEAR_PX * (1 if x == right else -1)] for x in vertical_sides]
+    lines += [grey[y + 2 * _SMEAR_PX * (1 if y == bottom else -1), left:right] for y in horizontal_sides]
+    return all(np.mean(np.abs(line - np.median(line)) <= _FLAT_LEVELS) >= _MIN_FLAT_FRACTION for line in lines)

@@ -1,4 +1,8 @@
-"""Finds a person's panel in a split screen or a video call, by straight edges that stand still."""
+"""Find a person's *panel*, their rectangle in a split screen or a video call.
+
+Panels are separated by *seams*: straight edges that stay in place over a shot, which :class:`InsetFinder` collects in
+downscaled frames. In this module, axis 0 is x (vertical seams) and axis 1 is y (horizontal seams).
+"""
 
 from collections.abc import Sequence
 
@@ -7,69 +11,108 @@ import numpy as np
 from faceloom.curation._overlays.insets import _MIN_EDGE_FRAME_FRACTION, InsetFinder
 from faceloom.landmarks.landmarker import Box, Region
 
-# Shares of a line's length along which it must be visible to be a seam. Between two faces one is likely.
-# Elsewhere, a door frame or a shelf must not cut the picture.
-_BETWEEN = 0.45
-_ELSEWHERE = 0.85
-_NEAR = 12
-"""Between faces that are more than so many of their sizes apart, as on a stage, a seam is likely only in the middle half."""
-_GUTTER = 0.03
-"""Widest border between two panels, as a share of the frame's width. Its near edge may be faint."""
-_FLAT = 1.5  # largest deviation along a line of a border, in levels
-_RIM = 2  # lines of the shrunk picture that a seam smears
+_MIN_LIKELY_SUPPORT = 0.45
+"""The fraction of a line that must be visible for it to be a seam where one is likely, such as between two faces."""
+_MIN_SUPPORT = 0.85
+"""The fraction of a line that must be visible elsewhere. It is high so that a door frame or a shelf does not cut the
+image.
+"""
+_MAX_NEAR_DISTANCE = 12
+"""Between faces that are more than this many face sizes apart, as on a stage, a seam is likely only in the middle half."""
+_MAX_GUTTER_FRACTION = 0.03
+"""The widest border between two panels, as a fraction of the frame's width. Its near edge may be faint."""
+_MAX_GUTTER_STD = 1.5
+"""The largest standard deviation along a row or column of a border, in grey levels."""
+_SMEAR_PX = 2
+"""The number of rows or columns of the downscaled image over which a seam is smeared."""
 
 
-def find_panel(edges: InsetFinder, face: Box, others: Sequence[Box], content: Region) -> Region:
-    """The part of ``content`` around ``face`` that no seam crosses. ``others`` are the other faces. All are in source px.
+def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], content: Region) -> Region:
+    """Return the part of ``content`` around ``face`` that no seam crosses.
 
-    The picture is cut along the clearest seam, then the remaining part, until there is none.
+    The region is cut along the clearest seam, and the part with the face is cut again, until no seam is left. All boxes
+    and regions are in source px.
+
+    Args:
+        edges: Holds the static edges of the shot.
+        face: The face whose panel is wanted.
+        other_faces: The other faces. A seam is likely between them and this face.
+        content: The frame without its bars.
     """
     if edges._across is None or edges._along is None or edges._grey is None:
         return content
     scale = edges._scale
-    # Row i of each says where line i is visible: columns first, then rows.
-    lines = [(steps >= _MIN_EDGE_FRAME_FRACTION * edges._looks) for steps in (edges._across.T, edges._along)]
-    lines = [seen | np.roll(seen, 1, axis=0) for seen in lines]
-    own = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * scale
-    centres = np.array([box.centre for box in others]).reshape(-1, 2) * scale
-    whole = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
-    start = np.round(whole * scale).astype(int)
-    bounds = start.copy()
-    first = np.full((2, 2), np.nan)
-    while seam := _clearest(lines, bounds, first, own, centres):
-        axis, at = seam
-        side = int(at > own[axis].mean())
-        first[axis, side] = np.nan_to_num(first[axis, side], nan=at)
-        # Beside a dark panel, only the far edge of a black border is seen.
-        across = (edges._grey.T if axis == 0 else edges._grey)[:, slice(*bounds[1 - axis])]
-        inwards = across[at - _RIM - 1 :: -1] if side else across[at + _RIM - 1 :]
-        border = int(np.cumprod(inwards[: int(_GUTTER * len(lines[0]))].std(axis=1) < _FLAT).sum())
-        border = min(border, int(np.abs(own[axis] - at).min()) - _RIM - 1)
-        bounds[axis, side] = at - _RIM - 1 - border if side else at + _RIM + border
-    (x0, x1), (y0, y1) = np.where(bounds == start, whole, np.round(bounds / scale)).astype(int).tolist()
+    # Build one mask for columns and one for rows. Row i of a mask says where along line i a static edge is visible.
+    lines = [
+        (edge_counts >= _MIN_EDGE_FRAME_FRACTION * edges._looks) for edge_counts in (edges._across.T, edges._along)
+    ]
+    lines = [is_visible | np.roll(is_visible, 1, axis=0) for is_visible in lines]
+    face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * scale
+    other_centres = np.array([box.centre for box in other_faces]).reshape(-1, 2) * scale
+    source_bounds = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
+    initial_bounds = np.round(source_bounds * scale).astype(int)
+    bounds = initial_bounds.copy()
+    first_cuts = np.full((2, 2), np.nan)
+
+    while seam := _find_clearest_seam(lines, bounds, first_cuts, face_bounds, other_centres):
+        axis, position = seam
+        side = int(position > face_bounds[axis].mean())
+        first_cuts[axis, side] = np.nan_to_num(first_cuts[axis, side], nan=position)
+        # Beside a dark panel, only the far edge of a black border is visible. Also cut off the flat lines on the face's
+        # side of the seam.
+        grey_lines = (edges._grey.T if axis == 0 else edges._grey)[:, slice(*bounds[1 - axis])]
+        inner_lines = grey_lines[position - _SMEAR_PX - 1 :: -1] if side else grey_lines[position + _SMEAR_PX - 1 :]
+        border_width = int(
+            np.cumprod(inner_lines[: int(_MAX_GUTTER_FRACTION * len(lines[0]))].std(axis=1) < _MAX_GUTTER_STD).sum()
+        )
+        border_width = min(border_width, int(np.abs(face_bounds[axis] - position).min()) - _SMEAR_PX - 1)
+        bounds[axis, side] = position - _SMEAR_PX - 1 - border_width if side else position + _SMEAR_PX + border_width
+
+    (x0, x1), (y0, y1) = (
+        np.where(bounds == initial_bounds, source_bounds, np.round(bounds / scale)).astype(int).tolist()
+    )
     return x0, y0, x1 - x0, y1 - y0
 
 
-def _clearest(
-    lines: list[np.ndarray], bounds: np.ndarray, first: np.ndarray, own: np.ndarray, centres: np.ndarray
+def _find_clearest_seam(
+    lines: list[np.ndarray],
+    bounds: np.ndarray,
+    first_cuts: np.ndarray,
+    face_bounds: np.ndarray,
+    other_centres: np.ndarray,
 ) -> tuple[int, int] | None:
-    """Axis and position of the clearest seam within ``bounds[2, 2]``. ``first`` has the first cut on each side, or NaN."""
-    inside = centres[((bounds[:, 0] < centres) & (centres < bounds[:, 1])).all(axis=1)]
-    gutter = _GUTTER * len(lines[0])
-    found = []
+    """Return the axis and position of the most visible seam that misses the face, or None if there is none.
+
+    Args:
+        lines: For each axis, a mask whose row i says where line i has a static edge.
+        bounds: The area to search, ``[2, 2]``: the start and stop on each axis.
+        first_cuts: The position of the first seam that was found on each side, ``[2, 2]``, or NaN.
+        face_bounds: The face's start and stop on each axis, ``[2, 2]``.
+        other_centres: The centres of the other faces, ``[K, 2]``.
+    """
+    inside_centres = other_centres[((bounds[:, 0] < other_centres) & (other_centres < bounds[:, 1])).all(axis=1)]
+    max_gutter_px = _MAX_GUTTER_FRACTION * len(lines[0])
+    best_seams = []
     for axis in (0, 1):
-        at = np.arange(bounds[axis, 0] + _RIM, min(bounds[axis, 1] - _RIM, len(lines[axis])))
-        at = at[(at < own[axis, 0] - _RIM) | (at > own[axis, 1] + _RIM + 1)]
-        if not len(at):
+        positions = np.arange(bounds[axis, 0] + _SMEAR_PX, min(bounds[axis, 1] - _SMEAR_PX, len(lines[axis])))
+        positions = positions[
+            (positions < face_bounds[axis, 0] - _SMEAR_PX) | (positions > face_bounds[axis, 1] + _SMEAR_PX + 1)
+        ]
+        if not len(positions):
             continue
-        support = lines[axis][at, slice(*bounds[1 - axis])].mean(axis=1)
-        ahead = at[:, None] - own[axis].mean()
-        apart = inside[:, axis] - own[axis].mean()
-        reach = np.where(np.abs(apart) > _NEAR * np.ptp(own[axis]), 0.25, 0.5) * np.abs(apart)
-        likely = (np.abs(ahead - apart / 2) < reach).any(axis=1)
-        for cut in first[axis]:
-            likely |= np.abs(at - cut) <= gutter
-        support[support < np.where(likely, _BETWEEN, _ELSEWHERE)] = 0
-        found.append((float(support.max()), axis, int(at[support.argmax()])))
-    support_, axis, position = max(found, default=(0.0, 0, 0))
-    return (axis, position) if support_ else None
+        support = lines[axis][positions, slice(*bounds[1 - axis])].mean(axis=1)
+
+        # A seam is likely between the face and another face, and next to an earlier cut, where it may be the other edge
+        # of a border.
+        line_offsets = positions[:, None] - face_bounds[axis].mean()
+        face_offsets = inside_centres[:, axis] - face_bounds[axis].mean()
+        tolerances = np.where(
+            np.abs(face_offsets) > _MAX_NEAR_DISTANCE * np.ptp(face_bounds[axis]), 0.25, 0.5
+        ) * np.abs(face_offsets)
+        is_likely = (np.abs(line_offsets - face_offsets / 2) < tolerances).any(axis=1)
+        for cut in first_cuts[axis]:
+            is_likely |= np.abs(positions - cut) <= max_gutter_px
+        support[support < np.where(is_likely, _MIN_LIKELY_SUPPORT, _MIN_SUPPORT)] = 0
+        best_seams.append((float(support.max()), axis, int(positions[support.argmax()])))
+    best_support, axis, position = max(best_seams, default=(0.0, 0, 0))
+    return (axis, position) if best_support else None

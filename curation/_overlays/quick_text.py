@@ -1,6 +1,9 @@
-"""PP-OCRv4's detector of text in LiteRT, with the weights of its ONNX file.
+"""Run PP-OCRv4's text detector in LiteRT, with the weights from its ONNX file.
 
-The file spells out each scale, shift and activation, and OpenCV spends most of its time on these. Here they are folded.
+The ONNX graph has a separate node for each scale, shift and activation, and OpenCV spends most of its time on these.
+This module reads only the convolutions, folds the scales and shifts into their weights, and rebuilds the known
+architecture as a LiteRT model for each input size. That architecture is a backbone of four stages, a feature pyramid,
+and a head that upsamples to a probability for each pixel.
 """
 
 from collections import defaultdict
@@ -18,16 +21,23 @@ from faceloom.curation._networks.litert_graph import GraphTensor, LiteRtGraph
 from faceloom.landmarks._packed import load_generated_model
 from faceloom.landmarks.geometry import _iter_protobuf_fields
 
-_STAGES = (range(3), range(3, 5), range(5, 10), range(10, 14))  # the blocks up to strides 4, 8, 16 and 32
-_GATED = (10, 11)
-_KEPT_SIZES = 5  # two each for wide and upright videos, and one for watermarks
+_STAGES = (range(3), range(3, 5), range(5, 10), range(10, 14))
+"""The backbone's blocks in each stage. The stages end at the strides 4, 8, 16 and 32."""
+_GATED_BLOCKS = (10, 11)
+"""The backbone's blocks that have a squeeze-and-excitation gate."""
+_MAX_CACHED_SIZES = 5
+"""The number of input sizes whose models stay loaded: two each for wide and upright videos, and one for watermarks."""
 
 
 @dataclass
-class _Layer:
-    """A convolution with ``weight[outputs, side, side, inputs]``.
+class _ConvLayer:
+    """A convolution, optionally followed by a hard swish and then a scale and a shift.
 
-    If it has a scale and a shift for ``after`` it, a hard swish comes in between.
+    Attributes:
+        weight: The kernel, ``[outputs, side, side, inputs]``.
+        bias: The bias, ``[outputs]``.
+        stride: The stride in both directions.
+        after: The scale and the shift that follow the hard swish, ``[2]``, or None if there is no hard swish.
     """
 
     weight: np.ndarray
@@ -36,7 +46,10 @@ class _Layer:
     after: np.ndarray | None = None
 
     def fold(self, scale: np.ndarray, shift: np.ndarray) -> None:
-        """Scale and shift the output, by one number or by one for each channel."""
+        """Fold a scale and a shift of the layer's output into the layer.
+
+        Each is one number, or one per channel if the layer has no hard swish.
+        """
         if self.after is not None:
             self.after = self.after * scale + np.pad(shift, (1, 0))
             return
@@ -45,145 +58,182 @@ class _Layer:
 
 
 class LiteRtTextDetector:
-    """The network in ``detector``, which must be the pinned file."""
+    """PP-OCRv4's text detector, run in LiteRT.
+
+    The architecture is hard-coded, so ``detector`` must be exactly the ONNX file that Faceloom pins.
+    """
 
     def __init__(self, detector: Path) -> None:
         layers = _read_layers(detector)
-        files = detector, __file__, litert_graph.__file__
-        self._load = lru_cache(_KEPT_SIZES)(
-            lambda shape: load_generated_model(_Writer(layers, shape).write, files, shape)
+        cache_key_files = detector, __file__, litert_graph.__file__
+        self._load = lru_cache(_MAX_CACHED_SIZES)(
+            lambda shape: load_generated_model(_ModelWriter(layers, shape).write, cache_key_files, shape)
         )
 
     def __call__(self, blob: np.ndarray) -> np.ndarray:
-        """The probability of text ``[1, 1, H, W]`` in ``blob[1, 3, H, W]``; both float32."""
+        """Return the probability of text, float32 ``[1, 1, H, W]``, for the float32 image ``blob[1, 3, H, W]``."""
         return self._load(blob.shape)(blob[0])[0].transpose(0, 3, 1, 2)
 
 
-class _Writer:
-    """Joins the ``layers`` into a model for blobs of this ``shape``. Its other values are ``[1, H, W, C]``."""
+class _ModelWriter:
+    """Builds the LiteRT model for inputs of one ``shape``, consuming the ``layers`` in the order of the ONNX file.
 
-    def __init__(self, layers: Sequence[_Layer], shape: tuple[int, ...]) -> None:
+    The input is ``[1, 3, H, W]``, and the feature maps are ``[1, H, W, C]``.
+    """
+
+    def __init__(self, layers: Sequence[_ConvLayer], shape: tuple[int, ...]) -> None:
         self._layers = iter(layers)
         self._graph = LiteRtGraph(shape)
-        self._owed: dict[GraphTensor, Sequence[float]] = {}  # the scale and shift that the next layer folds in
+        self._pending_affine: dict[GraphTensor, Sequence[float]] = {}
+        """The scale and shift that still have to be applied to a tensor. The next layer folds them into its weights."""
 
     def write(self) -> bytes:
-        """The ``.tflite`` file."""
+        """Build the model, and return it as a ``.tflite`` file."""
         blob = self._graph.input
         stages = []
         x = self._convolve(self._graph.apply("TRANSPOSE", [blob, [0, 2, 3, 1]], (1, *blob.shape[2:], 3)))
         for blocks in _STAGES:
             for block in blocks:
                 x = self._convolve(x)
-                x = self._convolve(self._weigh_channels(x, 1 / 6, 0) if block in _GATED else x)
+                x = self._convolve(self._apply_channel_gate(x, 1 / 6, 0) if block in _GATED_BLOCKS else x)
             stages.append(x)
+
+        # Build the feature pyramid, from the coarsest level to the finest.
         stages = [self._convolve(x) for x in stages]
         pyramid = [self._refine(x) for x in reversed(stages)]
         for level in (1, 2, 3):
-            pyramid[level] = self._add_enlarged(pyramid[level], pyramid[level - 1])
-        return self._graph.pack(self._finish(self._merge([self._refine(x) for x in pyramid])))
+            pyramid[level] = self._add_upsampled(pyramid[level], pyramid[level - 1])
+        return self._graph.pack(self._apply_head(self._merge_pyramid([self._refine(x) for x in pyramid])))
 
-    def _convolve(self, x: GraphTensor, layer: _Layer | None = None) -> GraphTensor:
-        """With the next layer, unless one is given."""
+    def _convolve(self, x: GraphTensor, layer: _ConvLayer | None = None) -> GraphTensor:
+        """Apply ``layer``, or by default the file's next layer, folding in any scale and shift pending on ``x``."""
         layer = layer or next(self._layers)
-        (outputs, side, _, inputs), (_, height, width, channels), stride = layer.weight.shape, x.shape, layer.stride
-        scale, shift = self._owed.get(x, (1, 0))
-        if side > 1 and shift:  # the padding must stay 0
-            x = self._map("ADD", x, shift / scale)
+        num_outputs, side, _, num_inputs = layer.weight.shape
+        _, height, width, channels = x.shape
+        stride = layer.stride
+        scale, shift = self._pending_affine.get(x, (1, 0))
+        if side > 1 and shift:  # The padding must stay 0, so the shift cannot be folded into the bias.
+            x = self._apply_elementwise("ADD", x, shift / scale)
             shift = 0
-        if stride > 1:  # LiteRT would pad one side more than the other
-            rims = np.outer([0, 1, 1, 0], [side // 2] * 2)
-            x = self._graph.apply("PAD", [x, rims], (1, height + side - 1, width + side - 1, channels))
+        if stride > 1:  # Pad explicitly, because LiteRT would pad one side more than the other.
+            paddings = np.outer([0, 1, 1, 0], [side // 2] * 2)
+            x = self._graph.apply("PAD", [x, paddings], (1, height + side - 1, width + side - 1, channels))
+
         weight = layer.weight * scale
         bias = layer.bias + shift * layer.weight.sum(axis=(1, 2, 3))
-        shape = 1, height // stride, width // stride, outputs
+        shape = 1, height // stride, width // stride, num_outputs
         options = {"padding": Padding.VALID if stride > 1 else Padding.SAME, "strideW": stride, "strideH": stride}
-        if inputs == channels:
+        if num_inputs == channels:
             x = self._graph.apply("CONV_2D", [x, weight, bias], shape, **options)
         else:
             x = self._graph.apply(
                 "DEPTHWISE_CONV_2D", [x, weight.swapaxes(0, 3), bias], shape, depthMultiplier=1, **options
             )
         if layer.after is not None:
-            x = self._map("HARD_SWISH", x)
-            self._owed[x] = layer.after.tolist()
+            x = self._apply_elementwise("HARD_SWISH", x)
+            self._pending_affine[x] = layer.after.tolist()
         return x
 
-    def _spread(self, x: GraphTensor, layer: _Layer) -> GraphTensor:
-        """A transposed convolution."""
+    def _convolve_transposed(self, x: GraphTensor, layer: _ConvLayer) -> GraphTensor:
+        """Apply ``layer`` to ``x`` as a transposed convolution, which enlarges it by the layer's stride."""
         shape = 1, x.shape[1] * layer.stride, x.shape[2] * layer.stride, len(layer.bias)
         options = {"padding": Padding.SAME, "strideW": layer.stride, "strideH": layer.stride}
         return self._graph.apply("TRANSPOSE_CONV", [shape, layer.weight, x, layer.bias], shape, **options)
 
-    def _merge(self, pyramid: Sequence[GraphTensor]) -> GraphTensor:
-        """The 3 × 3 convolution of all levels, each enlarged to the size of the last.
+    def _merge_pyramid(self, pyramid: Sequence[GraphTensor]) -> GraphTensor:
+        """Apply the next 3 × 3 convolution to all pyramid levels, as if they were upsampled to the last level and
+        concatenated.
 
-        Most of its products would repeat, so the small levels are spread instead, with sums of its weights.
+        Most of its products would repeat, so each small level instead goes through a transposed convolution with sums
+        of the weights.
         """
         layer = next(self._layers)
-        *weights, finest = np.split(layer.weight, len(pyramid), axis=3)
-        parts = [self._convolve(pyramid[-1], replace(layer, weight=finest))]
-        for x, weight, times in zip(pyramid[:-1], weights, (8, 4, 2), strict=True):
-            reached = np.array([np.convolve(tap, np.ones(times)) for tap in np.eye(3)[::-1]])
-            summed = np.einsum("oyxi,yv,xu->ovui", weight, reached, reached)
-            parts.append(self._spread(x, _Layer(summed, 0 * layer.bias, times)))
-        return reduce(lambda total, part: self._map("ADD", total, part), parts)
+        *weights, finest_weight = np.split(layer.weight, len(pyramid), axis=3)
+        contributions = [self._convolve(pyramid[-1], replace(layer, weight=finest_weight))]
+        for x, weight, factor in zip(pyramid[:-1], weights, (8, 4, 2), strict=True):
+            tap_coverage = np.array([np.convolve(tap, np.ones(factor)) for tap in np.eye(3)[::-1]])
+            summed_weight = np.einsum("oyxi,yv,xu->ovui", weight, tap_coverage, tap_coverage)
+            contributions.append(self._convolve_transposed(x, _ConvLayer(summed_weight, 0 * layer.bias, factor)))
+        return reduce(lambda total, contribution: self._apply_elementwise("ADD", total, contribution), contributions)
 
-    def _finish(self, x: GraphTensor) -> GraphTensor:
-        """The last two layers each make 2 × 2 px of one. That is much quicker if these are channels until the end."""
-        first, last = self._layers
+    def _apply_head(self, x: GraphTensor) -> GraphTensor:
+        """Apply the last two layers and the sigmoid, which give the probability map at four times the size of ``x``.
+
+        Each layer turns one pixel into 2 × 2. It is much faster to keep these as channels, and rearrange them once at
+        the end.
+        """
+        first_layer, last_layer = self._layers
         _, height, width, channels = x.shape
-        doubling = first.weight.transpose(1, 2, 0, 3).reshape(-1, 1, 1, channels)
-        x = self._convolve(self._map("RELU", x), _Layer(doubling, np.tile(first.bias, 4), 1))
-        doubling = np.einsum("yv,xu,abi->yaxbvui", np.eye(2), np.eye(2), last.weight[0]).reshape(16, 1, 1, -1)
-        x = self._convolve(self._map("RELU", x), _Layer(doubling, np.tile(last.bias, 16), 1))
-        shape = 1, 4 * height, 4 * width, 1
-        return self._graph.apply("DEPTH_TO_SPACE", [self._map("LOGISTIC", x)], shape, blockSize=4)
-
-    def _add_enlarged(self, large: GraphTensor, small: GraphTensor) -> GraphTensor:
-        _, height, width, channels = small.shape
-        blocks = (
-            self._reshape(large, (height, 2, width, 2, channels)),
-            self._reshape(small, (height, 1, width, 1, channels)),
+        pointwise_weight = first_layer.weight.transpose(1, 2, 0, 3).reshape(-1, 1, 1, channels)
+        x = self._convolve(
+            self._apply_elementwise("RELU", x), _ConvLayer(pointwise_weight, np.tile(first_layer.bias, 4), 1)
         )
-        return self._reshape(self._map("ADD", *blocks), large.shape)
+        pointwise_weight = np.einsum("yv,xu,abi->yaxbvui", np.eye(2), np.eye(2), last_layer.weight[0]).reshape(
+            16, 1, 1, -1
+        )
+        x = self._convolve(
+            self._apply_elementwise("RELU", x), _ConvLayer(pointwise_weight, np.tile(last_layer.bias, 16), 1)
+        )
+        shape = 1, 4 * height, 4 * width, 1
+        return self._graph.apply("DEPTH_TO_SPACE", [self._apply_elementwise("LOGISTIC", x)], shape, blockSize=4)
+
+    def _add_upsampled(self, large: GraphTensor, small: GraphTensor) -> GraphTensor:
+        """Return ``large`` plus ``small`` upsampled by 2 with nearest neighbours, which is done by broadcasting."""
+        _, height, width, channels = small.shape
+        large_blocks = self._reshape(large, (height, 2, width, 2, channels))
+        small_blocks = self._reshape(small, (height, 1, width, 1, channels))
+        return self._reshape(self._apply_elementwise("ADD", large_blocks, small_blocks), large.shape)
 
     def _refine(self, x: GraphTensor) -> GraphTensor:
-        return self._weigh_channels(self._convolve(x), 0.2, 1)
+        """Apply the next convolution, followed by a squeeze-and-excitation gate with a residual connection."""
+        return self._apply_channel_gate(self._convolve(x), 0.2, 1)
 
-    def _weigh_channels(self, x: GraphTensor, slope: float, least: float) -> GraphTensor:
-        """Each by a factor from ``least`` to one more."""
-        if owed := self._owed.get(x):
-            x = self._map("ADD", self._map("MUL", x, owed[0]), owed[1])
+    def _apply_channel_gate(self, x: GraphTensor, slope: float, min_factor: float) -> GraphTensor:
+        """Apply a squeeze-and-excitation gate, which consumes the next two layers.
+
+        Each channel is multiplied by ``min_factor`` plus a hard sigmoid with the given ``slope``.
+        """
+        if pending := self._pending_affine.get(x):
+            x = self._apply_elementwise("ADD", self._apply_elementwise("MUL", x, pending[0]), pending[1])
         means = self._graph.apply("MEAN", [x, [1, 2]], (1, 1, 1, x.shape[3]), keepDims=True)
-        excited = self._convolve(self._map("RELU", self._convolve(means)))
-        clipped = self._map("RELU_N1_TO_1", self._map("MUL", excited, 2 * slope))
-        return self._map("MUL", x, self._map("ADD", self._map("MUL", clipped, 0.5), least + 0.5))
+        excited = self._convolve(self._apply_elementwise("RELU", self._convolve(means)))
+        clipped = self._apply_elementwise("RELU_N1_TO_1", self._apply_elementwise("MUL", excited, 2 * slope))
+        return self._apply_elementwise(
+            "MUL", x, self._apply_elementwise("ADD", self._apply_elementwise("MUL", clipped, 0.5), min_factor + 0.5)
+        )
 
-    def _map(self, name: str, x: GraphTensor, *others: GraphTensor | float) -> GraphTensor:
+    def _apply_elementwise(self, name: str, x: GraphTensor, *others: GraphTensor | float) -> GraphTensor:
+        """Apply the LiteRT operator ``name``, whose result has the shape of ``x``."""
         return self._graph.apply(name, [x, *others], x.shape)
 
     def _reshape(self, x: GraphTensor, shape: tuple[int, ...]) -> GraphTensor:
+        """Add an operator that reshapes ``x``."""
         return self._graph.apply("RESHAPE", [x, shape], shape)
 
 
-def _read_layers(file: Path) -> list[_Layer]:
-    """The convolutions in the order of the file. The numbers of the fields are from onnx.proto."""
-    layers: list[_Layer] = []
+def _read_layers(file: Path) -> list[_ConvLayer]:
+    """Read the convolutions of an ONNX file in their order, with the scales and shifts that follow each folded in.
+
+    The protobuf field numbers are from ``onnx.proto``.
+    """
+    layers: list[_ConvLayer] = []
     constants: dict[bytes, np.ndarray] = {}
     one = np.ones(1)
     zero = np.zeros(1)
-    for node in map(_parse, _parse(_parse(file.read_bytes())[7][0])[1]):
-        kind = node[4][0]
-        attributes = {each[1][0]: each for each in map(_parse, node[5])}
-        match kind, [constants[name] for name in node[1] if name in constants]:
+
+    # Field 7 of the model is its graph, whose field 1 holds the nodes. A node has inputs (1), outputs (2), a type (4)
+    # and attributes (5).
+    for node in map(_parse_message, _parse_message(_parse_message(file.read_bytes())[7][0])[1]):
+        op_type = node[4][0]
+        attributes = {attribute[1][0]: attribute for attribute in map(_parse_message, node[5])}
+        match op_type, [constants[name] for name in node[1] if name in constants]:
             case b"Constant", _:
-                tensor = _parse(attributes[b"value"][5][0])
+                tensor = _parse_message(attributes[b"value"][5][0])
                 constants[node[2][0]] = np.frombuffer(b"".join(tensor[9]), "<f4").reshape(tensor[1])
-            case b"Conv" | b"ConvTranspose", [weight, *given]:
-                weight = weight.transpose((0, 2, 3, 1) if kind == b"Conv" else (1, 2, 3, 0))
-                bias = given[0] if given else np.zeros(len(weight))
-                layers.append(_Layer(weight, bias, attributes[b"strides"][8][0]))
+            case b"Conv" | b"ConvTranspose", [weight, *biases]:
+                weight = weight.transpose((0, 2, 3, 1) if op_type == b"Conv" else (1, 2, 3, 0))
+                bias = biases[0] if biases else np.zeros(len(weight))
+                layers.append(_ConvLayer(weight, bias, attributes[b"strides"][8][0]))
             case b"BatchNormalization", [gain, shift, mean, variance]:
                 scale = gain / np.sqrt(variance + 1e-5)
                 layers[-1].fold(scale, shift - mean * scale)
@@ -191,14 +241,15 @@ def _read_layers(file: Path) -> list[_Layer]:
                 layers[-1].fold(scale, zero)
             case b"Add", [shift]:
                 layers[-1].fold(one, shift.flatten())
-            case b"Clip", _:  # of a hard swish, to which the 3 that was just added belongs
+            case b"Clip", _:  # This is part of a hard swish, as is the 3 that was just added.
                 layers[-1].fold(one, -3 * one)
                 layers[-1].after = np.concatenate([one, zero])
     return layers
 
 
-def _parse(message: bytes) -> dict[int, list[Any]]:
+def _parse_message(message: bytes) -> dict[int, list[Any]]:
+    """Parse a protobuf message into lists of values by field number. An absent field gives an empty list."""
     fields = defaultdict(list)
-    for number, value in _iter_protobuf_fields(message):
-        fields[number].append(value)
+    for field_number, value in _iter_protobuf_fields(message):
+        fields[field_number].append(value)
     return fields
