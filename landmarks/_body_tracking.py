@@ -148,9 +148,7 @@ class SkeletonTracker:
         return None
 
     def _find_body(self, frame: ImagePyramid, face: Box) -> BodyLandmarks | None:
-        """Find the body that belongs to ``face``, and remember its square for the next frame. Return None if there is
-        none.
-        """
+        """Return the body that belongs to ``face``, or None, and remember its square for the next frame."""
         square = self._body_square
         body = self._detect_matching_body(frame, square, face) if square else None
         if body is None:

@@ -85,10 +85,10 @@ def smooth_skeleton(
 
 
 def hide_outside_points(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
-    """Return a float32 copy of ``points[T, 62, 3]`` in which points outside an image of ``size`` (width, height) are
-    zero.
+    """Return a float32 copy of ``points[T, 62, 3]`` with the points outside the image set to zero.
 
-    A point that hovers at the edge would flicker, so it stays on the edge until it is clearly outside.
+    ``size`` is the image's width and height. A point that hovers at the edge would flicker, so it stays on the edge
+    until it is clearly outside.
     """
     is_shown = points[..., 2] >= MIN_CONFIDENCE
     return _finalise_points(
@@ -101,8 +101,7 @@ def hide_outside_points(points: np.ndarray, size: tuple[int, int]) -> np.ndarray
 
 
 def _finalise_points(points: np.ndarray, is_shown: np.ndarray, size: tuple[int, int]) -> np.ndarray:
-    """Return a float32 copy of ``points[T, 62, 3]`` that is clamped to the image, and zero where ``is_shown[T, 62]`` is
-    False.
+    """Return a float32 copy of ``points[T, 62, 3]``, clamped to the image and zero where ``is_shown`` is False.
 
     The neck is placed between the shoulders, and is shown only if both of them are.
     """
@@ -139,9 +138,7 @@ def _decide_visibility(is_possible: np.ndarray, is_sure: np.ndarray, observation
 
 
 def _keep_confirmed_runs(is_possible: np.ndarray, is_sure: np.ndarray) -> np.ndarray:
-    """Return a mask of the runs of True in each column of ``is_possible[N, P]`` during which ``is_sure[N, P]`` is ever
-    true.
-    """
+    """Keep the runs of True in each column of ``is_possible[N, P]`` in which ``is_sure[N, P]`` is ever true."""
     is_kept = np.zeros_like(is_possible)
     for index, column in enumerate(is_possible.T):
         for start, stop in find_true_runs(column):

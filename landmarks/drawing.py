@@ -161,9 +161,7 @@ def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -
 
 
 def _draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
-    """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``. With a ``thickness`` of 0, it follows the canvas's
-    height.
-    """
+    """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``. A ``thickness`` of 0 is derived from the height."""
     if style not in STYLES:
         raise ValueError(f"unknown drawing style {style!r}; choose one of {', '.join(STYLES)}")
     num_frames, height, width, _ = canvas.shape

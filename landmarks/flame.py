@@ -135,9 +135,7 @@ class FlameModel:
 
 
 def rotation_matrices(axis_angle: Floats) -> NDArray[np.float64]:
-    """Convert ``axis_angle[..., 3]`` (radians) to matrices ``[..., 3, 3]`` by Rodrigues' formula. It is exact even at
-    angle 0.
-    """
+    """Convert ``axis_angle[..., 3]`` (radians) to matrices ``[..., 3, 3]`` by Rodrigues' formula, exactly even at 0."""
     vector = np.asarray(axis_angle, dtype=np.float64)
     x, y, z = np.moveaxis(vector, -1, 0)
     zero = np.zeros_like(x)
@@ -268,9 +266,7 @@ def _read_eyelid(path: Path) -> NDArray[np.number]:
 
 
 def _read_npz(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
-    """Read the arrays with the given keys from an npz file, skipping absent keys. Raise :class:`UserError` if it is
-    unreadable.
-    """
+    """Read those of ``keys`` that an npz file contains. Raise :class:`UserError` if the file is unreadable."""
     try:
         with np.load(path, allow_pickle=False) as content:
             return {key: content[key] for key in keys if key in content}
@@ -335,9 +331,7 @@ class _FlameUnpickler(pickle.Unpickler):
         self._path = path
 
     def find_class(self, module: str, name: str) -> Callable[..., Any]:
-        """Resolve a name in the pickle to an allowed object or to a stand-in. Raise :class:`UserError` for any other
-        name.
-        """
+        """Resolve a pickled name to an allowed object or a stand-in, and raise :class:`UserError` for any other."""
         module = module.replace("numpy.core.", "numpy._core.")
         if module.partition(".")[0] == "chumpy" or f"{module}.{name}" in _SPARSE_CLASSES:
             return _PickledState

@@ -93,9 +93,7 @@ def pieces(frames: int) -> Iterator[slice]:
 
 
 def _mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:
-    """Return the mean of the mesh's normalised depths ``z[T, 468]`` in each frame, ``[T]``, in the unit of the near
-    plane.
-    """
+    """Return each frame's mean of the mesh's normalised depths ``z[T, 468]``, in the unit of the near plane."""
     return np.asarray(np.multiply(z, 2 * _HALF_HEIGHT * width / height, dtype=np.float64, order="C").mean(axis=1))
 
 

@@ -60,9 +60,7 @@ class HandFinder:
         return [landmarks for presence, landmarks in fitted_hands if presence >= min_presence]
 
     def _fit(self, picture: np.ndarray, palm: np.ndarray) -> tuple[float, np.ndarray]:
-        """Run the landmark model on a detected palm. Return the probability of a hand, and its landmarks ``[21, 2]`` in
-        px.
-        """
+        """Return the probability that a detected palm belongs to a hand, and the hand's landmarks ``[21, 2]`` in px."""
         height = palm[1, 1] - palm[0, 1]
         x, y = palm[_MIDDLE_KNUCKLE] - palm[_WRIST]
         x, y = np.array([x, y]) / max(float(np.hypot(x, y)), 1e-9)

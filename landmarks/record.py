@@ -83,11 +83,10 @@ class LandmarkRecord:
 
 
 def quantise(points: Floats) -> NDArray[np.uint16]:
-    """Encode normalised coordinates as uint16 for storage: ``round((v + 0.5) / 2 · 65535)``, with v clipped to [-0.5,
-    1.5].
+    """Encode normalised coordinates as uint16 for storage.
 
-    The error is at most 1.53e-5 of the frame, or 0.011 px at a width of 720. float16 would take the same space and be
-    about fifteen times coarser.
+    The code is ``round((v + 0.5) / 2 · 65535)``, with v clipped to [-0.5, 1.5]. The error is at most 1.53e-5 of the
+    frame, or 0.011 px at a width of 720. float16 would take the same space and be about fifteen times coarser.
 
     Raises:
         ValueError: For NaN or infinity, which cannot be stored.

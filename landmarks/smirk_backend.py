@@ -153,9 +153,7 @@ def smirk_fingerprint(wanted_by: str) -> str:
 
 
 def head_fingerprint(wanted_by: str) -> str:
-    """Return one hash over the files that :func:`load_smirk_backend` reads. Raise :class:`UserError` if files are
-    missing.
-    """
+    """Return one hash over the files of :func:`load_smirk_backend`. Raise :class:`UserError` if any is missing."""
     return _hash_files(_locate_user_files(_HEAD_FILES, wanted_by))
 
 

@@ -130,9 +130,7 @@ class _Network(nn.Module):
         )
 
     def forward(self, pictures: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-        """Predict the parameters ``[B, 61]`` and the shapes ``[B, 300]`` of ``pictures[B, 3, 224, 224]``, RGB from 0 to
-        1.
-        """
+        """Predict the parameters ``[B, 61]`` and shapes ``[B, 300]`` of ``pictures[B, 3, 224, 224]`` (RGB, 0 to 1)."""
         parameters = torch.cat([self.pose_encoder(pictures), self.expression_encoder(pictures)], dim=1)
         eyelids = parameters[:, EYELIDS]
         jaw = parameters[:, JAW]
@@ -143,9 +141,7 @@ class _Network(nn.Module):
 
 
 def _load_weights(network: nn.Module, checkpoint: Path) -> None:
-    """Load the encoder's weights into ``network``. Raise :class:`UserError` if the checkpoint is unreadable or does not
-    fit.
-    """
+    """Load the encoder's weights into ``network``. Raise :class:`UserError` for an unreadable or wrong checkpoint."""
     try:
         state_dict = load_state_dict(checkpoint)
         weights = {
