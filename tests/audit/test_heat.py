@@ -28,7 +28,9 @@ def test_each_number_stands_beside_the_colour_of_that_flow(monkeypatch):
 def test_sheet_and_review_have_the_legend_of_their_clip(tmp_path):
     fields, video = sample(KEPT), tmp_path / "video.mp4"
     video.write_bytes(fields["video.mp4"])
-    lookup = SimpleNamespace(added_field=lambda _, name: encode_field(name, fields[name]), sample_file=lambda: video)
+    lookup = SimpleNamespace(
+        read_added_field=lambda _, name: encode_field(name, fields[name]), copy_sample_video=lambda: video
+    )
     frame, *_ = overlay_signal(lookup, "flow")[1]
     assert frame.shape == (480, 720, 3)
     for picture in (draw_sheet(fields), frame):

@@ -283,7 +283,9 @@ def test_each_export_is_read_back_with_its_captions(here, target):
             expected[f"{clip}/{clip}.video.mp4"] = prompt
         else:
             here.videos(*(target.file(part, clip) for part in target.parts - TEXTS))
-            cutter = SimpleNamespace(_target=target, _path=lambda part, kept: out / target.file(part, kept.clip_id))
+            cutter = SimpleNamespace(
+                _target=target, _output_path=lambda part, kept: out / target.file(part, kept.clip_id)
+            )
             ClipCutter._write_caption(cutter, SimpleNamespace(clip_id=clip, caption=prompt), {})
             expected[target.file("video", clip)] = prompt
     write_lists(out, target, target.usual_frames, prompts.items())

@@ -35,7 +35,7 @@ def finish(request, transcripts=True):
     update_audit_page(request.dataset, request.audit)
     result = count_yield(request, SimpleNamespace(clips=None)).result
     setup = SimpleNamespace(
-        request=request, config=CONFIG, earlier=(), transcripts=transcripts, prompts=SimpleNamespace(lines=list)
+        request=request, config=CONFIG, earlier=(), transcripts=transcripts, prompts=SimpleNamespace(format_lines=list)
     )
     tried = advice._estimate_gains_cached(request.dataset, [ReselectionQuery(CONFIG)], 1, 300.0, 120.0)
     return (

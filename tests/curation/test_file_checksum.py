@@ -88,7 +88,7 @@ def test_a_file_that_changes_meanwhile_gets_no_verdict(tmp_path, monkeypatch, de
 
         def __init__(self, *_): ...
 
-        def decide(self, *_):
+        def select_windows(self, *_):
             if when == "judged":
                 change(file)
             return passed(candidate(0), candidate(120))

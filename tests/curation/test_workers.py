@@ -54,7 +54,7 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
 
             def __init__(self, *_: object) -> None: ...
 
-            def decide(self, *_: object) -> WindowSelection:
+            def select_windows(self, *_: object) -> WindowSelection:
                 if isinstance(found, Exception):
                     raise found
                 return WindowSelection(OF_CLIP, found) if isinstance(found, Rejected) else found

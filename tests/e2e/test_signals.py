@@ -44,7 +44,7 @@ main()
 PLACES = {
     "curating": ("faceloom.runtime.supervision:Watch", "spent"),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
-    "looking for copies": ("faceloom.building._finishing.update", "find_copies"),
+    "looking for copies": ("faceloom.building._finishing.update", "mark_worse_copies"),
     "exporting": ("faceloom.exports.run", "write_all_lists"),  # the clips are there, but not their lists
 }
 

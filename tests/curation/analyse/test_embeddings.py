@@ -71,7 +71,7 @@ def first(clip, tools):
 
 @pytest.fixture(scope="module")
 def without(clip, tools, first):
-    return decide(clip, tools, settings("people.find=false"), first.analysis())
+    return decide(clip, tools, settings("people.find=false"), first.get_analysis_tables())
 
 
 def test_each_lane_of_the_ledger_has_one_row_that_knows_its_man(first):
@@ -97,20 +97,20 @@ def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, to
     passes, decoded = [], FrameReader._decode_frames
     monkeypatch.setattr(FrameReader, "_decode_frames", lambda *given: passes.append(given) or decoded(*given))
     ended = decide(clip, tools, settings(TOO_SMALL))
-    assert "tracks" not in ended.analysis()
-    assert ended.analysis()["embeddings"] == first.analysis()["embeddings"]
+    assert "tracks" not in ended.get_analysis_tables()
+    assert ended.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
     assert len(passes) == 1
 
 
 def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stills(clip, tools, first):
     now = settings("analysis.skip_hopeless=true", "analysis.compact=true", "export.sizes=[[1600,1600]]")
-    tables = decide(clip, tools, now).analysis()
+    tables = decide(clip, tools, now).get_analysis_tables()
     assert "tracks" not in tables
-    assert tables["embeddings"] == first.analysis()["embeddings"]
+    assert tables["embeddings"] == first.get_analysis_tables()["embeddings"]
     finder, lanes = StillCandidateFinder(None, now, tools.canonical), tables["embeddings"].to_pylist()
     skipped, followed = (
         [(frame.time_s, frame.statistics) for frame in finder._in_clip(clip.clip_id, each, lanes)]
-        for each in (tables, first.analysis())
+        for each in (tables, first.get_analysis_tables())
     )
     assert skipped == followed != []
 
@@ -118,7 +118,7 @@ def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stil
 def test_a_photo_skips_the_lanes_of_the_other_man(clip, tools, first):
     now = settings('people.photos=["photo"]', "people.max_photo_distance=0.55")
     now.people._faces = (tuple(rows_of(first)[0].embedding.tolist()),)
-    selection = decide(clip, tools, now, first.analysis()).selection
+    selection = decide(clip, tools, now, first.get_analysis_tables()).selection
     skipped = [(each.lane, round(each.t0_s)) for each in selection.stretches if each.rule == "other_person"]
     assert skipped == [(1, 0), (0, 3)]
     assert selection.chosen
@@ -127,27 +127,27 @@ def test_a_photo_skips_the_lanes_of_the_other_man(clip, tools, first):
 
 def test_turning_it_off_drops_the_table_and_changes_nothing_else(first, without):
     assert first.selection.chosen
-    assert without.analysis().keys() == first.analysis().keys() - {"embeddings"}
+    assert without.get_analysis_tables().keys() == first.get_analysis_tables().keys() - {"embeddings"}
     assert told(without.selection) == told(first.selection)
     assert [each.signature.person for each in first.selection.chosen] == [None] * len(first.selection.chosen)
-    assert not any(first.analysis()["tracks"]["embeddings"].to_pylist())
+    assert not any(first.get_analysis_tables()["tracks"]["embeddings"].to_pylist())
 
 
 def test_an_analysis_without_the_table_gets_it_and_nothing_else_is_computed(clip, tools, first, without, tmp_path):
     added = decide(clip, tools, settings(), stored(without, clip, tmp_path))
     assert added._store.computed == len(rows_of(first))
-    assert added.analysis()["embeddings"] == first.analysis()["embeddings"]
+    assert added.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
 
 
 def test_stored_rows_are_used_again(clip, tools, first, tmp_path, monkeypatch):
     monkeypatch.setattr(Embedder, "embed", lambda *_: pytest.fail("a face was embedded"))
     again = decide(clip, tools, settings(), stored(first, clip, tmp_path))
-    assert again.analysis()["embeddings"] == first.analysis()["embeddings"]
+    assert again.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
 
 
 @pytest.mark.parametrize("model", ["dlib", "sface"])
 def test_selecting_from_an_analysis_without_the_table_leaves_nothing_open(clip, tools, first, without, model):
-    tables = without.analysis()
+    tables = without.get_analysis_tables()
     store, now = AnalysisStore(clip.clip_id, "one", tables, footage=False), settings(f"people.model={model}")
     parts = [part for _, part in iter_stored_results(tables, PARTS)]
     selection = ClipPipeline(clip, tools.canonical, now, StepClock(), store).select_from_segments(parts)
@@ -166,7 +166,7 @@ def test_after_a_missed_cut_a_lane_has_the_embeddings_of_both_men_and_not_their_
 
 def test_transparent_footage_keeps_its_embeddings_for_a_takedown(clip, tools, first, monkeypatch):
     monkeypatch.setattr(SegmentReader, "has_transparency", True)
-    assert first.analysis().keys() == {"embeddings"}
+    assert first.get_analysis_tables().keys() == {"embeddings"}
 
 
 def test_settings_that_cannot_give_embeddings_are_refused_before_the_run(tmp_path, monkeypatch):
@@ -180,7 +180,7 @@ def test_settings_that_cannot_give_embeddings_are_refused_before_the_run(tmp_pat
 
 def test_stills_read_all_the_tables_that_they_need(clip, tools, task_file, tmp_path):
     now = settings("overlays.find=true")
-    tables = decide(clip, FaceTools.load(task_file, now), now).analysis()
+    tables = decide(clip, FaceTools.load(task_file, now), now).get_analysis_tables()
     write_analysis(tmp_path, 0, [tables], b"")
     finder = StillCandidateFinder(tmp_path, now, tools.canonical, {0: hashlib.sha256(b"").hexdigest()})
     lanes = [lane | {"part": 0, "lane_id": at} for at, lane in enumerate(tables["embeddings"].to_pylist())]

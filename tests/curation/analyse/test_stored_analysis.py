@@ -125,7 +125,7 @@ def test_the_same_settings_decode_nothing_and_store_the_same_again(clip, tools, 
     again, store = decide(clip, tools, settings(), earlier)
     assert told(again.selection) == told(first.selection)
     assert store.computed == 0
-    assert {name: rows["key"].to_pylist() for name, rows in again.analysis().items()} == {
+    assert {name: rows["key"].to_pylist() for name, rows in again.get_analysis_tables().items()} == {
         name: rows["key"].to_pylist() for name, rows in earlier.items()
     }
 
@@ -165,7 +165,7 @@ def test_other_settings_give_what_the_footage_gives_and_compute_only_what_they_c
     assert told(fresh.selection) != told(first.selection) or computed
     new = {
         name
-        for name, rows in reused.analysis().items()
+        for name, rows in reused.get_analysis_tables().items()
         if set(rows["key"].to_pylist()) - set(earlier[name]["key"].to_pylist())
     }
     assert new >= computed if computed & {"shots", "census"} else new == computed
@@ -290,7 +290,7 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
         return pipeline
 
     eager, deferring = run(False), run(True)
-    assert (len(eager.analysis()["tracks"]), len(deferring.analysis()["tracks"])) == (2, tracks)
+    assert (len(eager.get_analysis_tables()["tracks"]), len(deferring.get_analysis_tables()["tracks"])) == (2, tracks)
     assert deferring.selection.stretches[0] == eager.selection.stretches[0]
     assert len(deferring.selection.chosen) == tracks - 1
     for late, early in zip(deferring.selection.chosen, eager.selection.chosen, strict=False):

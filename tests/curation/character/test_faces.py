@@ -153,7 +153,7 @@ def test_skimming_finds_the_same_faces_with_less_work(counts, searches, mirrors,
     place(shown["2"], 1000, 200, 90)
     expected = {count: [face.box for face in finder.census(frame)] for count, frame in shown.items()}
     assert [*map(len, expected.values())] == [1, 2]
-    for name in ("_in_squares", "_same_in_mirror_image"):
+    for name in ("_detect_in_squares", "_same_in_mirror_image"):
         monkeypatch.setattr(finder, name, Mock(wraps=getattr(finder, name)))
 
     looks = scan_census_frames(
@@ -167,7 +167,7 @@ def test_skimming_finds_the_same_faces_with_less_work(counts, searches, mirrors,
 def test_skimming_goes_back_for_a_silhouette(finder, man):
     frames, back = [*man[:7]], Box(0, 0, 9, 9)
     shown = {id(frame): [back] for frame in frames[3:5]}
-    silhouettes = Mock(beside=Mock(wraps=lambda frame, faces: {id(faces[0]): shown.get(id(frame), [])}))
+    silhouettes = Mock(find_other_people=Mock(wraps=lambda frame, faces: {id(faces[0]): shown.get(id(frame), [])}))
 
     looks = scan_census_frames(frames, np.arange(7), finder, silhouettes, CharacterConfig(), skim=True)
 

@@ -69,7 +69,7 @@ def rejecting(monkeypatch: pytest.MonkeyPatch, look: Callable[[Any], object] = l
 
         def __init__(self, *_: object) -> None: ...
 
-        def decide(self, probed: Any, *_: object) -> WindowSelection:
+        def select_windows(self, probed: Any, *_: object) -> WindowSelection:
             look(probed)
             return WindowSelection(rejected=Rejected("motion", 0.0, 1.0))
 

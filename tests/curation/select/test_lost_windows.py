@@ -19,7 +19,7 @@ class Cover(Measure):
 
 @pytest.mark.parametrize(("given", "light", "seen"), [("cover", 200, True), ("cover", 1, False), (Cover, 1, True)])
 def test_only_the_packaged_cover_skips_a_dark_window(monkeypatch, given, light, seen):
-    for name in ("Shots", "replace", "late_ms"):
+    for name in ("ShotViews", "replace", "get_audio_delay_ms"):
         monkeypatch.setattr(judging, name, MagicMock())
     cover, picture = MagicMock(return_value={"cover_time_s": 0}), MagicMock(return_value={"picture_light": light})
     cover.name, picture.name = "cover", "picture"
