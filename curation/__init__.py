@@ -1,6 +1,10 @@
-"""Turns source videos into a dataset of decided clips (SkyReels-A1 §5.1), on Ray."""
+"""Turn source videos into a training dataset on a Ray cluster (SkyReels-A1 §5.1).
 
-if __name__ == "curation":  # imported by its former name
+Each clip is filtered and ends up kept, rejected or failed. :mod:`faceloom.curation.preflight` plans a run, and
+:mod:`faceloom.curation.run` carries it out.
+"""
+
+if __name__ == "curation":  # The package was imported by its former, top-level name.
     from faceloom._compat.names import answer
 
     __path__ = answer(__name__, __file__)

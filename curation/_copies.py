@@ -1,4 +1,4 @@
-"""The settings for footage that is in several sources."""
+"""Settings for *copies*: the same footage in several source files, such as a proxy or a re-upload."""
 
 from typing import Literal
 

@@ -1,4 +1,4 @@
-"""The models that a plan can do without, but that the user must supply before the run."""
+"""List the models that the user must supply before a run, so that a plan can be shown while they are still missing."""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,22 +13,25 @@ from faceloom.weights.models import user_path
 
 
 def describe_missing_curation_models(config: CurationConfig) -> tuple[str, ...]:
-    """Say for each missing model that a fingerprint needs what it is, and how to get it. Loads none."""
-    searches: list[Callable[[], object]] = []
+    """Return one message per missing model, which names the model and says how to get it.
+
+    This checks the user-supplied models that are needed to compute a run's fingerprints. It loads none of them.
+    """
+    lookups: list[Callable[[], object]] = []
     if config.landmarks.backend == "smirk":
-        searches.append(partial(smirk_fingerprint, "landmarks.backend"))
+        lookups.append(partial(smirk_fingerprint, "landmarks.backend"))
     if network := NETWORKS.get(config.identity_check.model):
-        searches.append(partial(user_path, network.file, MODEL_KEY))
+        lookups.append(partial(user_path, network.file, MODEL_KEY))
     if config.people.find and (network := NETWORKS.get(config.people.model)):
-        searches.append(partial(user_path, network.file, PEOPLE_KEY))
+        lookups.append(partial(user_path, network.file, PEOPLE_KEY))
     if config.sound.syncnet and config.sound.wanted_by:
-        searches.append(partial(user_path, SYNCNET_FILE, SYNCNET_KEY))
+        lookups.append(partial(user_path, SYNCNET_FILE, SYNCNET_KEY))
     if config.face.encoder == "siglip" and not _is_paper_model(config.face.siglip_model):
-        searches.append(partial(_find_model_folder, config.face.siglip_model))
-    lacking = []
-    for search in searches:
+        lookups.append(partial(_find_model_folder, config.face.siglip_model))
+    messages = []
+    for lookup in lookups:
         try:
-            search()
+            lookup()
         except UserError as error:
-            lacking.append(str(error))
-    return tuple(lacking)
+            messages.append(str(error))
+    return tuple(messages)

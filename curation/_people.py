@@ -1,4 +1,4 @@
-"""The settings for telling people apart."""
+"""Settings for clustering the faces in the footage by identity."""
 
 from typing import Literal
 

@@ -1,19 +1,30 @@
-"""What became of each second of a clip, person by person: the ledger's column ``stretches``."""
+"""Describe what became of each second of a clip, person by person.
+
+A *stretch* is a time span with one outcome, and a *lane* is one face tracked through one shot. Stretches are stored in
+the column ``stretches`` of the *ledger*, the table of per-clip results.
+"""
 
 from dataclasses import dataclass
 from typing import Literal
 
-LEFTOVER_REASON, LIMIT_REASON = "leftover", "limit"
-"""Why time that breaks no rule is ``unused``: it is too short for another window, or the user has limited the samples."""
+LEFTOVER_REASON = "leftover"
+"""The reason for ``unused`` time that fails no filter, but is too short for another sample."""
+LIMIT_REASON = "limit"
+"""The reason for ``unused`` time that fails no filter, but exceeds the user's limit on the number of samples."""
 
 
 @dataclass(frozen=True)
 class Stretch:
-    """The time ``[t0_s, t1_s)`` of one person, counted from the source's first frame.
+    """A time span ``[t0_s, t1_s)`` of one person with one outcome. Times count from the source's first frame.
 
-    ``lane`` numbers the people of a shot from 0, in reading order; it is None where nobody is seen. Stretches of one lane do
-    not overlap, and all lanes together cover the clip. A ``kept`` stretch names the ledger row of its ``sample``, which may
-    still have failed. ``face`` is x0, y0, x1 and y1 as shares of the frame.
+    The stretches of one lane (one face tracked through one shot) do not overlap, and all lanes together cover the clip.
+
+    Attributes:
+        lane: The person's number within the shot, from 0 and in reading order. It is None where nobody is seen.
+        rule: The filter that rejected this time, or the reason why it is unused.
+        value: The value that the filter compared with ``threshold``.
+        sample: For a ``kept`` stretch, the id of its sample's ledger row. That sample may still have failed later.
+        face: The face box (x0, y0, x1, y1), in fractions of the frame size.
     """
 
     lane: int | None

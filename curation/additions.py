@@ -1,4 +1,9 @@
-"""Adds clips to a dataset: what earlier manifests led to stays as it is, and only the clips that are new are decided."""
+"""Work out which clips of a manifest are new to an existing dataset, so that a run processes only those.
+
+The *manifest* lists the input clips. They are processed in *blocks* of consecutive clips. A block is *committed* by
+writing its *fragment* of the *ledger*, the table of per-clip results. Committed blocks stay as they are, and new clips
+go into new blocks after them. Clips that a *takedown* has removed are not added again.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -27,47 +32,54 @@ class Additions:
 
     manifest: Manifest
     limit: int | None
-    """Only the first clips of the manifest count; None for all."""
+    """The number of clips at the start of the manifest that are considered, or None for all."""
     known: NDArray[np.uint64]
-    """The ids of the clips that the dataset has, ascending."""
+    """The ids of the clips that the dataset already has, in ascending order."""
     blocks_before: tuple[int, ...]
-    """The number of clips in each block that the dataset has; 0 if the block was never written."""
+    """The number of clips in each existing block of the dataset. It is 0 for a block that was never written."""
     clips: int
-    """How many clips are new."""
+    """The number of new clips."""
     copies: Mapping[tuple[str, str], str]
-    """For new sources (dataset, source key) that a known one has the same bytes as: the key of that one."""
+    """Maps ``(dataset, source key)`` of a new source to the key of a known source that has the same bytes."""
     taken_down: KeptOut
-    """What must not come into the dataset again."""
+    """The footage that takedowns have removed, and that must not enter the dataset again."""
     refused: int
-    """How many clips of the manifest stay out for that reason."""
+    """The number of the manifest's clips that are excluded because of a takedown."""
     _is_new: NDArray[np.bool_] | None = None
-    """For each clip of the manifest that counts."""
+    """A mask of the new clips among the first ``limit`` clips of the manifest. If None, it is computed when needed."""
     _originals: frozenset[tuple[str, str]] = frozenset()
-    """The sources for whose sake a known clip was rejected. If one is decided again, it must not be rejected in turn."""
+    """The ``(dataset, source key)`` of each source as whose duplicate a known clip was rejected. If such a source is
+    processed again, it must not be rejected as a duplicate in turn.
+    """
 
     def blocks(self, size: int) -> Iterator[list[Clip]]:
-        """The new clips in order, ``size`` at a time."""
-        new = self._new()
-        while block := list(islice(new, size)):
+        """Yield the new clips in manifest order, in lists of up to ``size``."""
+        new_clips = self._new()
+        while block := list(islice(new_clips, size)):
             yield block
 
-    def _new(self, wanted: NDArray[np.bool_] | None = None) -> Iterator[Clip]:
-        """The new clips, or those of them that are ``wanted``."""
+    def _new(self, mask: NDArray[np.bool_] | None = None) -> Iterator[Clip]:
+        """Yield the new clips in manifest order, with ``duplicate_of`` adjusted to what the dataset already has.
+
+        Args:
+            mask: A mask over the new clips that selects which to yield. By default, all are yielded.
+        """
         is_new = self._is_new
         if is_new is None:
-            _, is_new = _sort_clips(self.manifest, self.limit, self.known, self.taken_down)
-        if wanted is not None:
-            rows = np.flatnonzero(is_new)[: len(wanted)]
+            _, is_new = _classify_clips(self.manifest, self.limit, self.known, self.taken_down)
+        if mask is not None:
+            rows = np.flatnonzero(is_new)[: len(mask)]
             is_new = np.zeros(len(is_new), bool)
-            is_new[rows] = wanted[: len(rows)]
+            is_new[rows] = mask[: len(rows)]
         for clip in self.manifest._iter_chosen_clips(is_new):
-            # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
+            # Of two identical files, the manifest treats the first listed as the original. In a growing dataset, the
+            # original must be the one that was processed first.
             source = clip.dataset, clip.source_key
-            copied = None if source in self._originals else clip.duplicate_of or self.copies.get(source)
-            yield clip if copied == clip.duplicate_of else replace(clip, duplicate_of=copied)
+            original_key = None if source in self._originals else clip.duplicate_of or self.copies.get(source)
+            yield clip if original_key == clip.duplicate_of else replace(clip, duplicate_of=original_key)
 
     def summary(self, block_clips: int) -> ManifestSummary:
-        """What the dataset's record says of its manifests when the new clips are in it."""
+        """Return the manifest summary for the dataset's record, with the new clips in blocks of ``block_clips``."""
         return ManifestSummary.of(self.manifest.sha256, self.clips, block_clips, self.blocks_before)
 
 
@@ -80,93 +92,149 @@ def additions(
     *,
     _continues: bool = False,
 ) -> Additions | None:
-    """What ``manifest`` adds to the dataset ``out``, made so far as ``before`` says; None if it is the one of ``before``.
+    """Find the clips that a manifest adds to a dataset.
 
-    An unfinished run with an earlier manifest is given up: its blocks that are committed stay, and their clips are known.
-    What was ``taken_down``, by default from ``out``, does not come back. Raises :class:`UserError` if the manifest has none
-    of the clips that the dataset has.
+    If a run with an earlier manifest is unfinished, it is abandoned: its committed blocks stay, and their clips count
+    as known.
+
+    Args:
+        limit: The number of clips at the start of the manifest that are considered, or None for all.
+        out: The dataset folder.
+        before: The manifest summary in the dataset's record, or None if there is no record.
+        taken_down: The footage that must not come back. By default, this is what was taken down from ``out``.
+        _continues: Accept a manifest that lists none of the dataset's clips.
+
+    Returns:
+        The additions, or None if the run can simply use the whole manifest, as for a new dataset or when resuming its
+        first manifest. It is never None after a takedown.
+
+    Raises:
+        UserError: If the manifest lists none of the dataset's clips, or if the dataset has grown and ``limit`` now
+            leaves fewer clips than it has.
     """
     out = location(out)
     taken_down = taken_down or kept_out(out)
-    find = partial(_find, manifest, limit, out, taken_down=taken_down, continues=_continues)
+    find_additions = partial(_find_additions, manifest, limit, out, taken_down=taken_down, continues=_continues)
     if before is None:
-        return find(_blocks(out)) if taken_down or _continues else None
-    is_same = manifest.sha256 == before.sha256
-    if is_same and not before.earlier and not taken_down and manifest.count(limit) <= before.clips:
+        return find_additions(_count_blocks(out)) if taken_down or _continues else None
+
+    is_same_manifest = manifest.sha256 == before.sha256
+    if is_same_manifest and not before.earlier and not taken_down and manifest.count(limit) <= before.clips:
         return None
-    if is_same and (before.earlier or taken_down):
-        resumed = find(len(before.earlier))
-        listed = resumed.clips + sum(resumed.blocks_before)
+
+    # The latest run added clips from this same manifest. Resume it, if it still gives the same blocks.
+    if is_same_manifest and (before.earlier or taken_down):
+        resumed = find_additions(len(before.earlier))
+        num_listed = resumed.clips + sum(resumed.blocks_before)
         # The clips of a lost block look new, and would shift the others into blocks that are committed.
-        is_whole = resumed.blocks_before == before.earlier
-        if is_whole and listed < before.clips and not taken_down:
+        has_all_earlier_blocks = resumed.blocks_before == before.earlier
+        if has_all_earlier_blocks and num_listed < before.clips and not taken_down:
             raise UserError(
-                f"{out} has or will have {before.clips} clips, but --limit leaves {listed}; use the same limit as before, "
-                "or none"
+                f"{out} has or will have {before.clips} clips, but --limit leaves {num_listed}; use the same limit as "
+                "before, or none"
             )
-        # Released versions wrote a lost block empty, and counted its clips for later blocks, which do not have them.
-        may_lack = resumed.clips and 0 in before.earlier and len(committed(out, before.blocks)) == before.blocks
-        if is_whole and listed == before.clips and not may_lack:
+        # Released versions wrote a lost block as an empty one, and counted its clips towards later blocks that do not
+        # contain them.
+        may_lack_clips = resumed.clips and 0 in before.earlier and len(committed(out, before.blocks)) == before.blocks
+        if has_all_earlier_blocks and num_listed == before.clips and not may_lack_clips:
             return resumed
-    done = committed(out, before.blocks)
-    return find(max(done, default=-1) + 1) if done or taken_down or before.earlier else None
+
+    # Otherwise, the new clips follow the last committed block.
+    committed_blocks = committed(out, before.blocks)
+    return (
+        find_additions(max(committed_blocks, default=-1) + 1)
+        if committed_blocks or taken_down or before.earlier
+        else None
+    )
 
 
-def _blocks(out: Path) -> int:
-    """The number of blocks up to the last one that is committed."""
+def _count_blocks(out: Path) -> int:
+    """Return the number of blocks up to and including the last committed one."""
     return max(list_committed_parts(out), default=-1) + 1
 
 
-def _find(
-    manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_down: KeptOut, continues: bool
+def _find_additions(
+    manifest: Manifest, limit: int | None, out: Path, num_blocks: int, taken_down: KeptOut, continues: bool
 ) -> Additions:
-    done = sorted(committed(out, blocks))
-    rows = [0] * blocks
-    ids = []
-    paths = [ledger_path(out, block) for block in done]
+    """Compare a manifest with the ledger of the first ``num_blocks`` blocks of the dataset ``out``.
+
+    Raises:
+        UserError: If these blocks have clips and the manifest lists none of them, unless it lists a clip that was taken
+            down or ``continues`` is set.
+    """
+    committed_blocks = sorted(committed(out, num_blocks))
+    block_sizes = [0] * num_blocks
+    block_ids = []
+    paths = [ledger_path(out, block) for block in committed_blocks]
     fragments = read_fragments(paths, ["clip_id", "of_clip", "dataset", "duplicate_of"])
-    duplicates: dict[str, tuple[str, str]] = {}
-    for block, fragment in zip(done, fragments, strict=True):
-        ids.append(manifest_rows(fragment)["clip_id"].combine_chunks())
-        rows[block] = len(ids[-1])
+    original_by_clip_id: dict[str, tuple[str, str]] = {}
+    for block, fragment in zip(committed_blocks, fragments, strict=True):
+        block_ids.append(manifest_rows(fragment)["clip_id"].combine_chunks())
+        block_sizes[block] = len(block_ids[-1])
         if "duplicate_of" in fragment.column_names:
-            rejected = fragment.filter(fragment["duplicate_of"].is_valid()).to_pylist()
-            duplicates |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in rejected}
+            duplicate_rows = fragment.filter(fragment["duplicate_of"].is_valid()).to_pylist()
+            original_by_clip_id |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in duplicate_rows}
+
+    # A clip with a box is also known if the ledger has it under the id of its time span alone.
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
-    decided = _parse_ids(pa.chunked_array(ids, pa.string()))
-    known = np.sort(
-        np.concatenate([decided, _clip_ids_to_uint64(_unboxed.find_curated_without_box(manifest, outcomes))])
+    ledger_ids = _parse_ids(pa.chunked_array(block_ids, pa.string()))
+    known_ids = np.sort(
+        np.concatenate([ledger_ids, _clip_ids_to_uint64(_unboxed.find_curated_without_box(manifest, outcomes))])
     )
-    is_known, new = _sort_clips(manifest, limit, known, taken_down)
-    refused = int((~is_known & ~new).sum())
+    is_known, is_new = _classify_clips(manifest, limit, known_ids, taken_down)
+    num_refused = int((~is_known & ~is_new).sum())
+
+    # A known source may be listed as the duplicate of another one. Reverse that relation, since it came first.
     copies: dict[tuple[str, str], str] = {}
-    for place, batch in manifest._iter_row_batches(limit, ["dataset", "source_key", "duplicate_of"]):
-        for row in batch.filter(is_known[place] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():
+    for row_slice, batch in manifest._iter_row_batches(limit, ["dataset", "source_key", "duplicate_of"]):
+        for row in batch.filter(is_known[row_slice] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():
             copies.setdefault((row["dataset"], row["duplicate_of"]), row["source_key"])
-    if len(known) and not is_known.any() and not refused and not continues:
+
+    if len(known_ids) and not is_known.any() and not num_refused and not continues:
         raise UserError(
-            f"{out} has {len(known)} clips, and {manifest.path} lists none of them: it is the manifest of another dataset; "
-            "choose another --out, or list the old footage and the new in one manifest to add to the dataset "
+            f"{out} has {len(known_ids)} clips, and {manifest.path} lists none of them: it is the manifest of another "
+            "dataset; choose another --out, or list the old footage and the new in one manifest to add to the dataset "
             "(`faceloom build` also takes several manifests)"
         )
-    listed = (
-        clip for _, batch in manifest._iter_row_batches(None, ["clip_id"]) for clip in batch["clip_id"].to_pylist()
+
+    manifest_ids = (
+        clip_id
+        for _, batch in manifest._iter_row_batches(None, ["clip_id"])
+        for clip_id in batch["clip_id"].to_pylist()
     )
-    originals = frozenset(filter(None, map(duplicates.get, listed)) if duplicates and new.any() else ())
-    return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new, originals)
+    originals = frozenset(
+        filter(None, map(original_by_clip_id.get, manifest_ids)) if original_by_clip_id and is_new.any() else ()
+    )
+    return Additions(
+        manifest,
+        limit,
+        known_ids,
+        tuple(block_sizes),
+        int(is_new.sum()),
+        copies,
+        taken_down,
+        num_refused,
+        is_new,
+        originals,
+    )
 
 
-def _sort_clips(
-    manifest: Manifest, limit: int | None, known: NDArray[np.uint64], taken_down: KeptOut
+def _classify_clips(
+    manifest: Manifest, limit: int | None, known_ids: NDArray[np.uint64], taken_down: KeptOut
 ) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
-    """Which clips of ``manifest`` are ``known``, and which are new. The others were taken down."""
+    """Return masks of the known clips and of the new clips of a manifest. A clip in neither was taken down.
+
+    Args:
+        known_ids: The ids of the dataset's clips, in ascending order.
+    """
     is_known = np.zeros(manifest.count(limit), bool)
-    for place, rows in manifest._iter_row_batches(limit, ["clip_id"]) if len(known) else ():
+    for row_slice, rows in manifest._iter_row_batches(limit, ["clip_id"]) if len(known_ids) else ():
         ids = _parse_ids(rows["clip_id"])
-        is_known[place] = known.take(np.searchsorted(known, ids), mode="clip") == ids
+        is_known[row_slice] = known_ids.take(np.searchsorted(known_ids, ids), mode="clip") == ids
     is_new = ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)
     return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
 
 
 def _clip_ids_to_uint64(clip_ids: list[str]) -> NDArray[np.uint64]:
+    """Convert hexadecimal clip ids to an array of integers."""
     return np.fromiter((int(clip_id, 16) for clip_id in clip_ids), np.uint64, len(clip_ids))

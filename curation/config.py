@@ -1,4 +1,15 @@
-"""The configuration of a curation run. Each section lives beside the function it configures."""
+"""Define the configuration of a curation run, and reconcile it with the one that an existing dataset has recorded.
+
+Most sections are defined next to the code that they configure. This module combines them in :class:`CurationConfig`.
+
+- A *measure* is a plug-in that scores a *window*, a range of frames that can become a sample. Built-in measures have
+  their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and are either packaged with
+  Faceloom or written by the user.
+- A measure's *declaration* is what a dataset records about it, such as its statistics and limits, without its code.
+- A dataset's *record* (``dataset.json``) stores its configuration as a nested mapping, called ``tree`` here. A resumed
+  run must use the same settings, even if a newer release has other defaults.
+- A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
+"""
 
 import difflib
 import math
@@ -186,249 +197,337 @@ class CurationConfig(Section):
     """The settings of each measure that ``--measure`` adds, by its name: ``measures.words.max_drawn=0.25``.
     ``measures.cover=false`` leaves out a measure that a config or a build would add."""
 
+    # The added measures, sorted by name. `with_measures` and `recorded_config` fill this in.
     _own: tuple[DeclaredMeasure, ...] = PrivateAttr(())
 
     @property
     def _fills_shots(self) -> bool:
-        """Whether shots are filled with windows. If not, only the best windows of a clip's main character are taken."""
+        """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
         return self.window.tile or self.character.each
 
     @property
     def _has_expression_strength(self) -> bool:
-        """Whether ``expression_strength`` is measured and stored. A begun dataset goes on without it, to keep its bytes."""
+        """Whether the statistic ``expression_strength`` is measured and stored.
+
+        A dataset that was begun without it continues without it, so that it gets the same bytes as before.
+        """
         return bool(self.history.fixes) or self.motion.min_expression_strength is not None
 
     @property
     def _min_take_frames(self) -> int | None:
-        """``window.min_take_frames``, where it has an effect."""
+        """The setting ``window.min_take_frames``, or None if it is unset or has no effect."""
         frames = None if self.export.seconds else self.window.min_take_frames
         return frames if frames and frames < self.window.min_frames else None
 
     def _fit_to_take(self, duration_s: float) -> "CurationConfig":
-        """Lower ``window.min_frames``, if footage that lasts ``duration_s`` as a whole is a short take."""
+        """Return the configuration for footage that lasts ``duration_s`` in total.
+
+        For a *short take*, which is too short for a full sample, ``window.min_frames`` is lowered to
+        ``window.min_take_frames`` if that applies. Otherwise the configuration is unchanged.
+        """
         if not self._min_take_frames or duration_s >= (FRAMES - 1) / self.video.fps:
             return self
         return self.model_copy(update={"window": self.window.model_copy(update={"min_frames": self._min_take_frames})})
 
     @field_validator("measures", mode="before")
     @classmethod
-    def _empty_measures(cls, given: Any) -> Any:
+    def _normalise_measures(cls, given: Any) -> Any:
+        """Drop the measures that are set to ``false`` from the raw section ``measures``, and replace null settings by
+        ``{}``.
+        """
         if not isinstance(given, Mapping):
             return given or {}
-        return {name: tree or {} for name, tree in given.items() if tree is not False}
+        return {name: settings or {} for name, settings in given.items() if settings is not False}
 
 
 def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConfig]:
-    """The measures whose columns every ledger has, by their section, in the order of their rules."""
+    """Return the built-in measures by section name, in the order of their rules. Every ledger has their columns."""
     return {"sound": config.sound._with_versions(config.weights), "occlusion": config.occlusion, "text": config.text}
 
 
 def own_measures(config: CurationConfig) -> tuple[DeclaredMeasure, ...]:
-    """The measures that were added to ``config``, in the order of their names and rules."""
+    """Return the measures that were added to ``config``, sorted by name, which is also the order of their rules."""
     return config._own
 
 
 def _list_pool_measures(config: CurationConfig) -> list[DeclaredMeasure]:
-    """The measures that run in the measure pool."""
-    return [own for own in config._own if own.uses_gpu and config.run.measure.gpus]
+    """Return the added measures that run in the measure pool (separate workers on GPUs) instead of the face workers."""
+    return [measure for measure in config._own if measure.uses_gpu and config.run.measure.gpus]
 
 
 def declarations(config: CurationConfig | None) -> list[MeasureDeclaration]:
-    """What a dataset records of :func:`own_measures`."""
-    return [] if config is None else [own.declaration for own in config._own]
+    """Return what a dataset records about each added measure, or an empty list if ``config`` is None."""
+    return [] if config is None else [measure.declaration for measure in config._own]
 
 
 def _list_packaged_measures(config: CurationConfig) -> set[str]:
-    """The names of the added measures that come with Faceloom. A user's own may have the same name as one of these."""
-    return config.measures.keys() - {each.name for each in declarations(config) if each.code}
+    """Return the names of the added measures that come with Faceloom, excluding a user's measure with such a name."""
+    return config.measures.keys() - {declaration.name for declaration in declarations(config) if declaration.code}
 
 
 def added_measures(
     settings: Mapping[str, Mapping[str, Any]], given: Sequence[str | Measure | type[Measure]]
 ) -> dict[str, Measure]:
-    """The ``given`` measures, and those of Faceloom's own that ``settings`` name, each with its settings, by name.
+    """Create the added measures with their settings, and return them by name.
 
-    A string is what ``--measure`` takes. Raises :class:`UserError` for what is no measure, for a wrong setting, and for
-    settings of a measure that is not given.
+    Args:
+        settings: The settings of each measure, by name. A packaged measure is added if it is named here.
+        given: The measures to add, as instances, classes, or strings in the format of ``--measure``.
+
+    Raises:
+        UserError: If an entry is not a measure, a setting is invalid, two measures have the same name, or ``settings``
+            names a measure that is neither passed nor packaged.
     """
-    found: dict[str, Measure] = {}
-    for one in given:
-        measure = configure_measure(one, settings)
-        if found.setdefault(get_measure_name(measure), measure) is not measure:
+    measures: dict[str, Measure] = {}
+    for measure_spec in given:
+        measure = configure_measure(measure_spec, settings)
+        if measures.setdefault(get_measure_name(measure), measure) is not measure:
             raise UserError(f'two measures are called {get_measure_name(measure)}; give each class its own: name = "…"')
-    others = f" (given: {', '.join(found)})" if found else ""
-    for name in sorted(settings.keys() - found.keys()):
+
+    hint = f" (given: {', '.join(measures)})" if measures else ""
+    for name in sorted(settings.keys() - measures.keys()):
         if name not in BUILTIN_MEASURES:
             raise UserError(
-                f"the settings or the dataset name the measure {name}, which is not given{others}; add --measure "
+                f"the settings or the dataset name the measure {name}, which is not given{hint}; add --measure "
                 "FILE.py:CLASS, or in Python measures=[…]"
             )
-        found[name] = configure_measure(name, settings)
-    return found
+        measures[name] = configure_measure(name, settings)
+    return measures
 
 
 def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[Measure]] = ()) -> CurationConfig:
-    """``config`` with its :func:`added_measures`, ready for a run. Raises :class:`UserError` if one cannot be used."""
-    own = {each.declaration.name: each for each in config._own if each.code is not None}
-    settings = {name: config.measures[name] for name in own}
-    for name, measure in added_measures({k: v for k, v in config.measures.items() if k not in own}, given).items():
-        own[name], settings[name] = (
-            DeclaredMeasure.from_measure(measure._with_versions(config.weights)),
-            values(measure),
-        )
-        if not own[name].declaration.code:  # a new setting of ours is recorded only if it is used
+    """Return ``config`` with its added measures attached, ready for a run.
+
+    Args:
+        given: Measures to add besides the packaged ones that ``config`` names. See :func:`added_measures`.
+
+    Raises:
+        UserError: If a measure cannot be used.
+    """
+    measures = {declared.declaration.name: declared for declared in config._own if declared.code is not None}
+    settings = {name: config.measures[name] for name in measures}
+    for name, measure in added_measures(
+        {name: measure_settings for name, measure_settings in config.measures.items() if name not in measures}, given
+    ).items():
+        measures[name] = DeclaredMeasure.from_measure(measure._with_versions(config.weights))
+        settings[name] = values(measure)
+        # A packaged measure has no code hashes. Its newer settings are recorded only if they are used.
+        if not measures[name].declaration.code:
             settings[name] = {key: settings[name][key] for key in measure.model_dump()}
-    return _attach_measures(config, dict(sorted(settings.items())), [own[name] for name in sorted(own)])
+    return _attach_measures(config, dict(sorted(settings.items())), [measures[name] for name in sorted(measures)])
 
 
 def _attach_measures(
-    config: CurationConfig, settings: dict[str, dict[str, Any]], own: Sequence[DeclaredMeasure]
+    config: CurationConfig, settings: dict[str, dict[str, Any]], measures: Sequence[DeclaredMeasure]
 ) -> CurationConfig:
-    if not own:
+    """Return a copy of ``config`` with these added measures and their settings, or ``config`` itself if there are none."""
+    if not measures:
         return config
-    made = config.model_copy(update={"measures": settings})
-    made._own = tuple(own)
-    return made
+    updated_config = config.model_copy(update={"measures": settings})
+    updated_config._own = tuple(measures)
+    return updated_config
 
 
 def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[str]) -> CurationConfig:
-    """A dataset's configuration ``was`` with ``overrides``; or ``source`` with them, and with the dataset's measures.
+    """Return the configuration for evaluating an existing dataset with other settings.
 
-    Needs only the declarations of the measures. Raises :class:`UserError` for a setting that is unknown or not valid.
+    The dataset's measures are kept. Only their declarations are needed, not their code.
+
+    Args:
+        was: The configuration with which the dataset was curated.
+        source: A YAML file or packaged config to start from, or None to start from ``was``.
+        overrides: Changes in the format of ``--set``.
+
+    Raises:
+        UserError: If a setting is unknown or invalid, or if one of the dataset's measures is switched off.
     """
-    now = load(CurationConfig, source, overrides, base=was, defaults=[{"measures": was.measures}])
-    known = leaves(was.measures, "measures.")
-    given = leaves(now.measures, "measures.")
-    for key in given.keys() - known.keys():
-        nearest = difflib.get_close_matches(key, known, n=1, cutoff=0.0)
-        hint = f"the nearest is {nearest[0]}" if nearest else "to measure a dataset afterwards, see: faceloom measure"
+    config = load(CurationConfig, source, overrides, base=was, defaults=[{"measures": was.measures}])
+    recorded_settings = leaves(was.measures, "measures.")
+    new_settings = leaves(config.measures, "measures.")
+    for key in new_settings.keys() - recorded_settings.keys():
+        nearest_keys = difflib.get_close_matches(key, recorded_settings, n=1, cutoff=0.0)
+        hint = (
+            f"the nearest is {nearest_keys[0]}"
+            if nearest_keys
+            else "to measure a dataset afterwards, see: faceloom measure"
+        )
         raise UserError(f"{key}: the dataset was curated with no such setting; {hint}")
-    for declared in declarations(was):
-        if declared.name not in now.measures:
-            raise UserError(f"measures.{declared.name}: only a new run can leave it out; here, loosen its limits")
-        for setting, kind in declared.thresholds.items():
-            _check_threshold(declared.setting_key(setting), given.get(declared.setting_key(setting), "nothing"), kind)
-    return _attach_measures(_keep_weight_versions(now, was.weights), now.measures, was._own)
+    for declaration in declarations(was):
+        if declaration.name not in config.measures:
+            raise UserError(f"measures.{declaration.name}: only a new run can leave it out; here, loosen its limits")
+        for setting, kind in declaration.thresholds.items():
+            _check_threshold(
+                declaration.setting_key(setting), new_settings.get(declaration.setting_key(setting), "nothing"), kind
+            )
+    return _attach_measures(_keep_weight_versions(config, was.weights), config.measures, was._own)
 
 
-def _keep_weight_versions(config: CurationConfig, begun: WeightsConfig) -> CurationConfig:
-    """``config`` with the versions that a dataset was ``begun`` with, except for those that the user has set."""
-    weights = begun.model_copy(update={name: getattr(config.weights, name) for name in config.weights.model_fields_set})
+def _keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -> CurationConfig:
+    """Return ``config`` with the weight versions that a dataset was begun with, except those that the user has set."""
+    weights = begun_weights.model_copy(
+        update={name: getattr(config.weights, name) for name in config.weights.model_fields_set}
+    )
     if weights == config.weights:
         return config
-    kept = config.model_copy(update={"weights": weights})
-    kept._own = tuple(own.with_versions(weights) for own in config._own)
-    return kept
+    updated_config = config.model_copy(update={"weights": weights})
+    updated_config._own = tuple(measure.with_versions(weights) for measure in config._own)
+    return updated_config
 
 
 def _read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
-    """The versions in a recorded configuration. Raises like :func:`recorded_config`."""
+    """Return the weight versions in a recorded configuration.
+
+    Raises:
+        UserError: If they include settings that this version does not know.
+    """
     return recorded_config({"weights": tree.get("weights", {})}).weights
 
 
-def _check_threshold(key: str, value: Any, kind: Mapping[str, Any]) -> None:
-    if value is None and kind.get("optional"):
+def _check_threshold(key: str, value: Any, constraints: Mapping[str, Any]) -> None:
+    """Raise :class:`UserError` unless ``value`` is a number within the bounds of the setting ``key``.
+
+    Args:
+        constraints: The result of :func:`faceloom.config.kind_of`. The bounds ``least`` and ``most`` are inclusive,
+            ``above`` and ``below`` are exclusive, and ``optional`` also allows None.
+    """
+    if value is None and constraints.get("optional"):
         return
-    low = kind.get("least", -math.inf)
-    high = kind.get("most", math.inf)
-    above = kind.get("above", -math.inf)
-    below = kind.get("below", math.inf)
-    if type(value) not in (int, float) or not (low <= value <= high and above < value < below):
-        words = {"least": "at least", "above": "above", "most": "at most", "below": "below"}
-        bounds = "".join(f", {word} {kind[name]:g}" for name, word in words.items() if name in kind)
+    minimum = constraints.get("least", -math.inf)
+    maximum = constraints.get("most", math.inf)
+    above = constraints.get("above", -math.inf)
+    below = constraints.get("below", math.inf)
+    if type(value) not in (int, float) or not (minimum <= value <= maximum and above < value < below):
+        bound_labels = {"least": "at least", "above": "above", "most": "at most", "below": "below"}
+        bounds = "".join(
+            f", {label} {constraints[name]:g}" for name, label in bound_labels.items() if name in constraints
+        )
         raise UserError(f"{key}: must be a number{bounds} (got {value!r})")
 
 
 def other_than_default(config: CurationConfig) -> dict[str, Any]:
-    """The settings that differ from the defaults, in the structure of a configuration file below ``curate:``."""
-    return _differing(values(type(config)()), values(config))
+    """Return the settings that differ from the defaults, nested as in a configuration file below ``curate:``."""
+    return _diff_settings(values(type(config)()), values(config))
 
 
-def _differing(before: Mapping[str, Any], now: Mapping[str, Any]) -> dict[str, Any]:
-    """The part of the tree ``now`` that differs from ``before``."""
-    found: dict[str, Any] = {}
-    for key, value in now.items():
+def _diff_settings(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the entries of the nested mapping ``new_tree`` that are missing from ``old_tree`` or differ from it."""
+    changes: dict[str, Any] = {}
+    for key, value in new_tree.items():
         if isinstance(value, Mapping):
-            if inside := _differing(before.get(key, {}), value):
-                found[key] = inside
-        elif key not in before or value != before[key]:
-            found[key] = value
-    return found
+            if nested_changes := _diff_settings(old_tree.get(key, {}), value):
+                changes[key] = nested_changes
+        elif key not in old_tree or value != old_tree[key]:
+            changes[key] = value
+    return changes
 
 
 RELEASED_DEFAULTS: Mapping[str, Any] = {row.key: row.value for row in FORMER_SETTINGS if row.was_default}
-"""The former defaults. Records leave out a newer setting with such a value (``exclude_if``), as earlier records do."""
+"""The defaults of earlier releases, by dotted setting name.
+
+A record omits a newer setting that has such a value (``exclude_if``), so that it matches the records of those releases.
+"""
 
 
 def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
-    """``config`` for going on with the dataset whose record has the configuration ``tree``.
+    """Return ``config`` adjusted for continuing an existing dataset.
 
-    Where the dataset was begun with a default of an earlier release, this default still applies, unless the user has set the
-    setting. The same holds for the versions of weights.
+    If the dataset was begun with a default of an earlier release, that default still applies, unless the user has set
+    the setting. The same holds for the versions of weights, and for the values of the packaged config ``build``.
+
+    Args:
+        tree: The configuration in the dataset's record.
     """
     sections: dict[str, Section] = {}
-    for path, released in RELEASED_DEFAULTS.items():
-        name, _, key = path.partition(".")
-        section = sections.get(name, getattr(config, name))
-        if key not in section.model_fields_set and tree.get(name, {}).get(key, released) == released:
-            sections[name] = section.model_copy(update={key: released})
+    for path, former_default in RELEASED_DEFAULTS.items():
+        section_name, _, key = path.partition(".")
+        section = sections.get(section_name, getattr(config, section_name))
+        if (
+            key not in section.model_fields_set
+            and tree.get(section_name, {}).get(key, former_default) == former_default
+        ):
+            sections[section_name] = section.model_copy(update={key: former_default})
     config = _keep_weight_versions(config.model_copy(update=sections), _read_weight_versions(tree))
     return _restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
 
 
-def _restore_recipe(config: CurationConfig, begun: CurationConfig) -> CurationConfig:
-    """``config`` without the changes to the packaged config ``build`` since a dataset was ``begun`` with it."""
+def _restore_recipe(config: CurationConfig, begun_config: CurationConfig) -> CurationConfig:
+    """Return ``config`` without the changes that the packaged config ``build`` has had since a dataset was begun.
+
+    A setting goes back to its value in ``begun_config`` if it has the packaged value and the user has not set it. If
+    any setting goes back, the measures that the packaged config adds and the dataset lacks are removed too.
+    """
     recipe = _packaged_settings("build", CurationConfig.part)
     sections = {}
-    for name in recipe.keys() - {"run", "measures", "weights"}:
-        now = getattr(config, name)
-        was = getattr(begun, name)
-        unset = [key for key in recipe[name].keys() - now.model_fields_set if getattr(now, key) == recipe[name][key]]
-        if kept := {key: getattr(was, key) for key in unset if getattr(was, key) != getattr(now, key)}:
-            sections[name] = now.model_copy(update=kept)
+    for section_name in recipe.keys() - {"run", "measures", "weights"}:
+        section = getattr(config, section_name)
+        begun_section = getattr(begun_config, section_name)
+        recipe_keys = [
+            key
+            for key in recipe[section_name].keys() - section.model_fields_set
+            if getattr(section, key) == recipe[section_name][key]
+        ]
+        if begun_values := {
+            key: getattr(begun_section, key)
+            for key in recipe_keys
+            if getattr(begun_section, key) != getattr(section, key)
+        }:
+            sections[section_name] = section.model_copy(update=begun_values)
     if not sections:
         return config
-    later = recipe["measures"].keys() - begun.measures.keys()
-    measures = {name: settings for name, settings in config.measures.items() if name not in later}
-    restored = config.model_copy(update={**sections, "measures": measures})
-    restored._own = tuple(own for own in config._own if own.declaration.name in measures)
-    return restored
+
+    newer_measures = recipe["measures"].keys() - begun_config.measures.keys()
+    measures = {
+        section_name: settings
+        for section_name, settings in config.measures.items()
+        if section_name not in newer_measures
+    }
+    restored_config = config.model_copy(update={**sections, "measures": measures})
+    restored_config._own = tuple(measure for measure in config._own if measure.declaration.name in measures)
+    return restored_config
 
 
 def kept_defaults(given: CurationConfig, begun: CurationConfig) -> list[str]:
-    """What :func:`as_begun` changed in ``given`` to make ``begun``, as ``--set`` takes it."""
-    changed = leaves(_differing(values(given), values(begun)))
+    """List the former defaults that :func:`as_begun` has restored, in the format of ``--set``.
+
+    Args:
+        given: The configuration that the user passed.
+        begun: The same configuration after :func:`as_begun`.
+    """
+    changed = leaves(_diff_settings(values(given), values(begun)))
     recipe = leaves(_packaged_settings("build", CurationConfig.part))
     paths = (path for path in {**RELEASED_DEFAULTS, **recipe} if path in changed)
     return [f"{path}={'null' if changed[path] is None else changed[path]}" for path in paths]
 
 
 DECLARATIONS = "declarations"
-"""The key of a recorded configuration that has the declaration of each added measure, by its name."""
+"""The key under which a recorded configuration stores the declarations of the added measures, by name."""
 
 
 def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
-    """The configuration that a dataset was curated with, from its record (``DatasetRecord.config``).
+    """Rebuild the configuration that a dataset was curated with from its record (``DatasetRecord.config``).
 
-    The record leaves out settings that affect no decision; they get their defaults. It also says where a dataset came from;
-    that is ignored here. Raises :class:`UserError` if the record has settings that this version does not know.
+    The record omits settings that do not affect the results; these get their defaults. Its entries on where the dataset
+    came from are ignored.
+
+    Raises:
+        UserError: If the record has settings that this version does not know.
     """
     sections = {name: dict(tree[name]) for name in CurationConfig.model_fields if name in tree and name != "run"}
-    for path, released in RELEASED_DEFAULTS.items():
+    for path, former_default in RELEASED_DEFAULTS.items():
         name, _, key = path.partition(".")
         if name in sections:
-            sections[name].setdefault(key, released)
+            sections[name].setdefault(key, former_default)
     try:
         config = CurationConfig.model_validate(sections)
-        own = [
-            DeclaredMeasure(MeasureDeclaration.model_validate(each))
-            for _, each in sorted(tree.get(DECLARATIONS, {}).items())
+        measures = [
+            DeclaredMeasure(MeasureDeclaration.model_validate(declaration))
+            for _, declaration in sorted(tree.get(DECLARATIONS, {}).items())
         ]
-        return _attach_measures(config, config.measures, own)
+        return _attach_measures(config, config.measures, measures)
     except ValidationError as error:
-        first = error.errors()[0]
-        key = ".".join(map(str, first["loc"]))
+        first_error = error.errors()[0]
+        key = ".".join(map(str, first_error["loc"]))
         raise UserError(
-            f"the dataset was curated with settings that this version does not know ({key}: {first['msg']}); "
+            f"the dataset was curated with settings that this version does not know ({key}: {first_error['msg']}); "
             "use the version of Faceloom that wrote it, or curate again"
         ) from None

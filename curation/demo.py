@@ -1,4 +1,9 @@
-"""The demo's footage: real clips, a split screen of two of them, and one truncated file, because no real clip fails."""
+"""Provide the footage of ``faceloom demo``, and present its results.
+
+The footage consists of real clips, a split screen of two of them, and one truncated file, which is needed because no
+real clip fails. The *ledger* is the table of results. It has one row per input clip, and one for each additional sample
+of a clip, whose ``of_clip`` names that clip. A *lane* is one face tracked through one shot.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -23,17 +28,21 @@ from faceloom.weights import models
 from faceloom.weights.node_models import bring_to_node
 
 PORTRAIT = "demo/astronaut.png"
-"""Its name in ``models.toml``."""
-_HEAD = (slice(0, 288), slice(80, 368))
-"""Rows and columns of the portrait around the astronaut's head, which is only a quarter of the picture's height."""
+"""The name in ``models.toml`` of the portrait that the demo animates."""
+_HEAD_CROP = (slice(0, 288), slice(80, 368))
+"""The rows and columns of the portrait around the astronaut's head, which fills only a quarter of the image's height."""
 
 
 @dataclass(frozen=True)
 class DemoClip:
-    """A clip of the demo, its footage (a name in ``models.toml``), and its outcome in ``faceloom demo``.
+    """A clip of the demo, with the outcome that it has in ``faceloom demo``.
 
-    ``because`` is the rule that rejects the clip, or the class of the error it fails with. It is empty for a kept clip.
-    ``share`` is how much of the file the clip has, counted from the beginning.
+    Attributes:
+        name: The name of the file to write, which is also the clip's source key.
+        footage: The name of the original file in ``models.toml``.
+        because: The rule that rejects the clip, or the class of the error that it fails with. It is empty for a kept
+            clip.
+        share: The fraction of the file's bytes to write, counted from the beginning.
     """
 
     name: str
@@ -42,7 +51,7 @@ class DemoClip:
     because: str = ""
     share: float = 1.0
     beside: str = ""
-    """The footage in the other half of a split screen."""
+    """For a split screen, the name in ``models.toml`` of the footage in the right half."""
 
 
 DEMO = (
@@ -53,16 +62,19 @@ DEMO = (
     DemoClip("split_screen.mp4", "demo/woman.mp4", "kept", beside="demo/carphone_pristine.mp4"),
     # Among the bicycles, someone's face shows for a moment.
     DemoClip("bicycles.mp4", "demo/bikes.mp4", "rejected", "no_face"),
-    # Its table was at the end, so nothing of it can be read.
+    # The index of this MP4 file is at its end, so nothing can be read once it is truncated.
     DemoClip("cut_short.mp4", "demo/man.mp4", "failed", "TruncatedVideoError", share=0.6),
 )
+"""The clips of the demo."""
 
 
 def demo_clips(folder: AnyPath) -> list[Clip]:
-    """Write the demo's videos into ``folder`` and return their clips in the order of :data:`DEMO`.
+    """Write the demo's videos into ``folder``, and return their clips in the order of :data:`DEMO`.
 
-    The files have the same bytes every time on one machine.
-    Raises :class:`UserError` if the footage is not available or ``folder`` cannot be written to.
+    On one machine, the files have the same bytes every time.
+
+    Raises:
+        UserError: If the footage is not available, or the folder cannot be written to.
     """
     folder = location(folder)
     files = bring_to_node(dict.fromkeys((clip.footage for clip in DEMO), "the demo"))
@@ -70,63 +82,88 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
     try:
         make_folder(folder)
         for clip in DEMO:
-            own = files[clip.footage]
-            whole = make_split_screen(own, files[clip.beside]) if clip.beside else own.read_bytes()
-            path, video = folder / clip.name, whole[: round(len(whole) * clip.share)]
-            if not path.is_file() or path.read_bytes() != video:  # a build reads a file again if its date changes
+            footage_file = files[clip.footage]
+            full_video = (
+                make_split_screen(footage_file, files[clip.beside]) if clip.beside else footage_file.read_bytes()
+            )
+            path = folder / clip.name
+            video = full_video[: round(len(full_video) * clip.share)]
+            # Leave an identical file alone, because a build reads a file again if its date changes.
+            if not path.is_file() or path.read_bytes() != video:
                 write_atomic(path, video)
     except OSError as error:
         raise UserError(
             f"cannot write the demo's videos to {folder}: {error.strerror}; choose another --root"
         ) from None
+
     licences = {name: row.licence for name, row in models.files().items()}
-    of_clips = {
-        clip.name: " and ".join(licences[each] for each in (clip.footage, clip.beside) if each) for clip in DEMO
+    clip_licences = {
+        clip.name: " and ".join(licences[footage] for footage in (clip.footage, clip.beside) if footage)
+        for clip in DEMO
     }
-    return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in of_clips.items()]
+    return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in clip_licences.items()]
 
 
 def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple[Path, Path]:
-    """Write two videos: the woman's landmarks beside her frames, and her motion on an astronaut's face. Returns both paths.
+    """Write two videos: the woman's landmarks beside her frames, and her motion transferred to an astronaut's landmarks.
 
-    ``videos`` is the folder that :func:`demo_clips` wrote to; the portrait is written there too. A file that is newer than
-    its inputs is left as it is. Raises :class:`UserError`.
+    A file that is newer than its inputs is left as it is.
+
+    Args:
+        dataset: The dataset that was curated from the demo's clips.
+        videos: The folder that :func:`demo_clips` wrote to. The cropped portrait is written there too.
+        folder: The folder for the two videos.
+
+    Returns:
+        The paths of the two videos, in the order above.
+
+    Raises:
+        UserError: If the footage or the woman's sample is not available, or a video cannot be written.
     """
     dataset = location(dataset)
     videos = location(videos)
     folder = location(folder)
     make_folder(folder.absolute())
-    whole, woman = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
-    portrait = videos / whole.name
-    if _is_outdated(portrait, whole):
-        Image.fromarray(read_image(whole)[_HEAD]).save(portrait)
-    drawn = folder / DEMO[0].name
-    moved = folder / f"{portrait.stem}.mp4"
-    if _is_outdated(drawn, dataset / RECORD_NAME):
+    full_portrait, woman_video = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
+    portrait = videos / full_portrait.name
+    if _is_outdated(portrait, full_portrait):
+        Image.fromarray(read_image(full_portrait)[_HEAD_CROP]).save(portrait)
+
+    landmarks_path = folder / DEMO[0].name
+    retargeted_path = folder / f"{portrait.stem}.mp4"
+    if _is_outdated(landmarks_path, dataset / RECORD_NAME):
         clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
-        render_clip(dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), drawn)
-    if _is_outdated(moved, portrait, woman):
-        retarget(portrait, woman, moved)
-    return drawn, moved
+        render_clip(
+            dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), landmarks_path
+        )
+    if _is_outdated(retargeted_path, portrait, woman_video):
+        retarget(portrait, woman_video, retargeted_path)
+    return landmarks_path, retargeted_path
 
 
-def _is_outdated(video: Path, *sources: Path) -> bool:
-    made = video.stat().st_mtime_ns if video.is_file() else 0
-    return any(source.stat().st_mtime_ns > made for source in sources)
+def _is_outdated(output: Path, *sources: Path) -> bool:
+    """Return whether ``output`` is missing, or older than one of the files that it is made from."""
+    output_mtime_ns = output.stat().st_mtime_ns if output.is_file() else 0
+    return any(source.stat().st_mtime_ns > output_mtime_ns for source in sources)
 
 
 def outcome_lines(rows: Iterable[Mapping[str, object]]) -> list[str]:
-    """One line per clip of the manifest, with its outcome in words. ``rows`` are the rows of the ledger."""
+    """Return one line per input clip that describes its outcome, given all rows of the ledger."""
     rows = list(rows)
     samples = [row for row in rows if row["outcome"] == "kept"]
     clips = [row for row in rows if row["of_clip"] is None]
     width = max(len(str(row["source_key"])) for row in clips)
-    return [f"{row['source_key']:{width}}  {_in_words(row, samples)}" for row in clips]
+    return [f"{row['source_key']:{width}}  {_describe_outcome(row, samples)}" for row in clips]
 
 
-def _in_words(row: Mapping[str, object], samples: Sequence[Mapping[str, object]]) -> str:
+def _describe_outcome(row: Mapping[str, object], samples: Sequence[Mapping[str, object]]) -> str:
+    """Describe the outcome of a clip's ledger row: its number of samples, or why it was not kept.
+
+    Args:
+        samples: The kept rows of the whole ledger.
+    """
     if row["outcome"] == "kept":
-        lanes = [each.get("lane") for each in samples if row["clip_id"] in (each["clip_id"], each["of_clip"])]
-        people = f" of {len({*lanes})} people, each in a lane of their own" if len({*lanes}) > 1 else ""
-        return f"kept      {pluralize(len(lanes), 'sample')}{people}"
+        lanes = [sample.get("lane") for sample in samples if row["clip_id"] in (sample["clip_id"], sample["of_clip"])]
+        people_text = f" of {len({*lanes})} people, each in a lane of their own" if len({*lanes}) > 1 else ""
+        return f"kept      {pluralize(len(lanes), 'sample')}{people_text}"
     return f"{row['outcome']:10}{why_not_kept(row)}"

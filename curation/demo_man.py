@@ -1,6 +1,6 @@
-"""The clips of ``faceloom ingest demo-man``: variations of one man.
+"""Create the clips of ``faceloom ingest demo-man``, which are variations of one video of a man.
 
-His face is too small for the default thresholds; the packaged config ``demo`` keeps him.
+His face is too small for the default thresholds, so curate these clips with the packaged config ``demo``.
 """
 
 from dataclasses import dataclass
@@ -17,21 +17,25 @@ from faceloom.weights import models
 from faceloom.weights.node_models import bring_to_node
 
 MAN = "demo/carphone_pristine.mp4"
-"""Its name in ``models.toml``."""
+"""The name of the man's video in ``models.toml``."""
 
 CLOSE_UP = (slice(16, 112), slice(8, 152))
-"""Rows and columns of the man's video that always contain his face, and no more around it than 3:2 requires.
+"""The rows and columns of the man's video that always contain his face, with no more margin than 3:2 requires.
 
-In frames of 192×144 px his face is 57 px high. Cropped like this, it fills 0.6 of a sample's height, so that his lips can be
-made out in a thumbnail.
+In frames of 192×144 px his face is 57 px high. With this crop it fills 0.6 of a sample's height, so that his lips are
+visible in a thumbnail.
 """
 
 
 @dataclass(frozen=True)
 class Variation:
-    """Four seconds of the man in close-up: the frames between two times, slowed down to ``speed``.
+    """A close-up clip of about four seconds, made by slowing down the man's video between two times.
 
-    Each variation has other frames of him sampled.
+    Each variation leads to a different sequence of sampled frames.
+
+    Attributes:
+        speed: The playback speed, relative to the original.
+        held_out: Whether the clip is kept out of training.
     """
 
     start_s: float
@@ -44,18 +48,18 @@ class Variation:
     @property
     def name(self) -> str:
         """The name of the video file."""
-        manner = "_mirrored" * self.mirrored + "_backwards" * self.backwards
-        return f"man{manner}_from_{self.stop_s if self.backwards else self.start_s:.1f}s.mp4"
+        modifiers = "_mirrored" * self.mirrored + "_backwards" * self.backwards
+        return f"man{modifiers}_from_{self.stop_s if self.backwards else self.start_s:.1f}s.mp4"
 
     def encoded(self) -> bytes:
-        """The video as MP4 bytes."""
+        """Encode this variation, and return the bytes of the MP4 file."""
         frames, fps = man()
-        stretch = frames[round(self.start_s * fps) : round(self.stop_s * fps), *CLOSE_UP]
+        clip_frames = frames[round(self.start_s * fps) : round(self.stop_s * fps), *CLOSE_UP]
         if self.mirrored:
-            stretch = stretch[:, :, ::-1]
+            clip_frames = clip_frames[:, :, ::-1]
         if self.backwards:
-            stretch = stretch[::-1]
-        return encode_sample(stretch, fps * self.speed, None, SampleVideoConfig())
+            clip_frames = clip_frames[::-1]
+        return encode_sample(clip_frames, fps * self.speed, None, SampleVideoConfig())
 
 
 VARIATIONS = (
@@ -75,28 +79,36 @@ VARIATIONS = (
     Variation(0.0, 2.0, 0.50, backwards=True, held_out=True),
     Variation(1.0, 3.0, 0.50, mirrored=True, backwards=True, held_out=True),
 )
+"""The variations that :func:`man_clips` writes."""
 
 
 def held_out_keys() -> tuple[str, ...]:
-    """``source_key`` of each clip that is kept out of the training."""
-    return tuple(clip.name for clip in VARIATIONS if clip.held_out)
+    """Return the ``source_key`` of each clip that is kept out of training."""
+    return tuple(variation.name for variation in VARIATIONS if variation.held_out)
 
 
 @cache
 def man() -> tuple[np.ndarray, float]:
-    """The man's frames uint8 ``[T, H, W, 3]`` and their rate. Raises :class:`UserError` if the footage is not available."""
+    """Decode the man's video, and return its frames (uint8, ``[T, H, W, 3]``) and its frame rate.
+
+    Raises:
+        UserError: If the footage is not available.
+    """
     source = probe(str(bring_to_node({MAN: "faceloom ingest demo-man"})[MAN]))
     frames = np.stack(list(FrameReader(source).frames(range(len(source.pts_s)))))
     return frames[:, :, : frames.shape[2] // 2 * 2], source.fps  # H.264 with 4:2:0 chroma needs an even width
 
 
 def man_clips(folder: AnyPath) -> list[Clip]:
-    """Write the man's video and :data:`VARIATIONS` of it into ``folder`` and return their clips; equal bytes every time."""
+    """Write the man's video and its :data:`VARIATIONS` into ``folder``, and return their clips.
+
+    The files have the same bytes every time.
+    """
     folder = location(folder)
     folder = folder.absolute()
     make_folder(folder)
-    whole = bring_to_node({MAN: "faceloom ingest demo-man"})[MAN].read_bytes()
-    videos = {"talking_man.mp4": whole} | {clip.name: clip.encoded() for clip in VARIATIONS}
+    original_video = bring_to_node({MAN: "faceloom ingest demo-man"})[MAN].read_bytes()
+    videos = {"talking_man.mp4": original_video} | {variation.name: variation.encoded() for variation in VARIATIONS}
     for name, video in videos.items():
         write_atomic(folder / name, video)
     licence = models.files()[MAN].licence

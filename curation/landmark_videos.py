@@ -1,4 +1,8 @@
-"""Videos to look at: a sample's landmarks beside its frames, and one person's motion on another person's face."""
+"""Write videos for inspecting landmarks.
+
+:func:`render_clip` draws a sample's landmarks beside its frames. :func:`retarget` transfers the motion in a driving
+video to the landmarks of a portrait.
+"""
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -29,6 +33,9 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 Mode = Literal["self", "relative", "cross"]
+"""Whose face the landmarks show: the sample's as recorded (``self``), or that of a reference frame to which the
+sample's motion is transferred. This frame is from the same sample (``relative``) or from another one (``cross``).
+"""
 
 
 def render_clip(
@@ -40,18 +47,30 @@ def render_clip(
     style: str = "a1_3d",
     smoothed: bool = False,
 ) -> None:
-    """Write ``out``: the frames of a kept clip beside its landmarks, 480×720 each, at the sample's frame rate.
+    """Write a video of a kept clip's frames beside its landmarks, each 480×720, at the sample's frame rate.
 
-    The landmark backend is the one that the dataset was curated with. In mode ``relative``, ``reference`` is the number of a
-    frame of the clip (default: the sample's reference frame). In mode ``cross``, it names another kept clip, whose reference
-    frame is used. The reference is shown between the frames and the landmarks. Frames that only repeat the clip's last one
-    are left out. Raises :class:`UserError`.
+    The landmark backend is the one that the dataset was curated with. Padding frames, which only repeat the clip's last
+    frame, are left out.
+
+    Args:
+        clip: The id or source key of a kept clip.
+        out: The video file to write.
+        mode: ``self`` draws the landmarks as recorded. ``relative`` and ``cross`` transfer the clip's motion to the
+            face in a reference frame, which is shown between the frames and the landmarks.
+        reference: For ``relative``, the number of a frame of the clip; by default, the sample's reference frame. For
+            ``cross``, the id or source key of another kept clip, whose reference frame is used.
+        style: The name of the drawing style.
+        smoothed: Smooth the landmarks over time.
+
+    Raises:
+        UserError: If an argument is invalid, the clip has no unique sample, or the video cannot be written.
     """
     dataset = find_dataset(dataset)
     out = location(out)
     _check_style(style)
     check_writable(out)
     refuse_foreign(out, is_video)
+
     sample = kept_sample(dataset, clip)
     meta = sample["meta.json"]
     record = record_of(sample)
@@ -59,27 +78,28 @@ def render_clip(
         record = smooth(record)
     video = decode_video(sample["video.mp4"])[: len(record)]
     backend = load_backend(meta["landmark_backend"], str(dataset))
+
     if mode == "self":
         if reference is not None:
             raise UserError(
                 f"--reference {reference} cannot be used with --mode self; leave it out, or choose another mode"
             )
         points_px = to_crop(backend.own(record), meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
-        pictures: list[Picture] = []
+        reference_panels: list[Picture] = []
     else:
-        target, frame = _reference(dataset, sample, mode, reference)
-        window = target["meta.json"]
-        # For a reference in the same clip, use the record at hand. It may be smoothed, and then the reference must be
-        # smoothed too.
-        face = record if target is sample else record_of(target)
-        points = backend.onto(record, face.frames(slice(frame, frame + 1)))
-        points_px = to_crop(points, window["source_wh"], window["crop_xywh"], (WIDTH, HEIGHT))
-        pictures = [decode_video(target["video.mp4"])[frame]]
-    panels = (
-        np.concatenate([shown, *pictures, draw(px, HEIGHT, WIDTH, style)], axis=1)
-        for shown, px in zip(video, points_px, strict=True)
+        reference_sample, reference_frame = _choose_reference(dataset, sample, mode, reference)
+        reference_meta = reference_sample["meta.json"]
+        # For a reference in the same clip, reuse `record`. If that was smoothed, the reference must be smoothed too.
+        reference_record = record if reference_sample is sample else record_of(reference_sample)
+        points = backend.onto(record, reference_record.frames(slice(reference_frame, reference_frame + 1)))
+        points_px = to_crop(points, reference_meta["source_wh"], reference_meta["crop_xywh"], (WIDTH, HEIGHT))
+        reference_panels = [decode_video(reference_sample["video.mp4"])[reference_frame]]
+
+    output_frames = (
+        np.concatenate([video_frame, *reference_panels, draw(frame_points_px, HEIGHT, WIDTH, style)], axis=1)
+        for video_frame, frame_points_px in zip(video, points_px, strict=True)
     )
-    _write(out, panels, meta["fps"])
+    _write_video(out, output_frames, meta["fps"])
 
 
 def retarget(
@@ -91,12 +111,21 @@ def retarget(
     backend_name: BackendName = "mediapipe",
     report: Callable[[str], None] = lambda _line: None,
 ) -> None:
-    """Write ``out``: the frames of ``driving``, the portrait, and its landmarks moving like the person in the driving video.
+    """Write a video of a driving video's frames, a portrait, and the portrait's landmarks following the driving motion.
 
-    The driving video is sampled at 12 fps. Gaps of up to three frames without a face are filled; longer ones show no
-    landmarks. All pictures have 480 lines. ``report`` gets progress and notes. Frames are decoded again instead of being
-    kept, so that memory does not grow with the length of the video. Raises
-    :class:`UserError` that names the file if one cannot be read or shows no face.
+    The driving video is sampled at 12 fps. Gaps of up to three frames without a face are filled, and longer ones show
+    no landmarks. All three panels are 480 px high. Frames are decoded again instead of being kept, so that memory does
+    not grow with the length of the video.
+
+    Args:
+        out: The video file to write.
+        style: The name of the drawing style.
+        smoothed: Smooth the driving landmarks over time.
+        report: Receives progress messages and notes.
+
+    Raises:
+        UserError: If an input cannot be read or shows no face, or the video cannot be written. The message names the
+            file.
     """
     portrait = location(portrait)
     driving = location(driving)
@@ -104,58 +133,68 @@ def retarget(
     _check_style(style)
     check_writable(out)
     refuse_foreign(out, is_video, inputs=(portrait, driving))
+
     image = read_image(portrait)
     with FaceReader(backend_name, "faceloom landmarks retarget") as reader:
         with naming(portrait, "portrait"):
             reference, _ = find_portrait(image, reader)
         with naming(driving, "driving"):
             probed = probe(str(driving))
-            shown = sample_indices(probed.pts_s, FPS)
-            report(f"finding the face in {len(shown)} frames of {driving}, {FPS} per second")
-            casting = DrivingFaceSelector(lambda: FrameReader(probed).frames(shown), FPS, reader)
-            driver = casting.read()
-        for note in casting.describe(driving, driver, reference):
+            frame_indices = sample_indices(probed.pts_s, FPS)
+            report(f"finding the face in {len(frame_indices)} frames of {driving}, {FPS} per second")
+            face_selector = DrivingFaceSelector(lambda: FrameReader(probed).frames(frame_indices), FPS, reader)
+            driving_record = face_selector.read()
+        for note in face_selector.describe(driving, driving_record, reference):
             report(f"note: {note}")
         backend = reader.backend
-    report(f"found it in {int(driver.found.sum())} of {len(driver)} frames; drawing the landmarks")
+    report(f"found it in {int(driving_record.found.sum())} of {len(driving_record)} frames; drawing the landmarks")
+
     if smoothed:
-        driver = smooth(driver)
-    still = scaled(image)
-    height, width = still.shape[:2]
-    points_px = backend.onto(driver, reference) * np.array([width, height], np.float32)
-    panels = (
-        np.concatenate([scaled(frame), still, draw(px, height, width, style)], axis=1)
-        for frame, px in zip(FrameReader(probed).frames(shown), points_px, strict=True)
+        driving_record = smooth(driving_record)
+    portrait_panel = scaled(image)
+    height, width = portrait_panel.shape[:2]
+    points_px = backend.onto(driving_record, reference) * np.array([width, height], np.float32)
+    output_frames = (
+        np.concatenate([scaled(frame), portrait_panel, draw(frame_points_px, height, width, style)], axis=1)
+        for frame, frame_points_px in zip(FrameReader(probed).frames(frame_indices), points_px, strict=True)
     )
-    _write(out, panels, FPS)
+    _write_video(out, output_frames, FPS)
 
 
-def _reference(dataset: Path, sample: dict[str, Any], mode: Mode, reference: str | None) -> tuple[dict[str, Any], int]:
-    """The sample whose face is animated, and the number of its reference frame."""
+def _choose_reference(
+    dataset: Path, sample: dict[str, Any], mode: Mode, reference: str | None
+) -> tuple[dict[str, Any], int]:
+    """Return the sample whose face is animated in mode ``relative`` or ``cross``, and the index of its reference frame.
+
+    Raises:
+        UserError: If ``reference`` is not what the mode needs, see :func:`render_clip`.
+    """
     if mode == "cross":
         if reference is None:
             raise UserError("--mode cross needs --reference with the id or source key of another kept clip")
-        target = kept_sample(dataset, reference)
-        return target, target["meta.json"]["reference_frame"]
-    frames = sample["meta.json"]["n_valid"]
+        reference_sample = kept_sample(dataset, reference)
+        return reference_sample, reference_sample["meta.json"]["reference_frame"]
+    num_frames = sample["meta.json"]["n_valid"]
     if reference is None:
         return sample, sample["meta.json"]["reference_frame"]
-    if not reference.isdecimal() or int(reference) >= frames:
+    if not reference.isdecimal() or int(reference) >= num_frames:
         raise UserError(
-            f"--reference {reference} is not a frame of the clip; with --mode relative, give a number from 0 to {frames - 1}"
+            f"--reference {reference} is not a frame of the clip; with --mode relative, "
+            f"give a number from 0 to {num_frames - 1}"
         )
     return sample, int(reference)
 
 
 def scaled(image: Picture) -> Picture:
-    """The picture resized to 480 lines. Its width is even, because H.264 with 4:2:0 chroma needs that."""
+    """Resize an image to a height of 480 px. The width is made even, as H.264 with 4:2:0 chroma requires."""
     height, width = image.shape[:2]
-    even = max(2, round(width * HEIGHT / height / 2) * 2)
-    method = cv2.INTER_AREA if height > HEIGHT else cv2.INTER_CUBIC
-    return np.asarray(cv2.resize(image, (even, HEIGHT), interpolation=method))
+    even_width = max(2, round(width * HEIGHT / height / 2) * 2)
+    interpolation = cv2.INTER_AREA if height > HEIGHT else cv2.INTER_CUBIC
+    return np.asarray(cv2.resize(image, (even_width, HEIGHT), interpolation=interpolation))
 
 
-def _write(out: Path, frames: Iterable[Picture], fps: float) -> None:
+def _write_video(out: Path, frames: Iterable[Picture], fps: float) -> None:
+    """Encode frames as an MP4 file and write it atomically, or raise :class:`UserError` if it cannot be written."""
     video = encode_sample(frames, fps, None, SampleVideoConfig())
     try:
         write_atomic(out, video)
@@ -164,5 +203,6 @@ def _write(out: Path, frames: Iterable[Picture], fps: float) -> None:
 
 
 def _check_style(style: str) -> None:
+    """Raise :class:`UserError` if there is no drawing style with this name."""
     if style not in STYLES:
         raise UserError(f"there is no drawing style {style!r}; choose one of {', '.join(STYLES)}")

@@ -1,10 +1,14 @@
-"""The ledger: Parquet files with one row per clip, which holds its outcome and every statistic; one fragment per block.
+"""Write and read the *ledger*, the Parquet table with the outcome and all statistics of each clip.
 
-A clip of the manifest may become several samples. Its row describes the first one. Each further sample has a row of its own
-below, which is not a clip of the manifest: see ``of_clip``.
+A clip of the *manifest* (the list of input clips) may give several samples, one per *window* (range of frames). The
+clip's row describes the first one. Each further window has its own row below it, whose ``of_clip`` names the clip.
 
-The fragment is the last file written for a block, so its presence commits the block. It holds nothing that differs from run
-to run. What a run cost is stored apart, in ``telemetry/``.
+Clips are processed in *blocks*, whose numbers are also called ``part``. Each block has one ledger file, its *fragment*.
+The fragment is the last file written for a block, so its presence commits the block. It holds nothing that varies from
+run to run; timings are stored separately, in ``telemetry/``.
+
+A *lane* is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome. A *measure* is
+a plug-in that scores windows.
 """
 
 import json
@@ -32,10 +36,14 @@ from faceloom.storage.location import AnyPath, location
 
 
 def statistic_fields(statistics: Iterable[Statistic]) -> list[pa.Field]:
-    """The columns of these statistics."""
+    """Return one float64 column per statistic, with its unit, scope and meaning as metadata."""
     return [
-        pa.field(s.name, pa.float64(), metadata={"unit": s.unit, "stage": s.scope, "meaning": s.meaning})
-        for s in statistics
+        pa.field(
+            statistic.name,
+            pa.float64(),
+            metadata={"unit": statistic.unit, "stage": statistic.scope, "meaning": statistic.meaning},
+        )
+        for statistic in statistics
     ]
 
 
@@ -66,7 +74,9 @@ SCHEMA = pa.schema(
         pa.field("stretches", STRETCHES_TYPE),
     ]
 )
-_FRAGMENT = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
+"""The standard columns of the ledger. Added measures append their own."""
+_FRAGMENT_PATH_PATTERN = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
+"""Matches the path of a ledger fragment. The groups are the dataset folder and the block number."""
 TELEMETRY_FOLDER = _TELEMETRY_FOLDER
 TELEMETRY_SCHEMA = pa.schema(
     [("clip_id", pa.string()), ("stage", pa.string()), ("wall_s", pa.float64()), ("cpu_s", pa.float64())]
@@ -75,10 +85,16 @@ TELEMETRY_SCHEMA = pa.schema(
 
 @dataclass(frozen=True)
 class Decision:
-    """What became of one clip and what it cost (seconds by step): one row of the ledger, and the clip's rows of telemetry.
+    """The outcome of one clip and the time spent on it: one row of the ledger, and the clip's rows of telemetry.
 
-    ``window`` numbers the windows of a clip of the manifest from 0. Windows from 1 on are clips of their own, with their own
-    span. Their ``of_clip`` is the id of the clip of the manifest.
+    Each window after the first is treated as a clip of its own, with its own time span and its own decision.
+
+    Attributes:
+        wall_s: The wall-clock seconds of each processing step.
+        cpu_s: The CPU seconds of each processing step.
+        of_clip: For a further window, the id of the manifest clip that it comes from. Otherwise None.
+        window: The number of the window within its manifest clip, from 0.
+        lane: The number of the sample's person within the shot.
     """
 
     clip: Clip
@@ -90,49 +106,61 @@ class Decision:
     of_clip: str | None = None
     window: int = 0
     leap_marks: list[float] | None = None
-    """What :func:`faceloom.curation.character._leap_marks.leap_marks` returned, if the face was followed."""
+    """The result of :func:`faceloom.curation.character._leap_marks.leap_marks`, if the face was tracked. It describes
+    jumps between frames, at which other thresholds might end a shot.
+    """
     signature: Signature | None = None
-    """Of the clip of the manifest, if it passed. Stored apart, see :mod:`faceloom.shards._side_tables.signatures`."""
+    """A fingerprint of the footage for finding duplicates, if the clip passed. It is stored outside the ledger, see
+    :mod:`faceloom.shards._side_tables.signatures`.
+    """
     text_boxes: list[float] | None = None
-    """Where text was found, if it was looked for, as :class:`faceloom.curation.measure.text.Text` has it."""
+    """The boxes of the detected text, as in :class:`faceloom.curation.measure.text.Text`, or None if text was not
+    searched for.
+    """
     worn: bool = False
-    """Whether the worker has grown beyond its ``recycle_mib``. Used by the engine; not in any file."""
+    """Whether the worker's memory exceeds ``recycle_mib``, so that the engine should replace it. This is not stored."""
     retries: int = 0
-    """How often fetching the source was retried. Used for metrics; not in any file."""
+    """How often fetching the source was retried. This is used for metrics, and is not stored."""
     traceback: str | None = None
-    """Where the clip failed. Used for the log; not in any file of the dataset."""
+    """The traceback of a failure. This is used for the log, and is not stored in the dataset."""
     texts: Mapping[str, str] = field(default_factory=dict)
-    """What measures have returned as text, by column."""
+    """The text results of the measures, by ledger column."""
     track: str | None = None
-    """If every second was tried: the id of the first sample of the same person in the same shot."""
+    """If shots are filled with windows, the id of the first sample of the same person in the same shot."""
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
-    """In the row of the clip of the manifest."""
+    """What became of each time span of the clip. Only the decision on the manifest clip has this."""
     _reuse: ClipReuse | None = None
-    """There, too, in a run that reuses an earlier build."""
+    """What was reused for this clip or window, in a run that reuses an earlier build."""
     _analysis: object = None
-    """There, too, in the driver: Ray's reference to the tables of the clip's analysis."""
+    """Ray's reference to the tables of the clip's analysis. The engine attaches it to the decision on the manifest clip."""
     _audio_unused: str | None = None
-    """There, too: why the clip's audio file was not read."""
+    """Why the clip's separate audio file was not read. Only the decision on the manifest clip has this."""
     _file_checksum: str | None = None
-    """Of the files that were judged; None if the video could not be fetched, or changed meanwhile."""
+    """The checksum of the source files, or None if the video could not be fetched or changed while it was processed."""
     _tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
-    """In the row of the clip of the manifest: why each cut of a reviewer was refused, or None."""
+    """For each cut that a reviewer asked for, why it was refused, or None. Only the decision on the manifest clip has
+    this.
+    """
     _installation: str | None = None
-    """The id of the installation, if the clip has failed by a defect in the code."""
+    """The id of the software installation, if the clip failed with an error that suggests a bug."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
-    """The ledger row of a decision. ``shard_sample`` is the position of a kept clip in its shard."""
+    """Convert a decision to a ledger row.
+
+    Args:
+        shard_sample: The position of the sample in its shard, or None if the clip was not kept.
+    """
     clip = decision.clip
     outcome = decision.outcome
-    name = {Kept: "kept", Rejected: "rejected", Failed: "failed"}[type(outcome)]
+    outcome_name = {Kept: "kept", Rejected: "rejected", Failed: "failed"}[type(outcome)]
     return {
         "clip_id": clip.clip_id,
         **vars(clip),
         "of_clip": decision.of_clip,
         "window": decision.window,
-        "outcome": name,
+        "outcome": outcome_name,
         **vars(outcome),
         "failed_with": decision._installation,
         "decoder": decision.decoder,
@@ -158,71 +186,98 @@ def write_fragment(
     own: Sequence[Statistic] = (),
     texts: Mapping[str, str] | None = None,
 ) -> None:
-    """Write the ledger fragment of block ``part``, whole or not at all. This commits the block.
+    """Write the ledger fragment of block ``part`` atomically, which commits the block.
 
-    ``run`` is the configuration fingerprint of the run. A resumed run refuses fragments that have another one. ``own``
-    are the statistics of added measures, which become the last columns but for their ``texts`` (meaning by column).
+    Args:
+        root: The dataset folder.
+        run: The configuration fingerprint of the run. A resumed run refuses fragments that have another one.
+        own: The statistics of the added measures. Their columns follow the standard ones.
+        texts: The meaning of each text column of the added measures, by name. These columns come last.
     """
     write_table(ledger_path(location(root), part), _build_fragment_table(decisions, run, own, texts))
 
 
 def _build_fragment_table(
-    decisions: Sequence[Decision], run: str, own: Sequence[Statistic], texts: Mapping[str, str] | None
+    decisions: Sequence[Decision],
+    run_fingerprint: str,
+    added_statistics: Sequence[Statistic],
+    text_columns: Mapping[str, str] | None,
 ) -> pa.Table:
-    positions = iter(range(len(decisions)))
-    rows = [row(d, next(positions) if isinstance(d.outcome, Kept) else None) for d in decisions]
-    strings = [pa.field(name, pa.string(), metadata={"meaning": meaning}) for name, meaning in (texts or {}).items()]
-    schema = pa.schema([*SCHEMA, *statistic_fields(own), *strings], {"rows": str(len(rows)), "run": run})
+    """Build a block's ledger table, with the number of rows and the run's fingerprint in its metadata.
+
+    Args:
+        added_statistics: The statistics of the added measures.
+        text_columns: The meaning of each text column of the added measures, by name.
+    """
+    shard_positions = iter(range(len(decisions)))
+    rows = [
+        row(decision, next(shard_positions) if isinstance(decision.outcome, Kept) else None) for decision in decisions
+    ]
+    text_fields = [
+        pa.field(name, pa.string(), metadata={"meaning": meaning}) for name, meaning in (text_columns or {}).items()
+    ]
+    schema = pa.schema(
+        [*SCHEMA, *statistic_fields(added_statistics), *text_fields], {"rows": str(len(rows)), "run": run_fingerprint}
+    )
     return pa.Table.from_pylist(rows, schema)
 
 
 def write_telemetry(root: AnyPath, part: int, decisions: Sequence[Decision]) -> None:
-    """Write what each step of each clip of block ``part`` cost. Any Parquet tool can read the file."""
+    """Write the wall-clock and CPU time of each step of each clip of block ``part`` to a plain Parquet file."""
     root = location(root)
     rows = [
-        {"clip_id": d.clip.clip_id, "stage": stage, "wall_s": wall, "cpu_s": d.cpu_s.get(stage, 0.0)}
-        for d in decisions
-        for stage, wall in d.wall_s.items()
+        {"clip_id": decision.clip.clip_id, "stage": stage, "wall_s": wall_s, "cpu_s": decision.cpu_s.get(stage, 0.0)}
+        for decision in decisions
+        for stage, wall_s in decision.wall_s.items()
     ]
     write_table(root / TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
 
 
 def committed(root: AnyPath, blocks: int) -> set[int]:
-    """The blocks that have a ledger fragment."""
+    """Return the numbers of the blocks that have a ledger fragment, among the first ``blocks``."""
     root = location(root)
     names = file_names(root / LEDGER_FOLDER)
     return {block for block in range(blocks) if f"{part_name(block)}.parquet" in names}
 
 
 def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table:
-    """All fragments of a dataset in manifest order; an empty table if there is none yet.
+    """Read all ledger fragments of a dataset into one table, in manifest order. It is empty if there are none yet.
 
-    Has those of ``columns`` that exist in the ledger, by default all. Raises :class:`UserError` naming a fragment that cannot
-    be read.
+    Args:
+        columns: The columns to read, by default all. Those that the ledger does not have are skipped.
+
+    Raises:
+        UserError: If a fragment cannot be read. The message names it.
     """
     names = list(columns) if columns else None
     root = find_dataset(root)
     tables = [*read_fragments(part_tables(root / LEDGER_FOLDER), names)]
     return (
-        pa.concat_tables(tables, promote_options="default")  # a later version may measure more
+        pa.concat_tables(tables, promote_options="default")  # A later version may add columns.
         if tables
         else SCHEMA.empty_table().select([name for name in names or SCHEMA.names if name in SCHEMA.names])
     )
 
 
 def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Iterator[pa.Table]:
-    """The fragments at ``paths`` with those of ``columns`` that they have. Raises errors like :func:`read_ledger`."""
+    """Yield the ledger fragments at ``paths``, each with those of ``columns`` that it has, or with all for None.
+
+    Raises:
+        UserError: If a fragment cannot be read. The message names it.
+    """
     files = [*map(location, paths)]
     remedy = "delete it and run the same `build` or `curate` command again, which decides its clips again"
-    named = [found for file in files if (found := _FRAGMENT.fullmatch(str(file)))]
-    if len(named) == len(files) and len({found[1] for found in named}) == 1:
-        yield from read_ledger_parts(files[0].parent.parent, [int(found[2]) for found in named], columns, remedy)
+
+    # Fragments of a single dataset are read by block number, and any other files by path.
+    matches = [match for file in files if (match := _FRAGMENT_PATH_PATTERN.fullmatch(str(file)))]
+    if len(matches) == len(files) and len({match[1] for match in matches}) == 1:
+        yield from read_ledger_parts(files[0].parent.parent, [int(match[2]) for match in matches], columns, remedy)
     else:
         yield from read_ledger_files(files, columns, remedy)
 
 
 def manifest_rows(ledger: pa.Table) -> pa.Table:
-    """The rows for clips of the manifest, without further windows; all rows, if the ledger does not record ``of_clip``."""
+    """Return the ledger's rows for manifest clips, without further windows, or all rows if it has no column ``of_clip``."""
     if "of_clip" not in ledger.column_names:
         return ledger
     return ledger.filter(pc.is_null(ledger["of_clip"]))

@@ -1,4 +1,8 @@
-"""Sentences about a run and its clips that several commands print."""
+"""Compose the notes about a run and its clips that several commands print.
+
+The *manifest* lists the input clips, and the *ledger* is the table of their results. A *takedown* removes footage or a
+person from a dataset, and keeps them out of later runs.
+"""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -19,70 +23,84 @@ from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.receipts import _PERSON_COLUMNS, KeptOut
 from faceloom.shards.schema import HEIGHT
 
-_NAMED = 10
+_MAX_NAMED_SOURCES = 10
+"""The number of withheld sources that a note names."""
 
 
 def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
-    """Where ``plan`` differs from what a user who gave these settings may expect, one sentence each."""
-    if kept := kept_defaults(given, plan.config):
-        yield f"{plan.out} was begun with other defaults, which still apply to it: {', '.join(kept)}"
+    """Yield a note for each way in which a plan differs from what the user may expect.
+
+    Args:
+        given: The configuration that the user passed, before it was adjusted to the existing dataset.
+    """
+    if former_defaults := kept_defaults(given, plan.config):
+        yield f"{plan.out} was begun with other defaults, which still apply to it: {', '.join(former_defaults)}"
     if plan.additions is not None and plan.additions.refused:
-        clips = pluralize(plan.additions.refused, "clip")
-        yield f"{plan.out} takes nothing more from {clips} of {plan.manifest.path}, taken down wholly or in part"
-        yield from _name_withheld(plan._original_manifest, plan.additions.taken_down)
+        clips_text = pluralize(plan.additions.refused, "clip")
+        yield f"{plan.out} takes nothing more from {clips_text} of {plan.manifest.path}, taken down wholly or in part"
+        yield from _describe_withheld_sources(plan._original_manifest, plan.additions.taken_down)
     if plan.finished:
         return
-    if unused := plan.manifest.unused:
-        yield f"{plan.manifest.path}: not used: {', '.join(unused)}; put anything worth keeping in labels"
+    if unused_columns := plan.manifest.unused:
+        yield f"{plan.manifest.path}: not used: {', '.join(unused_columns)}; put anything worth keeping in labels"
     if note := stand_in_note(plan.config):
         yield note
     if plan.config.people.find and not plan.config.run.store_analysis:
         yield "people.find has no effect, because embeddings are kept in the analysis; add --set run.store_analysis=true"
 
 
-def _name_withheld(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
-    """The rows that stay out for their person's name alone."""
+def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
+    """Yield a note on the sources that are excluded only because their person has a name that was taken down, if any."""
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return
-    withheld: dict[str, None] = {}
+    withheld_sources: dict[str, None] = {}
     for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSON_COLUMNS]):
         for column in _PERSON_COLUMNS:
-            names = pa.array(filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type)
-            for row in rows.filter(pc.is_in(rows[column], names)).to_pylist():
+            taken_down_names = pa.array(
+                filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type
+            )
+            for row in rows.filter(pc.is_in(rows[column], taken_down_names)).to_pylist():
                 if not taken_down.has({name: row[name] for name in ("dataset", "source_key")}):
-                    withheld[_escape_unprintable(f"{row['source_key']} ({row[column]})")] = None
-    if withheld:
-        more = f", … {len(withheld):,} in all" if len(withheld) > _NAMED else ""
+                    withheld_sources[_escape_unprintable(f"{row['source_key']} ({row[column]})")] = None
+    if withheld_sources:
+        total_text = f", … {len(withheld_sources):,} in all" if len(withheld_sources) > _MAX_NAMED_SOURCES else ""
         yield (
-            f"{', '.join(list(withheld)[:_NAMED])}{more}: withheld, because a person of this name was taken down; if this "
-            "is somebody else, give them another name in the list"
+            f"{', '.join(list(withheld_sources)[:_MAX_NAMED_SOURCES])}{total_text}: withheld, because a person of this "
+            "name was taken down; if this is somebody else, give them another name in the list"
         )
 
 
 def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -> str:
-    """What is wrong with the rejected or failed clip in a row of the ledger, without its path and the remedy."""
+    """Return why the clip of a ledger row was rejected or failed. For a failure, the path and the remedy are removed."""
     if row["outcome"] == "failed":
         return str(row["message"]).removeprefix(row["path"]).lstrip(": ").partition(";")[0]
     return describe_rejection(row, config)
 
 
 def _describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
-    """How many samples show a smaller face than the rule on its size suggests, and what to set; None if none does."""
-    least = config.character.min_face_window_share
-    samples = 0
-    small = 0
+    """Return a note on the samples whose face fills less of the height than ``character.min_face_window_share``.
+
+    That filter judges only the tightest crop, so such samples can pass. The note counts them and suggests a setting.
+    The result is None if there are none.
+    """
+    min_fraction = config.character.min_face_window_share
+    num_samples = 0
+    num_small = 0
     for batch in ClipTable(dataset).iter_batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
-        kept = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
-        share = kept["face_height_px"] * kept["upscale"] / HEIGHT  # all that earlier releases stored
-        if "face_crop_share" in kept:
-            share = np.where(np.isnan(kept["face_crop_share"]), share, kept["face_crop_share"])
-        samples = samples + len(share)
-        small = small + int((share < least - 1e-6).sum())
-    if not small:
+        kept_statistics = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
+        # Earlier releases stored only these.
+        face_fractions = kept_statistics["face_height_px"] * kept_statistics["upscale"] / HEIGHT
+        if "face_crop_share" in kept_statistics:
+            face_fractions = np.where(
+                np.isnan(kept_statistics["face_crop_share"]), face_fractions, kept_statistics["face_crop_share"]
+            )
+        num_samples = num_samples + len(face_fractions)
+        num_small = num_small + int((face_fractions < min_fraction - 1e-6).sum())
+    if not num_small:
         return None
     setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"
     return (
-        f"in {small} of {pluralize(samples, 'sample')}, the face fills less than {100 * least:g} % of the height, because "
-        f"character.min_face_window_share judges only the tightest crop; to avoid that, curate with --set {setting}, "
-        "or use faceloom build"
+        f"in {num_small} of {pluralize(num_samples, 'sample')}, the face fills less than {100 * min_fraction:g} % of the "
+        "height, because character.min_face_window_share judges only the tightest crop; to avoid that, curate with "
+        f"--set {setting}, or use faceloom build"
     )

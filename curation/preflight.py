@@ -1,4 +1,19 @@
-"""Finds everything that can be known to be wrong before any work is done, and plans the run."""
+"""Plan a curation run, and detect every problem that can be known before any work is done.
+
+:func:`prepare` checks the inputs and compares them with what the output folder already holds, so that a run starts,
+resumes or extends a dataset. :func:`pool_sizes` fits the worker pools to a cluster, and :func:`advice` warns about
+questionable settings.
+
+- The *manifest* lists the input clips. With ``video.piece_s``, long clips are split into *pieces*, which are clips of
+  their own.
+- A *block* is a group of consecutive clips. It is *committed* by writing its *fragment* of the *ledger*, the table of
+  per-clip results.
+- The *record* (``dataset.json``) holds a dataset's configuration, its division into blocks, and *fingerprints*: hashes
+  of the code revision, settings and weights that determine each group of sample fields.
+- A *revision* of a dataset processes some clips again under new ids. A *takedown* removes footage for good.
+- The *face pool* analyses clips, and the *flow pool* runs RAFT and SigLIP. A *measure* is a plug-in that scores a
+  *window*, a range of frames that can become a sample. Measures on GPUs can have their own *measure pool*.
+"""
 
 import os
 import tempfile
@@ -90,18 +105,32 @@ from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
 
 SAMPLE_MIB = 4
-"""Size of a finished sample in MiB, face tokens included. Only the decision when to start a new block depends on it."""
-_PROBED_FILES = 20
-_LARGEST_BLOCK = 256
-_USUAL_SAMPLES = 4
+"""The estimated size of a finished sample in MiB, including face tokens. It is used only for budgets, such as when to
+start a new block.
+"""
+_NUM_CHECKED_CLIPS = 20
+"""How many clips at the start of a manifest are checked to see whether the footage is reachable at all."""
+_MAX_BLOCK_CLIPS = 256
+"""The largest number of clips per block that is chosen automatically."""
+_TYPICAL_SAMPLES_PER_CLIP = 4
+"""The number of samples that is assumed for a clip if ``window.most`` is no useful estimate."""
 _UNLIMITED_WINDOWS = 1000
-"""From here on, ``window.most`` says nothing about how many samples a clip will have."""
-_MOST_OWN_RULES = 64  # the audit numbers all rules in an int8
+"""The value of ``window.most`` from which it counts as unlimited, and says nothing about a clip's number of samples."""
+_MAX_ADDED_RULES = 64
+"""The maximum number of rules from added measures. It is limited because the audit numbers all rules in an int8."""
 
 
 @dataclass(frozen=True)
 class CurationPlan:
-    """A run that can start: what it will decide, its fingerprints, and which blocks are already done."""
+    """The plan of a curation run: its clips, its settings and fingerprints, and the blocks that are already done.
+
+    Attributes:
+        out: The dataset folder.
+        limit: The number of clips at the start of the manifest that are used, or None for all.
+        all_statistics: Whether all statistics are measured even after a clip has failed a filter.
+        record: The record that describes the dataset during this run.
+        done: The numbers of the committed blocks.
+    """
 
     config: CurationConfig
     manifest: Manifest
@@ -111,68 +140,83 @@ class CurationPlan:
     record: DatasetRecord
     done: frozenset[int]
     to_fetch: tuple[str, ...]
-    """Models that this machine lacks and that can be downloaded."""
+    """The models that this machine lacks and that can be downloaded."""
     additions: Additions | None = None
-    """The clips to decide, if the dataset has clips of earlier manifests; else None, and all of the manifest's count."""
+    """The new clips, if the dataset has clips of earlier manifests or takedowns. If None, the whole manifest is used."""
     record_name: str = RECORD_NAME
-    """Where the record is kept until the run is complete."""
+    """The name of the file that holds ``record`` until the run is complete."""
     _pieces: SplitManifest | None = None
-    """With ``video.piece_s``. ``manifest`` and ``limit`` are then those of the pieces."""
+    """The split of long clips, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the pieces."""
     _before: DatasetRecord | None = None
-    """The record that the dataset had."""
+    """The record that the dataset had when the run was planned, or None if the run starts afresh."""
     _given: Manifest | None = None
+    """The manifest as the user passed it, before pieces and revisions were applied."""
     _lacking: tuple[str, ...] = ()
-    """The models that keep a plan that is only shown from running, each with how to get it."""
+    """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
 
     @property
     def _original_manifest(self) -> Manifest:
-        """The manifest as it was given."""
+        """The manifest as the user passed it, before pieces and revisions were applied."""
         return self._given or self.manifest
 
     def _clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
-        """The seconds of each clip, by block, for the blocks of this manifest; empty without pieces."""
+        """Return the duration of each clip of this manifest's blocks, by block number, or an empty dict without pieces."""
         if self._pieces is None:
             return {}
-        sizes = _list_sizes(self.record.manifest)
-        ends = np.cumsum(list(sizes.values()), dtype=int)
-        return dict(zip(sizes, np.split(_new_seconds(self._pieces, self.additions), ends), strict=False))
+        block_sizes = _map_block_sizes(self.record.manifest)
+        block_ends = np.cumsum(list(block_sizes.values()), dtype=int)
+        return dict(
+            zip(block_sizes, np.split(_get_new_clip_seconds(self._pieces, self.additions), block_ends), strict=False)
+        )
 
     @property
     def blocks_left(self) -> int:
-        """Number of blocks without a ledger fragment."""
+        """The number of blocks that are not committed yet."""
         return self.record.manifest.blocks - len(self.done)
 
     @property
     def finished(self) -> bool:
-        """Whether there is nothing left to do."""
+        """Whether the dataset is complete and no block is left to process."""
         return self.record.complete and self.blocks_left == 0
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
-        """The number and the clips of each block that is not done."""
-        sizes = _list_sizes(self.record.manifest)
-        is_left = np.repeat([number not in self.done for number in sizes], list(sizes.values())).astype(bool)
-        clips = self.manifest._iter_chosen_clips(is_left) if self.additions is None else self.additions._new(is_left)
-        for number, size in sizes.items():
+        """Yield the number and the clips of each block of this manifest that is not committed yet."""
+        block_sizes = _map_block_sizes(self.record.manifest)
+        is_pending = np.repeat([number not in self.done for number in block_sizes], list(block_sizes.values())).astype(
+            bool
+        )
+        clips = (
+            self.manifest._iter_chosen_clips(is_pending) if self.additions is None else self.additions._new(is_pending)
+        )
+        for number, size in block_sizes.items():
             if number not in self.done and (block := list(islice(clips, size))):
                 yield number, block
 
     def _list_first_files(self) -> list[str]:
-        """The files of the first clip that is left."""
+        """Return the files of the first clip that is left to process, or an empty list if there is none."""
         return next((list_files(clips[0]) for _, clips in self.blocks()), [])
 
     @property
     def never_written(self) -> list[int]:
-        """Blocks of earlier manifests that were never written. Their clips, if still listed, are in later blocks."""
+        """The blocks of earlier manifests that were never written. Their clips, if still listed, are in later blocks."""
         return [block for block in range(len(self.record.manifest.earlier)) if block not in self.done]
 
 
 def prepare(
     config: CurationConfig, manifest_path: AnyPath, out: AnyPath, limit: int | None = None, all_statistics: bool = False
 ) -> CurationPlan:
-    """Check manifest, models and output, and compare them with what ``out`` already holds. Downloads nothing.
+    """Check the manifest, the models and the output folder, and plan a run that continues what the folder holds.
 
-    Raises :class:`UserError` that names the problem and the remedy: an unusable manifest, a wrong model file, a model that
-    the user must supply, or an output folder that cannot be written to or belongs to another run.
+    This downloads no models.
+
+    Args:
+        out: The dataset folder. It is created if necessary.
+        limit: The number of clips at the start of the manifest to use, or None for all.
+        all_statistics: Measure all statistics even after a clip has failed a filter.
+
+    Raises:
+        UserError: If the manifest is unusable, a model file is wrong or must be supplied by the user, or the output
+            folder cannot be written to or belongs to another run. The message names the remedy.
     """
     manifest_path = location(manifest_path)
     out = location(out)
@@ -193,210 +237,316 @@ def _prepare_plan(
     continues: bool = False,
     is_shown: bool = False,
 ) -> CurationPlan:
-    """As :func:`prepare`. What an ``earlier`` plan of the same manifest has read is not read again.
+    """Check the inputs and plan a run, with the internal options that :func:`prepare` does not expose.
 
-    ``inherited`` was taken down from another dataset, and stays out of this one, too. The clips of ``revision`` are decided
-    again. A manifest that ``continues`` the dataset need not have any of its clips. A plan that only ``is_shown`` lists
-    missing models instead of refusing them; it then has the fingerprints of the dataset, or none.
+    Args:
+        earlier: An earlier plan of the same manifest. What it has read is not read again.
+        reading: How to read the durations of clips that are not stored yet.
+        inherited: What was taken down from another dataset, and must stay out of this one too.
+        revision: A new revision, whose clips are processed again.
+        continues: Accept a manifest that lists none of the dataset's clips.
+        is_shown: The plan is only shown, so list missing user-supplied models instead of raising an error. If some are
+            missing, the plan has the fingerprints of the existing dataset, or none.
+
+    Raises:
+        UserError: If the run cannot start, see :func:`prepare`.
     """
     check_video()
-    cut_before = earlier._pieces if earlier else None
+    earlier_pieces = earlier._pieces if earlier else None
     manifest = earlier._original_manifest if earlier else open_manifest(manifest_path)
     if not continues:
         _refuse_absent_footage(manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
         refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=f"{section}.device", gpus_key="run.flow.gpus")
-    complete, before = _records_of(out)
-    if before and DECLARATIONS in before.config and not complete and not committed(out, before.manifest.blocks):
-        before = None  # a measure that stopped the run before it stored anything may be fixed
-    if before is not None:
-        config = as_begun(config, before.config)
+
+    # Adjust the configuration to the existing dataset, and check the measures and models.
+    is_complete, old_record = _load_latest_record(out)
+    if (
+        old_record
+        and DECLARATIONS in old_record.config
+        and not is_complete
+        and not committed(out, old_record.manifest.blocks)
+    ):
+        old_record = None  # A measure may have stopped the run before it stored anything. Let the user fix it.
+    if old_record is not None:
+        config = as_begun(config, old_record.config)
     config = with_measures(config)
     _refuse_name_clashes(config)
-    # Without a record, only the fingerprints tell whose the blocks in ``out`` are.
-    lacking = describe_missing_curation_models(config) if is_shown and (before or not list_committed_parts(out)) else ()
-    _check_people(config, needs_model=not lacking)
+    # If `out` has blocks but no record, only the fingerprints show which run wrote them, so the models are required.
+    missing_model_messages = (
+        describe_missing_curation_models(config) if is_shown and (old_record or not list_committed_parts(out)) else ()
+    )
+    _check_people(config, needs_model=not missing_model_messages)
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
-    missing = to_fetch(weights(config))
+    models_to_fetch = to_fetch(weights(config))
+
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
     _check_writable(out)
-    revised = (*(before.revisions if before else recover_revisions(out)), *filter(None, [revision]))
-    listed = manifest
+
+    # Derive the manifest that is actually processed: revised clips get new ids, and long clips are split.
+    all_revisions = (*(old_record.revisions if old_record else recover_revisions(out)), *filter(None, [revision]))
+    original_manifest = manifest
     pieces = None
-    asked_limit = limit
+    requested_limit = limit
     if config.video.piece_s:
-        lengths = _recall_lengths(out, before, is_revised=revision is not None)
+        lengths = _load_reusable_lengths(out, old_record, is_revised=revision is not None)
         pieces = split_long_clips(
-            manifest, limit, config, lengths, taken_down, reading or LengthReadOptions(), cut_before, revised
+            manifest, limit, config, lengths, taken_down, reading or LengthReadOptions(), earlier_pieces, all_revisions
         )
         manifest = pieces.manifest
         limit = limit and len(pieces.seconds)
     else:
-        manifest = apply_revisions(manifest, revised)
-    clips = manifest.count(limit)
-    asked_block = config.run.block_clips
-    block = asked_block or (block_clips(clips) if before is None else before.manifest.block_clips)
-    config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": block})})
-    prints = _compute_fingerprints(config) if not lacking else dict(before.fingerprints if before else {})
-    decided = config.model_dump(mode="json") | _dump_declarations(config)
+        manifest = apply_revisions(manifest, all_revisions)
+
+    # Build this run's record, and check that the dataset was begun with the same settings.
+    num_clips = manifest.count(limit)
+    requested_block_clips = config.run.block_clips
+    clips_per_block = requested_block_clips or (
+        block_clips(num_clips) if old_record is None else old_record.manifest.block_clips
+    )
+    config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": clips_per_block})})
+    fingerprints = (
+        _compute_fingerprints(config)
+        if not missing_model_messages
+        else dict(old_record.fingerprints if old_record else {})
+    )
+    config_tree = config.model_dump(mode="json") | _dump_declarations(config)
     # Where a run works, and on how many workers, does not change what it writes.
-    decided.pop("storage")
-    decided["run"] = {"block_clips": block, "all_statistics": all_statistics}
+    config_tree.pop("storage")
+    config_tree["run"] = {"block_clips": clips_per_block, "all_statistics": all_statistics}
     for section in ("flow", "face"):
-        decided[section].pop("device")
+        config_tree[section].pop("device")
     record = DatasetRecord(
         complete=False,
-        config=decided,
-        config_fingerprint=fingerprint(config=_without_listing(decided), fields=prints),
-        fingerprints=prints,
-        licences=_licences(manifest, clips, taken_down),
-        manifest=ManifestSummary.of(manifest.sha256, clips, block),
-        revisions=revised,
+        config=config_tree,
+        config_fingerprint=fingerprint(config=_drop_listing_section(config_tree), fields=fingerprints),
+        fingerprints=fingerprints,
+        licences=_list_licences(manifest, num_clips, taken_down),
+        manifest=ManifestSummary.of(manifest.sha256, num_clips, clips_per_block),
+        revisions=all_revisions,
     )
-    if before is not None:
-        _refuse_other_run(before, record, out)
-    if earlier and pieces and pieces is cut_before and before and before.complete and before == earlier._before:
-        added = earlier.additions
+    if old_record is not None:
+        _refuse_other_run(old_record, record, out)
+
+    # Find the clips that are new to the dataset, and divide them into blocks.
+    if (
+        earlier
+        and pieces
+        and pieces is earlier_pieces
+        and old_record
+        and old_record.complete
+        and old_record == earlier._before
+    ):
+        new_clips = earlier.additions
     else:
-        summary = None if before is None else before.manifest
-        continues = continues or (bool(revised) and has_revised_clips(manifest))
-        added = additions(manifest, limit, out, summary, taken_down, _continues=continues)
-    if before is not None:
-        record = _continued(before, record, added)
-    elif added is not None:
-        record = record.model_copy(update={"manifest": added.summary(block)})
-    if pieces is not None and record is not before:
-        if before is not None and _unsized(before.manifest) == record.manifest:
-            summary = before.manifest  # a run that resumes keeps its blocks
+        summary = None if old_record is None else old_record.manifest
+        continues = continues or (bool(all_revisions) and has_revised_clips(manifest))
+        new_clips = additions(manifest, limit, out, summary, taken_down, _continues=continues)
+    if old_record is not None:
+        record = _continue_record(old_record, record, new_clips)
+    elif new_clips is not None:
+        record = record.model_copy(update={"manifest": new_clips.summary(clips_per_block)})
+    if pieces is not None and record is not old_record:
+        if old_record is not None and _reset_block_sizes(old_record.manifest) == record.manifest:
+            summary = old_record.manifest  # A resumed run keeps its blocks.
         else:
-            summary = _sized(record.manifest, pieces, added, config, asked_block, out)
+            summary = _size_blocks_by_duration(record.manifest, pieces, new_clips, config, requested_block_clips, out)
         record = record.model_copy(update={"manifest": summary})
-    done = frozenset(committed(out, record.manifest.blocks))
-    if complete and before is not None and (added is not None or before.manifest.sha256 != manifest.sha256):
-        _refuse_lost_blocks(out, before, done)
-    unchecked = done
+
+    # Check that no block is lost, and that the committed ones were written with this configuration.
+    committed_blocks = frozenset(committed(out, record.manifest.blocks))
+    if (
+        is_complete
+        and old_record is not None
+        and (new_clips is not None or old_record.manifest.sha256 != manifest.sha256)
+    ):
+        _refuse_lost_blocks(out, old_record, committed_blocks)
+    unchecked_blocks = committed_blocks
     if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
-        unchecked -= earlier.done
-    if unchecked and complete and before is not None and before.config_fingerprint == record.config_fingerprint:
-        unchecked -= Catalogue(out).list_stored_parts(
-            LEDGER_CATALOGUE_TABLE
-        )  # these had the checksums that the record lists
-    sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked)])
-    for fragment, source in iter_with_progress(sources, len(unchecked), "block"):
+        unchecked_blocks -= earlier.done
+    if (
+        unchecked_blocks
+        and is_complete
+        and old_record is not None
+        and old_record.config_fingerprint == record.config_fingerprint
+    ):
+        # These fragments had the checksums that the record lists.
+        unchecked_blocks -= Catalogue(out).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+    sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked_blocks)])
+    for fragment, source in iter_with_progress(sources, len(unchecked_blocks), "block"):
         _refuse_foreign_fragment(fragment, source, record)
-    # Until all clips that are added to a complete dataset are decided, readers see it as it was.
-    name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME
+    # Until all clips that are added to a complete dataset are processed, readers must see it as it was. So the new
+    # record goes into a separate file.
+    record_name = NEXT_RECORD_NAME if is_complete and not record.complete else RECORD_NAME
     plan = CurationPlan(
-        config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before, listed
+        config,
+        manifest,
+        out,
+        limit,
+        all_statistics,
+        record,
+        committed_blocks,
+        tuple(models_to_fetch),
+        new_clips,
+        record_name,
+        pieces,
+        old_record,
+        original_manifest,
     )
-    if before is None and added is None and done and not _has_planned_blocks(plan):  # it grew, and lost its record
+    # The blocks do not match this manifest if the dataset grew and then lost its record. Plan again, as an addition.
+    if old_record is None and new_clips is None and committed_blocks and not _has_planned_blocks(plan):
         return _prepare_plan(
-            config, manifest_path, out, asked_limit, all_statistics, reading=reading, revision=revision, continues=True
+            config,
+            manifest_path,
+            out,
+            requested_limit,
+            all_statistics,
+            reading=reading,
+            revision=revision,
+            continues=True,
         )
-    return replace(plan, _lacking=lacking)
+    return replace(plan, _lacking=missing_model_messages)
 
 
-def _refuse_lost_blocks(out: Path, before: DatasetRecord, done: frozenset[int]) -> None:
-    """A run that adds clips would write these blocks empty."""
-    sealed = (before if before.complete else DatasetRecord.load(out)).manifest
-    if lost := [block for block in range(sealed.blocks) if block not in done and sealed.block_rows(block)]:
-        raise UserError(f"{ledger_path(out, lost[0])} is missing; `faceloom build` and `faceloom curate` repair that")
+def _refuse_lost_blocks(out: Path, old_record: DatasetRecord, committed_blocks: frozenset[int]) -> None:
+    """Raise :class:`UserError` if a non-empty block of a complete dataset has lost its ledger fragment.
+
+    A run that adds clips would otherwise write that block as an empty one.
+    """
+    sealed_summary = (old_record if old_record.complete else DatasetRecord.load(out)).manifest
+    if lost_blocks := [
+        block
+        for block in range(sealed_summary.blocks)
+        if block not in committed_blocks and sealed_summary.block_rows(block)
+    ]:
+        raise UserError(
+            f"{ledger_path(out, lost_blocks[0])} is missing; `faceloom build` and `faceloom curate` repair that"
+        )
 
 
 def _has_planned_blocks(plan: CurationPlan) -> bool:
-    """Whether each committed block has the clips that ``plan`` gives it."""
+    """Return whether each committed block holds exactly the clips that ``plan`` assigns to it."""
     parts = list_committed_parts(plan.out)
-    planned = (clips for block, clips in replace(plan, done=frozenset()).blocks() if block in plan.done)
-    stored = map(manifest_rows, read_fragments([ledger_path(plan.out, part) for part in parts], ["clip_id", "of_clip"]))
+    planned_blocks = (clips for block, clips in replace(plan, done=frozenset()).blocks() if block in plan.done)
+    stored_blocks = map(
+        manifest_rows, read_fragments([ledger_path(plan.out, part) for part in parts], ["clip_id", "of_clip"])
+    )
     return plan.done == set(parts) and all(
         [clip.clip_id for clip in clips] == rows["clip_id"].to_pylist()
-        for clips, rows in zip(planned, stored, strict=True)
+        for clips, rows in zip(planned_blocks, stored_blocks, strict=True)
     )
 
 
-def _recall_lengths(out: Path, before: DatasetRecord | None, *, is_revised: bool) -> NDArray[Any]:
-    """The stored lengths. A broken installation reads none, so undecided clips are asked again where blocks may change."""
+def _load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_revised: bool) -> NDArray[Any]:
+    """Load the dataset's stored clip durations, without the unknown ones that should be read again.
+
+    A broken installation can read no duration, so an unknown one is dropped if its clip has not been processed. This
+    happens only while the run's blocks may still change: the dataset is incomplete, and either none of the run's blocks
+    is committed or there is a new revision (``is_revised``).
+    """
     lengths = load_stored_lengths(out)
     is_unknown = np.isnan(lengths["seconds"])
-    if (before and before.complete) or not is_unknown.any():
+    if (old_record and old_record.complete) or not is_unknown.any():
         return lengths
-    first_block = len(before.manifest.earlier) if before else 0
+    first_block = len(old_record.manifest.earlier) if old_record else 0
     if not is_revised and any(part >= first_block for part in list_committed_parts(out)):
         return lengths
-    decided = [np.empty(0, np.uint64), *(_parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
-    return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(decided))])
+    processed_ids = [np.empty(0, np.uint64), *(_parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
+    return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(processed_ids))])
 
 
-def _without_listing(config: Mapping[str, Any]) -> dict[str, Any]:
-    """The record remembers what is listed, but no verdict depends on that."""
+def _drop_listing_section(config: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a recorded configuration without the section ``listing``, on which no clip's outcome depends."""
     return {section: settings for section, settings in config.items() if section != "listing"}
 
 
-def _list_sizes(summary: ManifestSummary) -> dict[int, int]:
-    """The number of clips in each block of the last manifest."""
-    step = summary.block_clips
-    even = (min(step, left) for left in range(summary.clips - sum(summary.earlier), 0, -step))
-    return dict(enumerate(summary.sizes or even, len(summary.earlier)))
+def _map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
+    """Return the number of clips in each block of the latest manifest, by block number."""
+    clips_per_block = summary.block_clips
+    uniform_sizes = (
+        min(clips_per_block, num_remaining)
+        for num_remaining in range(summary.clips - sum(summary.earlier), 0, -clips_per_block)
+    )
+    return dict(enumerate(summary.sizes or uniform_sizes, len(summary.earlier)))
 
 
-def _new_seconds(pieces: SplitManifest, added: Additions | None) -> NDArray[np.float64]:
-    """The seconds of those clips that make the blocks of this manifest."""
-    return pieces.seconds if added is None or added._is_new is None else pieces.seconds[added._is_new]
+def _get_new_clip_seconds(pieces: SplitManifest, new_clips: Additions | None) -> NDArray[np.float64]:
+    """Return the durations of the clips in this manifest's blocks: the new clips, or all of them without additions."""
+    return pieces.seconds if new_clips is None or new_clips._is_new is None else pieces.seconds[new_clips._is_new]
 
 
-def _sized(
+def _size_blocks_by_duration(
     summary: ManifestSummary,
     pieces: SplitManifest,
-    added: Additions | None,
+    new_clips: Additions | None,
     config: CurationConfig,
-    asked_block: int,
+    requested_block_clips: int,
     out: Path,
 ) -> ManifestSummary:
-    """``summary`` with blocks that fit the length of their clips and the size of the dataset."""
-    seconds = _new_seconds(pieces, added)
-    all_s = float(pieces.seconds.sum())
-    step_s = compute_piece_s(config)
-    tokens = config.face.encoder != "none"
-    if is_large_dataset(all_s, step_s):
-        # The number of clips that was chosen for a small beginning does not bind a dataset that has grown large.
-        most = asked_block or max(summary.block_clips, _LARGEST_BLOCK)
-        large = _with_sizes(summary, tuple(plan_block_sizes(seconds, most, step_s, all_s, tokens=tokens)))
-        if _fits_ledger(large, out):
-            return large
-    return _with_sizes(summary, tuple(plan_block_sizes(seconds, summary.block_clips, step_s)))
+    """Return ``summary`` with block sizes that suit the durations of the clips and the size of the dataset.
+
+    Args:
+        requested_block_clips: The user's ``run.block_clips``, or 0 if it is chosen automatically.
+        out: The dataset folder. The longer blocks of a large dataset are used only if they match its committed blocks.
+    """
+    seconds = _get_new_clip_seconds(pieces, new_clips)
+    total_s = float(pieces.seconds.sum())
+    piece_s = compute_piece_s(config)
+    has_face_tokens = config.face.encoder != "none"
+    if is_large_dataset(total_s, piece_s):
+        # A block size that was chosen while the dataset was small does not limit it once it has grown large.
+        max_clips = requested_block_clips or max(summary.block_clips, _MAX_BLOCK_CLIPS)
+        large_summary = _set_block_sizes(
+            summary, tuple(plan_block_sizes(seconds, max_clips, piece_s, total_s, tokens=has_face_tokens))
+        )
+        if _matches_committed_blocks(large_summary, out):
+            return large_summary
+    return _set_block_sizes(summary, tuple(plan_block_sizes(seconds, summary.block_clips, piece_s)))
 
 
-def _with_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> ManifestSummary:
+def _set_block_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> ManifestSummary:
+    """Return ``summary`` with these block sizes, or unchanged if ``block_clips`` already implies them."""
     if all(size == summary.block_clips for size in sizes[:-1]) and sum(sizes[-1:]) <= summary.block_clips:
         return summary
     return summary.model_copy(update={"sizes": sizes, "blocks": len(summary.earlier) + len(sizes)})
 
 
-def _fits_ledger(summary: ManifestSummary, out: Path) -> bool:
-    """Whether committed blocks have these sizes. A dataset whose record was deleted may have a release's shorter blocks."""
-    done = [block for block in sorted(committed(out, summary.blocks)) if block >= len(summary.earlier)]
-    fragments = read_fragments([ledger_path(out, block) for block in done], ["clip_id", "of_clip"])
-    rows = (len(manifest_rows(fragment)) for fragment in fragments)
-    return all(count == summary.block_rows(block) for block, count in zip(done, rows, strict=True))
+def _matches_committed_blocks(summary: ManifestSummary, out: Path) -> bool:
+    """Return whether the committed blocks of the latest manifest have the sizes that ``summary`` lists.
+
+    They may not if the record was deleted, and an earlier release had written shorter blocks.
+    """
+    committed_blocks = [block for block in sorted(committed(out, summary.blocks)) if block >= len(summary.earlier)]
+    fragments = read_fragments([ledger_path(out, block) for block in committed_blocks], ["clip_id", "of_clip"])
+    row_counts = (len(manifest_rows(fragment)) for fragment in fragments)
+    return all(count == summary.block_rows(block) for block, count in zip(committed_blocks, row_counts, strict=True))
 
 
-def _unsized(summary: ManifestSummary) -> ManifestSummary:
-    """``summary`` as it would be if all blocks of its last manifest had ``block_clips`` rows."""
+def _reset_block_sizes(summary: ManifestSummary) -> ManifestSummary:
+    """Return ``summary`` as it would be if its latest manifest were divided into blocks of ``block_clips`` rows."""
     if not summary.sizes:
         return summary
     return ManifestSummary.of(summary.sha256, sum(summary.sizes), summary.block_clips, summary.earlier)
 
 
 def _estimate_samples_per_clip(config: CurationConfig) -> int:
-    """How many samples an undecided clip counts as. A limit that is not meant to bind would leave most workers idle."""
-    most = config.window.most
-    return min(most, _USUAL_SAMPLES) if config.video.piece_s or most >= _UNLIMITED_WINDOWS else most
+    """Return how many samples to budget memory for per unprocessed clip.
+
+    This is ``window.most``, but capped at a typical number with pieces or with a limit that is not meant to be reached.
+    Budgeting for such a limit would leave most workers idle.
+    """
+    max_windows = config.window.most
+    return (
+        min(max_windows, _TYPICAL_SAMPLES_PER_CLIP)
+        if config.video.piece_s or max_windows >= _UNLIMITED_WINDOWS
+        else max_windows
+    )
 
 
 def block_clips(clips: int) -> int:
-    """The number of clips per block for a manifest of so many ``clips``: at least 32 blocks, of 8 to 256 clips."""
-    return min(_LARGEST_BLOCK, max(8, clips // 32))
+    """Return the default number of clips per block: a 32nd of the manifest's ``clips``, but between 8 and 256."""
+    return min(_MAX_BLOCK_CLIPS, max(8, clips // 32))
 
 
 @dataclass(frozen=True)
@@ -409,130 +559,175 @@ class PoolSizes:
 
 
 def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationConfig | None = None) -> PoolSizes:
-    """How many workers of each pool fit into a cluster with ``resources`` (Ray's totals: CPU, GPU, ...).
+    """Return how many workers of each pool fit into a cluster.
 
-    A flow pool on GPUs is as large as the GPUs allow, and the face pool takes the CPUs that are left. On CPUs alone, the two
-    pools share them. If both use GPUs, the flow pool gets half of them. A number of workers set in the configuration is used
-    as it is; those workers may wait for nodes to join. Unless both numbers are set, raises :class:`UserError` naming the
-    missing resource if one worker of each pool does not fit. Pools shrink to the cluster's memory; ``config`` says which
-    networks their workers load, by default RAFT alone. If it has measures for the measure pool, that takes its share first.
-    Without networks there are no flow workers: the face workers do their work, in the room that is left for it.
+    A flow pool on GPUs is as large as the GPUs allow, and the face pool takes the remaining CPUs. On CPUs alone, the
+    two pools share them. If both use GPUs, the flow pool gets half. Pools then shrink to fit the cluster's memory. A
+    number of workers that is set in the configuration is used as it is; those workers may wait for nodes to join.
+
+    A measure pool takes its resources first. Without RAFT and SigLIP there are no flow workers, and the face workers do
+    their work with the resources that are set aside for them.
+
+    Args:
+        resources: Ray's resource totals (CPU, GPU, memory, ...).
+        config: Determines which models the workers load, and whether there is a measure pool. By default, RAFT alone is
+            assumed.
+
+    Raises:
+        UserError: If one worker of each pool does not fit, unless the numbers of workers are set. The message names the
+            missing resource.
     """
     if config is None:
-        return _face_and_flow(run, resources, config)
-    measure = _count_measure_workers(config, resources)
+        return _size_face_and_flow_pools(run, resources, config)
+    num_measure_workers = _count_measure_workers(config, resources)
     if not needs_flow_pool(config):
         if run.face.workers:
-            return PoolSizes(run.face.workers, 0, measure)
+            return PoolSizes(run.face.workers, 0, num_measure_workers)
         if not resources.get("CPU"):
             raise UserError("the cluster has 0 CPU; add nodes, or set run.face.workers to wait for nodes to join")
-    taken = {"GPU": measure * run.measure.gpus, "memory": measure * estimate_measure_worker_gib(config) * 2**30}
-    left = {
-        kind: max(0.0, amount - taken.get(kind, 0.0))
+
+    measure_pool_needs = {
+        "GPU": num_measure_workers * run.measure.gpus,
+        "memory": num_measure_workers * estimate_measure_worker_gib(config) * 2**30,
+    }
+    remaining_resources = {
+        kind: max(0.0, amount - measure_pool_needs.get(kind, 0.0))
         for kind, amount in subtract_shared_memory(config, resources).items()
     }
-    sizes = _face_and_flow(run, left, config)
-    return PoolSizes(sizes.face, sizes.flow if needs_flow_pool(config) else 0, measure)
+    sizes = _size_face_and_flow_pools(run, remaining_resources, config)
+    return PoolSizes(sizes.face, sizes.flow if needs_flow_pool(config) else 0, num_measure_workers)
 
 
 def _count_measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
-    """The size of the measure pool; 0 if there is none. Raises :class:`UserError` if the GPUs have no room for it."""
+    """Return the number of workers in the measure pool, or 0 if no measure runs there.
+
+    Unless the number is set, the pool gets all GPUs, or a quarter if another pool uses GPUs. It is also limited to one
+    worker per CPU and to a quarter of the memory, but has at least one worker.
+
+    Raises:
+        UserError: If the number is not set, and the GPUs have no room for one worker of each pool.
+    """
     run = config.run
     pool = config.run.measure
     if not _list_pool_measures(config):
         return 0
     if pool.workers:
         return pool.workers
-    gpus = resources.get("GPU", 0.0)
-    of_others = run.face.gpus + run.flow.gpus
-    if not fits(gpus - of_others, pool.gpus):
+    num_gpus = resources.get("GPU", 0.0)
+    other_pools_gpus = run.face.gpus + run.flow.gpus
+    if not fits(num_gpus - other_pools_gpus, pool.gpus):
         raise UserError(
-            f"one worker of each pool needs {pool.gpus + of_others:g} GPU in all, but the cluster has {gpus:g}; lower "
-            "run.measure.gpus or run.flow.gpus, add nodes, or set run.measure.workers to wait for nodes to join"
+            f"one worker of each pool needs {pool.gpus + other_pools_gpus:g} GPU in all, but the cluster has {num_gpus:g}; "
+            "lower run.measure.gpus or run.flow.gpus, add nodes, or set run.measure.workers to wait for nodes to join"
         )
-    room = [fits(gpus / 4 if of_others else gpus, pool.gpus), int(resources.get("CPU", 0.0))]
-    room += (
+    worker_limits = [fits(num_gpus / 4 if other_pools_gpus else num_gpus, pool.gpus), int(resources.get("CPU", 0.0))]
+    worker_limits += (
         [fits(resources["memory"] / 4, estimate_measure_worker_gib(config) * 2**30)] if "memory" in resources else []
     )
-    return max(1, min(room))
+    return max(1, min(worker_limits))
 
 
-def _face_and_flow(run: RunConfig, resources: Mapping[str, float], config: CurationConfig | None) -> PoolSizes:
+def _size_face_and_flow_pools(
+    run: RunConfig, resources: Mapping[str, float], config: CurationConfig | None
+) -> PoolSizes:
+    """Divide a cluster's resources between the face pool and the flow pool, as :func:`pool_sizes` describes."""
     if not (run.face.workers and run.flow.workers):
         _refuse_small_cluster(run, resources)
-    cpus = resources.get("CPU", 0.0)
-    for_face = max(1, run.face.workers) * run.face.cpus
+
+    # Size the flow pool first, leaving CPUs for the face workers that are set, or for at least one.
+    num_cpus = resources.get("CPU", 0.0)
+    face_pool_cpus = max(1, run.face.workers) * run.face.cpus
     if run.flow.workers:
-        flow = run.flow.workers
+        num_flow_workers = run.flow.workers
     elif run.flow.gpus:
-        flow = min(fits(resources["GPU"], run.flow.gpus), fits(cpus - for_face, run.flow.cpus))
+        num_flow_workers = min(fits(resources["GPU"], run.flow.gpus), fits(num_cpus - face_pool_cpus, run.flow.cpus))
     elif run.face.workers:
-        flow = fits(cpus - for_face, run.flow.cpus)
+        num_flow_workers = fits(num_cpus - face_pool_cpus, run.flow.cpus)
     else:
-        flow = fits(cpus, run.face.cpus + run.flow.cpus)
-    gpus = resources.get("GPU", 0.0)
+        num_flow_workers = fits(num_cpus, run.face.cpus + run.flow.cpus)
+    num_gpus = resources.get("GPU", 0.0)
     if run.face.gpus and run.flow.gpus and not run.flow.workers:
-        flow = min(flow, fits(gpus / 2, run.flow.gpus))
-    flow = max(1, min(flow, _placed(run.flow, resources)))
-    face = fits(cpus - flow * run.flow.cpus, run.face.cpus)
+        num_flow_workers = min(num_flow_workers, fits(num_gpus / 2, run.flow.gpus))
+    num_flow_workers = max(1, min(num_flow_workers, _get_worker_limit(run.flow, resources)))
+
+    # The face pool takes what is left.
+    num_face_workers = fits(num_cpus - num_flow_workers * run.flow.cpus, run.face.cpus)
     if run.face.gpus:
-        face = min(face, fits(gpus - flow * run.flow.gpus, run.face.gpus))
+        num_face_workers = min(num_face_workers, fits(num_gpus - num_flow_workers * run.flow.gpus, run.face.gpus))
     if run.flow.gpus and run.face.cpus < 1 and "cpus" not in run.face.model_fields_set:
-        face = min(face, int(cpus) - flow)  # half a CPU is meant for a core that is shared with a flow worker
-    sizes = PoolSizes(face=run.face.workers or max(1, min(face, _placed(run.face, resources))), flow=flow)
+        # The default of half a CPU assumes a core that is shared with a flow worker.
+        num_face_workers = min(num_face_workers, int(num_cpus) - num_flow_workers)
+    sizes = PoolSizes(
+        face=run.face.workers or max(1, min(num_face_workers, _get_worker_limit(run.face, resources))),
+        flow=num_flow_workers,
+    )
     if "memory" not in resources:
         return sizes
-    return _within_memory(sizes, run, resources["memory"] / 2**30, config or CurationConfig())
+    return _shrink_to_memory(sizes, run, resources["memory"] / 2**30, config or CurationConfig())
 
 
-def _within_memory(sizes: PoolSizes, run: RunConfig, gib: float, config: CurationConfig) -> PoolSizes:
-    """``sizes`` for ``gib`` of memory. On CPUs both pools shrink alike; workers on GPUs may take half of it first."""
+def _shrink_to_memory(sizes: PoolSizes, run: RunConfig, memory_gib: float, config: CurationConfig) -> PoolSizes:
+    """Shrink the face and flow pools until they fit into ``memory_gib``, keeping at least one worker in each.
+
+    Pools on CPUs shrink in proportion, but a flow pool on GPUs may take half of the memory first. A pool whose size is
+    set does not shrink.
+    """
     face_gib, flow_gib = estimate_worker_gib(config, bool(run.flow.gpus))
-    share = gib / (sizes.face * face_gib + sizes.flow * flow_gib)
-    if share >= 1:
+    fitting_fraction = memory_gib / (sizes.face * face_gib + sizes.flow * flow_gib)
+    if fitting_fraction >= 1:
         return sizes
     if run.face.workers:
-        for_flow = gib - sizes.face * face_gib
+        flow_pool_gib = memory_gib - sizes.face * face_gib
     else:
-        for_flow = max(share * sizes.flow * flow_gib, gib / 2 if run.flow.gpus else 0)
-    flow = run.flow.workers or max(1, min(sizes.flow, fits(for_flow, flow_gib)))
-    return PoolSizes(run.face.workers or max(1, min(sizes.face, fits(gib - flow * flow_gib, face_gib))), flow)
+        flow_pool_gib = max(fitting_fraction * sizes.flow * flow_gib, memory_gib / 2 if run.flow.gpus else 0)
+    num_flow_workers = run.flow.workers or max(1, min(sizes.flow, fits(flow_pool_gib, flow_gib)))
+    return PoolSizes(
+        run.face.workers or max(1, min(sizes.face, fits(memory_gib - num_flow_workers * flow_gib, face_gib))),
+        num_flow_workers,
+    )
 
 
-def _placed(pool: ClipPoolConfig, resources: Mapping[str, float]) -> int:
-    """How many workers the pool's ``resources`` allow."""
+def _get_worker_limit(pool: ClipPoolConfig, resources: Mapping[str, float]) -> int:
+    """Return the pool's size if it is set, or else how many workers its custom Ray ``resources`` allow.
+
+    A pool that needs no custom resources is unlimited, which is returned as ``2**31``.
+    """
     if pool.workers:
         return pool.workers
     return min((fits(resources[kind], amount) for kind, amount in pool.resources.items() if amount), default=2**31)
 
 
 def _refuse_small_cluster(run: RunConfig, resources: Mapping[str, float]) -> None:
-    needed = Counter(run.face.needs)
-    needed.update(run.flow.needs)
-    lacking = {kind: amount for kind, amount in needed.items() if resources.get(kind, 0.0) < amount}
-    if lacking:
-        missing = ", ".join(
-            f"{amount:g} {kind} (the cluster has {resources.get(kind, 0.0):g})" for kind, amount in lacking.items()
+    """Raise :class:`UserError` if the cluster cannot run one face worker and one flow worker together."""
+    needed_resources = Counter(run.face.needs)
+    needed_resources.update(run.flow.needs)
+    insufficient_resources = {
+        kind: amount for kind, amount in needed_resources.items() if resources.get(kind, 0.0) < amount
+    }
+    if insufficient_resources:
+        missing_text = ", ".join(
+            f"{amount:g} {kind} (the cluster has {resources.get(kind, 0.0):g})"
+            for kind, amount in insufficient_resources.items()
         )
         raise UserError(
-            f"a face worker and a flow worker together need {missing}; lower cpus, gpus or resources in run.face and "
+            f"a face worker and a flow worker together need {missing_text}; lower cpus, gpus or resources in run.face and "
             "run.flow, add nodes, or set run.face.workers and run.flow.workers to wait for nodes to join"
         )
 
 
 def advice(config: CurationConfig, resources: Mapping[str, float]) -> list[str]:
-    """Notes for the user before a run that can start, one sentence each."""
-    of_cluster = [
+    """Return notes on slow or questionable settings, for a run that can start on a cluster with these ``resources``."""
+    notes = [
         idle_gpus(config, resources),
         measures_on_cpus(config, resources),
         slow_flow(config, resources),
         large_block(config),
     ]
-    return [*filter(None, of_cluster), *inside_noise(config.motion)]
+    return [*filter(None, notes), *inside_noise(config.motion)]
 
 
 def stand_in_note(config: CurationConfig) -> str | None:
-    """A note if samples get raw pixels in place of SigLIP's tokens; else None."""
+    """Return a note if samples get raw pixels in place of SigLIP's face tokens, and otherwise None."""
     if config.face.encoder != "patches":
         return None
     return (
@@ -542,30 +737,30 @@ def stand_in_note(config: CurationConfig) -> str | None:
 
 
 def large_block(config: CurationConfig) -> str | None:
-    """A note if the samples of one block may need more memory than ``run.held_mib``; else None.
+    """Return a note if the samples of one block may need more memory than ``run.held_mib``, and otherwise None.
 
-    The limit would not help: one block may always run.
+    That limit does not protect against this, because one block may always run.
     """
     run = config.run
-    most = config.window.most
-    if config.video.piece_s:  # a block has an hour of footage at most
+    max_windows = config.window.most
+    if config.video.piece_s:  # With pieces, a block has at most about an hour of footage.
         return None
-    if most >= _UNLIMITED_WINDOWS:
+    if max_windows >= _UNLIMITED_WINDOWS:
         return (
             "without pieces, memory and the size of a shard grow with the length of a clip; add --set video.piece_s=60"
         )
-    block = run.block_clips or _LARGEST_BLOCK
-    mib = block * most * SAMPLE_MIB
-    if mib <= run.held_mib:
+    clips_per_block = run.block_clips or _MAX_BLOCK_CLIPS
+    block_mib = clips_per_block * max_windows * SAMPLE_MIB
+    if block_mib <= run.held_mib:
         return None
     return (
-        f"a block of {block} clips with up to {most} samples each may take {mib} MiB, but run.held_mib is "
-        f"{run.held_mib}; lower run.block_clips to {max(1, run.held_mib // (most * SAMPLE_MIB))}"
+        f"a block of {clips_per_block} clips with up to {max_windows} samples each may take {block_mib} MiB, but "
+        f"run.held_mib is {run.held_mib}; lower run.block_clips to {max(1, run.held_mib // (max_windows * SAMPLE_MIB))}"
     )
 
 
 def idle_gpus(config: CurationConfig, resources: Mapping[str, float]) -> str | None:
-    """A note if the cluster has GPUs that this configuration leaves idle; else None."""
+    """Return a note if the cluster has GPUs but optical flow or SigLIP would run on CPUs, and otherwise None."""
     if not resources.get("GPU", 0.0) or config.run.flow.gpus:
         return None
     if config.flow.model != "none" and config.flow.device != "cpu":
@@ -578,15 +773,15 @@ def idle_gpus(config: CurationConfig, resources: Mapping[str, float]) -> str | N
 
 
 def measures_on_cpus(config: CurationConfig, resources: Mapping[str, float]) -> str | None:
-    """A note if an added measure could use one of the cluster's GPUs, but gets none; else None."""
-    names = [own.declaration.name for own in own_measures(config) if own.uses_gpu]
+    """Return a note if an added measure could use one of the cluster's GPUs but gets none, and otherwise None."""
+    names = [measure.declaration.name for measure in own_measures(config) if measure.uses_gpu]
     if not names or not resources.get("GPU") or config.run.face.gpus or config.run.measure.gpus:
         return None
     return f"the cluster has GPUs, but the measure {names[0]} runs on CPUs; add --set run.measure.gpus=0.25"
 
 
 def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | None:
-    """A note if CPUs compute optical flow at full size, which is meant for GPUs; else None."""
+    """Return a note if CPUs would compute optical flow at full size, which is meant for GPUs, and otherwise None."""
     if resources.get("GPU", 0.0) or config.run.flow.gpus or config.flow.scale < 1 or config.flow.model == "none":
         return None
     return (
@@ -596,66 +791,77 @@ def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | N
 
 
 def inside_noise(config: MotionConfig) -> list[str]:
-    """Notes about lower limits that noise alone may reach, one sentence per setting."""
+    """Return a note for each minimum on motion that is so low that a still face passes by noise alone."""
     notes = []
     for name, threshold in config.model_dump().items():
-        moving = STATISTICS.get(name.removeprefix("min_")) if name.startswith("min_") else None
-        if moving is not None and moving.noise is not None and threshold < moving.noise:
+        statistic = STATISTICS.get(name.removeprefix("min_")) if name.startswith("min_") else None
+        if statistic is not None and statistic.noise is not None and threshold < statistic.noise:
             notes.append(
-                f"motion.{name} is {threshold:g}, but noise alone gives a still face a {moving.name} of {moving.noise:g}, "
-                f"so still faces will pass; set it to {NOISE_MARGIN:g} times the noise, {NOISE_MARGIN * moving.noise:.3g}"
+                f"motion.{name} is {threshold:g}, but noise alone gives a still face a {statistic.name} of "
+                f"{statistic.noise:g}, so still faces will pass; set it to {NOISE_MARGIN:g} times the noise, "
+                f"{NOISE_MARGIN * statistic.noise:.3g}"
             )
     return notes
 
 
 def _compute_fingerprints(config: CurationConfig) -> dict[str, str]:
-    """One hash per group of fields, over everything that decides them: revision of the code, configuration and weights."""
-    # A new section counts, unless it is named here.
-    choice = config.model_dump(
+    """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it."""
+    # Sections are excluded by name, so that a newly added section enters the fingerprint by default.
+    selection_settings = config.model_dump(
         mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies", "listing"}
     )
-    choice.get("analysis", {}).pop("defer_others", None)  # a sample has the same bytes either way
-    landmarker = sha256_of("face_landmarker")
-    detector = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
-    detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
-    detector += map(sha256_of, _overlay_weights(config))
-    detector += [sha256_of("silero_vad")] if config.voice.find else []
-    detector += filter(None, [Embedder.sha256_of(config.people.model)] if config.people.find else [])
-    measures = {measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by}
+    selection_settings.get("analysis", {}).pop("defer_others", None)  # This setting does not change a sample.
+    landmarker_hash = sha256_of("face_landmarker")
+    detector_hashes = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
+    detector_hashes += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
+    detector_hashes += map(sha256_of, _overlay_weights(config))
+    detector_hashes += [sha256_of("silero_vad")] if config.voice.find else []
+    detector_hashes += filter(None, [Embedder.sha256_of(config.people.model)] if config.people.find else [])
+    measure_hashes = {
+        measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by
+    }
     network = NETWORKS.get(config.identity_check.model)
-    recogniser = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))
-    smirk = load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None
-    runtime = config.landmarks.model_dump(mode="json", include={"runtime"})  # empty by default
+    recogniser_hash = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))
+    smirk_fingerprint = load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None
+    runtime_settings = config.landmarks.model_dump(mode="json", include={"runtime"})  # This is empty by default.
     return {
         "video": fingerprint(
             version=revisions.VIDEO,
-            choice=choice,
-            face_landmarker=landmarker,
-            detector=detector,
-            recogniser=recogniser,
-            **measures,
+            choice=selection_settings,
+            face_landmarker=landmarker_hash,
+            detector=detector_hashes,
+            recogniser=recogniser_hash,
+            **measure_hashes,
             **_dump_declarations(config),
-            **runtime,
+            **runtime_settings,
         ),
         "landmarks": fingerprint(
-            version=revisions.LANDMARKS, census=choice["census"], face_landmarker=landmarker, smirk=smirk, **runtime
+            version=revisions.LANDMARKS,
+            census=selection_settings["census"],
+            face_landmarker=landmarker_hash,
+            smirk=smirk_fingerprint,
+            **runtime_settings,
         ),
         **flow_fingerprint(config.flow),
-        "face": fingerprint(version=revisions.FACE, template="facexlib-512", face_landmarker=landmarker),
+        "face": fingerprint(version=revisions.FACE, template="facexlib-512", face_landmarker=landmarker_hash),
         **tokens_fingerprint(config.face),
     }
 
 
 def flow_fingerprint(config: FlowConfig) -> dict[str, str]:
-    """The entry ``flow`` of a record's fingerprints; empty without flow."""
+    """Return the entry ``flow`` of a record's fingerprints as a dict, which is empty if flow is off."""
     if config.model == "none":
         return {}
-    flow = config.model_dump(mode="json", exclude={"device"})
-    return {"flow": fingerprint(version=revisions.FLOW, flow=flow, weights=sha256_of(config.model))}
+    flow_settings = config.model_dump(mode="json", exclude={"device"})
+    return {"flow": fingerprint(version=revisions.FLOW, flow=flow_settings, weights=sha256_of(config.model))}
 
 
 def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
-    """The entry ``face_tokens``; empty without tokens. Raises :class:`UserError` if the model is missing or does not fit."""
+    """Return the entry ``face_tokens`` of a record's fingerprints as a dict, which is empty if tokens are off.
+
+    Raises:
+        UserError: If the encoder is missing, or its tokens have the wrong shape.
+    """
     encoder = describe_encoder(config)
     if encoder is None:
         return {}
@@ -668,12 +874,18 @@ def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
 
 
 def _dump_declarations(config: CurationConfig) -> dict[str, Any]:
-    """What the record says about the added measures; nothing if there are none."""
-    declared = {each.name: each.model_dump(mode="json") for each in declarations(config)}
-    return {DECLARATIONS: declared} if declared else {}
+    """Return the entry of a recorded configuration that describes the added measures, or an empty dict without any."""
+    declarations_by_name = {
+        declaration.name: declaration.model_dump(mode="json") for declaration in declarations(config)
+    }
+    return {DECLARATIONS: declarations_by_name} if declarations_by_name else {}
 
 
 def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
+    """Raise :class:`UserError` if ``people.find`` is on but cannot work.
+
+    It needs every shot to be analysed, and with ``needs_model`` also the file of a user-supplied recognition model.
+    """
     if not config.people.find:
         return
     if not config._fills_shots:
@@ -685,57 +897,67 @@ def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
 
 
 def _refuse_name_clashes(config: CurationConfig) -> None:
-    rules = [rule.name for rule in rules_under(config)]
-    columns = [
+    """Raise :class:`UserError` if the added measures repeat the name of a rule or column, or have too many rules."""
+    rule_names = [rule.name for rule in rules_under(config)]
+    column_names = [
         *LEDGER_SCHEMA.names,
         *relations.COLUMNS,
         *captions.COLUMNS,
         *(statistic.name for statistic in own_statistics(config)),
-        *(name for declared in declarations(config) for name in declared.text_column_meanings),
+        *(name for declaration in declarations(config) for name in declaration.text_column_meanings),
     ]
-    for kind, names in (("rule", rules), ("column", columns)):
-        if twice := [name for name, count in Counter(names).items() if count > 1]:
-            raise UserError(f"an added measure would make a second {kind} {twice[0]}; rename the measure or its {kind}")
-    if (added := len(rules) - len(RULES)) > _MOST_OWN_RULES:
-        raise UserError(f"the added measures have {added} limits; at most {_MOST_OWN_RULES} are supported")
+    for kind, names in (("rule", rule_names), ("column", column_names)):
+        if duplicate_names := [name for name, count in Counter(names).items() if count > 1]:
+            raise UserError(
+                f"an added measure would make a second {kind} {duplicate_names[0]}; rename the measure or its {kind}"
+            )
+    if (num_added_rules := len(rule_names) - len(RULES)) > _MAX_ADDED_RULES:
+        raise UserError(f"the added measures have {num_added_rules} limits; at most {_MAX_ADDED_RULES} are supported")
 
 
-def _licences(manifest: Manifest, clips: int, taken_down: KeptOut) -> tuple[str, ...]:
-    found: set[str] = set()
+def _list_licences(manifest: Manifest, num_clips: int, taken_down: KeptOut) -> tuple[str, ...]:
+    """Return the distinct licences of the manifest's first ``num_clips`` clips, sorted, except those taken down."""
+    licences: set[str] = set()
     with pq.ParquetFile(manifest.file) as file:
         for batch in file.iter_batches(columns=["licence"]):
-            found.update(batch["licence"].slice(0, clips).unique().to_pylist())
-            clips -= min(clips, len(batch))
-    return tuple(sorted(licence for licence in found if not taken_down.has({"licence": licence})))
+            licences.update(batch["licence"].slice(0, num_clips).unique().to_pylist())
+            num_clips -= min(num_clips, len(batch))
+    return tuple(sorted(licence for licence in licences if not taken_down.has({"licence": licence})))
 
 
 def _refuse_absent_footage(manifest: Manifest) -> None:
-    first: list[Clip] = list(islice((c for block in manifest.blocks(_PROBED_FILES) for c in block), _PROBED_FILES))
-    if not any(_exists(clip.path) for clip in first):
+    """Raise :class:`UserError` if none of the files of the manifest's first few clips exists."""
+    first_clips: list[Clip] = list(
+        islice((clip for block in manifest.blocks(_NUM_CHECKED_CLIPS) for clip in block), _NUM_CHECKED_CLIPS)
+    )
+    if not any(_source_exists(clip.path) for clip in first_clips):
         raise UserError(
-            f"none of the first {len(first)} files in {manifest.path} exist on this machine, for example {first[0].path}; "
-            "mount the footage, or make the manifest again with: faceloom ingest"
+            f"none of the first {len(first_clips)} files in {manifest.path} exist on this machine, for example "
+            f"{first_clips[0].path}; mount the footage, or make the manifest again with: faceloom ingest"
         )
 
 
-def _exists(path: str) -> bool:
-    where = location(path).parent if is_composite(path) else location(path)
-    # Path.exists raises for a folder without permission; os.path.exists does not. A storage that refuses access raises here,
-    # before any worker starts.
-    return where.exists() if is_remote(where) else os.path.exists(where)  # noqa: PTH110
+def _source_exists(path: str) -> bool:
+    """Return whether a source exists. For a composite source, such as a sequence of frames, its folder is checked."""
+    source_path = location(path).parent if is_composite(path) else location(path)
+    # Path.exists raises for a folder without permission, but os.path.exists does not. A remote storage that refuses
+    # access should raise here, before any worker starts.
+    return source_path.exists() if is_remote(source_path) else os.path.exists(source_path)  # noqa: PTH110
 
 
 def _check_writable(out: Path) -> None:
+    """Create the output folder if necessary, and raise :class:`UserError` if it cannot be written to."""
     if out.exists() and not out.is_dir():
         raise UserError(f"--out {out} is a file; choose a folder")
     try:
         make_folder(out)
         if is_remote(out):
-            probe = out / ".faceloom-write-probe"
-            write_atomic(probe, b"")
-            probe.unlink(missing_ok=True)  # another command may be checking, too
+            probe_file = out / ".faceloom-write-probe"
+            write_atomic(probe_file, b"")
+            probe_file.unlink(missing_ok=True)  # Another command may be running the same check.
         else:
-            # A file without a name: others may be reading or copying the dataset, and a kill leaves nothing behind.
+            # Use a file without a name, because others may be reading or copying the dataset, and so that a killed
+            # process leaves nothing behind.
             tempfile.TemporaryFile(dir=out).close()
     except OSError as error:
         raise UserError(
@@ -743,66 +965,107 @@ def _check_writable(out: Path) -> None:
         ) from None
 
 
-def _records_of(out: Path) -> tuple[bool, DatasetRecord | None]:
-    """Whether ``out`` is a complete dataset, and the record of the last run that worked on it."""
+def _load_latest_record(out: Path) -> tuple[bool, DatasetRecord | None]:
+    """Return whether ``out`` is a complete dataset, and the record of the last run that worked on it, if any.
+
+    That run may be an unfinished one that adds clips to the complete dataset.
+    """
     if not (out / RECORD_NAME).exists():
         return False, None
-    present = DatasetRecord.load(out)
-    return present.complete, present.in_work(out)
+    record = DatasetRecord.load(out)
+    return record.complete, record.in_work(out)
 
 
-def _continued(before: DatasetRecord, now: DatasetRecord, added: Additions | None) -> DatasetRecord:
-    """The record ``now`` as that of a run which goes on with the dataset of ``before``, and adds clips to it."""
-    now = now.model_copy(update={"unlisted": before.unlisted, "restored": before.restored})
-    if added is None:
-        return now.model_copy(update={"complete": before.complete})
-    manifest = added.summary(now.manifest.block_clips)
-    if manifest == _unsized(before.manifest) or (before.complete and not added.clips):
-        return before
-    continues = (*before.continues, before.checksum) if before.complete else before.continues
-    licences = tuple(sorted({*before.licences, *now.licences}))
-    grown = {**before.grown_from, before.checksum: before.manifest.blocks} if before.complete else before.grown_from
-    return now.model_copy(
-        update={"manifest": manifest, "continues": continues, "grown_from": grown, "licences": licences}
+def _continue_record(
+    old_record: DatasetRecord, new_record: DatasetRecord, new_clips: Additions | None
+) -> DatasetRecord:
+    """Return the record for a run that resumes an existing dataset or adds clips to it.
+
+    Args:
+        old_record: The dataset's latest record. It is returned itself if it already covers ``new_clips``.
+        new_record: The record that the run would have if it started afresh.
+        new_clips: The clips that the run adds, or None if it uses its whole manifest.
+    """
+    new_record = new_record.model_copy(update={"unlisted": old_record.unlisted, "restored": old_record.restored})
+    if new_clips is None:
+        return new_record.model_copy(update={"complete": old_record.complete})
+    manifest = new_clips.summary(new_record.manifest.block_clips)
+    if manifest == _reset_block_sizes(old_record.manifest) or (old_record.complete and not new_clips.clips):
+        return old_record
+    earlier_checksums = (*old_record.continues, old_record.checksum) if old_record.complete else old_record.continues
+    licences = tuple(sorted({*old_record.licences, *new_record.licences}))
+    grown_from = (
+        {**old_record.grown_from, old_record.checksum: old_record.manifest.blocks}
+        if old_record.complete
+        else old_record.grown_from
+    )
+    return new_record.model_copy(
+        update={"manifest": manifest, "continues": earlier_checksums, "grown_from": grown_from, "licences": licences}
     )
 
 
 class _OtherRunError(UserError):
-    """The output was begun with other settings."""
+    """An error that says that the output folder was begun with other settings, weights or measures."""
 
 
-def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> None:
-    if refits := differences(
-        dict(_read_weight_versions(before.config)), dict(_read_weight_versions(now.config)), "weights"
+def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out: Path) -> None:
+    """Raise :class:`_OtherRunError` if the dataset ``out`` was begun with other weights, measures, settings or code.
+
+    A manifest may differ, because that adds clips. But if it is the dataset's only manifest and nothing was taken down,
+    it must not be limited to fewer clips.
+    """
+    if weight_changes := differences(
+        dict(_read_weight_versions(old_record.config)), dict(_read_weight_versions(new_record.config)), "weights"
     ):
         raise _OtherRunError(
-            f"{out} was begun with other weights ({', '.join(refits)}); leave these settings out, or choose another --out"
+            f"{out} was begun with other weights ({', '.join(weight_changes)}); leave these settings out, or choose "
+            "another --out"
         )
-    was, given = (record.config.get(DECLARATIONS, {}) for record in (before, now))
-    for name in sorted(was.keys() | given.keys()):
-        if name not in was or name not in given:
-            how = "without" if name in given else "with"
-            raise _OtherRunError(f"{out} was begun {how} the measure {name}; run {how} it, or choose another --out")
-        if changed := [part for part in given[name] | was[name] if was[name].get(part) != given[name].get(part)]:
+
+    old_declarations, new_declarations = (record.config.get(DECLARATIONS, {}) for record in (old_record, new_record))
+    for name in sorted(old_declarations.keys() | new_declarations.keys()):
+        if name not in old_declarations or name not in new_declarations:
+            preposition = "without" if name in new_declarations else "with"
             raise _OtherRunError(
-                f"the measure {name} has changed since {out} was begun (its {' and '.join(changed)}); undo the change, or "
-                "choose another --out"
+                f"{out} was begun {preposition} the measure {name}; run {preposition} it, or choose another --out"
             )
-    changes = differences(_without_listing(before.config), _without_listing(now.config))
-    old = _unsized(before.manifest)
-    new = now.manifest
-    if new.sha256 == old.sha256 and new.clips <= old.clips and not old.earlier and not kept_out(out):
-        changes += differences(old.model_dump(), new.model_dump(), "manifest")
+        if changed_keys := [
+            key
+            for key in new_declarations[name] | old_declarations[name]
+            if old_declarations[name].get(key) != new_declarations[name].get(key)
+        ]:
+            raise _OtherRunError(
+                f"the measure {name} has changed since {out} was begun (its {' and '.join(changed_keys)}); undo the "
+                "change, or choose another --out"
+            )
+
+    changes = differences(_drop_listing_section(old_record.config), _drop_listing_section(new_record.config))
+    old_summary = _reset_block_sizes(old_record.manifest)
+    new_summary = new_record.manifest
+    if (
+        new_summary.sha256 == old_summary.sha256
+        and new_summary.clips <= old_summary.clips
+        and not old_summary.earlier
+        and not kept_out(out)
+    ):
+        changes += differences(old_summary.model_dump(), new_summary.model_dump(), "manifest")
     if not changes:
-        changes = differences(before.fingerprints, now.fingerprints, "made by (revision, weights)")
+        changes = differences(old_record.fingerprints, new_record.fingerprints, "made by (revision, weights)")
     if changes:
         raise _OtherRunError(
             f"{out} belongs to another run; choose another --out, or undo these changes:\n"
-            + "\n".join(f"  {c}" for c in changes)
+            + "\n".join(f"  {change}" for change in changes)
         )
 
 
 def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: DatasetRecord) -> None:
+    """Raise :class:`UserError` if a ledger fragment is unreadable, or was written with another configuration.
+
+    Args:
+        fragment: The fragment's path, for messages.
+        source: The file or stream from which it is read.
+        record: The record of the planned run.
+    """
     try:
         metadata = pq.read_schema(source).metadata or {}
     except (pa.ArrowException, OSError) as error:
@@ -810,9 +1073,9 @@ def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: Da
         raise UserError(
             f"{fragment} cannot be read ({reason}); delete it and run the same command, which decides its clips again"
         ) from None
-    made_by = metadata.get(b"run", b"").decode()
-    if made_by != record.config_fingerprint:
+    run_fingerprint = metadata.get(b"run", b"").decode()
+    if run_fingerprint != record.config_fingerprint:
         raise UserError(
-            f"{fragment} was written by a run with another configuration ({made_by[:12]}, this run has "
+            f"{fragment} was written by a run with another configuration ({run_fingerprint[:12]}, this run has "
             f"{record.config_fingerprint[:12]}); choose another --out"
         )

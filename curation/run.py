@@ -1,8 +1,16 @@
-"""The curation run: face workers, then flow workers, and one shard and one ledger fragment per block of the manifest.
+"""Carry out a curation plan on Ray, writing one shard and one ledger fragment per block.
 
-Each clip goes to a face worker. If it passes, the drafts of its windows go to flow workers one by one, unless they need no
-network. A block is written when all its clips are decided, the ledger fragment last. :mod:`faceloom.runtime.engine` takes
-care of calls, lost workers and memory.
+A *block* is a group of consecutive clips of the *manifest*, the list of inputs. The *ledger* is the table of per-clip
+results (*decisions*), and a *fragment* is one block's file of it.
+
+Each clip goes to a *face worker*, which filters it and encodes a *draft* for each *window* (range of frames) that
+passes. A draft is a sample without optical flow and face tokens. *Flow workers* finish the drafts one by one, unless
+that needs no model. When all clips of a block are processed, the block is written. Its fragment comes last, and
+*commits* it. Finally the dataset is *sealed*: marked as complete.
+
+:mod:`faceloom.runtime.engine` takes care of calls, lost workers and memory. The *driver* is the process that runs the
+command, and its *lease* is a lock file that keeps a second driver out. On a cluster, each node may run its own engine
+with a *deputy*, a copy of the :class:`Runner`.
 """
 
 import dataclasses
@@ -65,18 +73,23 @@ from faceloom.storage.location import is_remote
 if TYPE_CHECKING:
     from faceloom.exports._cutting.precutting import Precutter
 
-_MOST_RETURNED = 16
-"""Up to this ``window.most``, a call returns one object for each sample that there may be. Beyond, it returns a stream."""
+_MAX_WINDOWS_WITHOUT_STREAM = 16
+"""The largest ``window.most`` for which a face worker returns one Ray object per possible sample, and not a stream."""
 
 
 class Runner:
-    """The engine's procedure: carries out a :class:`CurationPlan` on the Ray cluster that this process is connected to.
+    """The procedure that the engine follows to carry out a :class:`CurationPlan` on the connected Ray cluster.
 
-    What an ``earlier`` build has analysed or cut is not made again.
+    Args:
+        sizes: The number of workers in each pool.
+        report: Receives the progress during the run.
+        earlier: An earlier build whose analysis and encoded samples are reused.
+        _captioning: How to caption the samples while their block is written.
+        _precutter: Cuts the clips of an export while their frames are still in memory.
     """
 
     _writes_here = False
-    """Whether the driver writes the run's only block. Starting a process for that would take longer than writing."""
+    """Whether the driver itself writes the run's only block. Starting a process for that would take longer than writing."""
 
     def __init__(
         self,
@@ -93,26 +106,35 @@ class Runner:
         self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
         self._watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
-        self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
+        self.progress = Progress(clips=plan.record.manifest.clips, decided=_count_committed_clips(plan))
         self.progress._pool_names = {"flow": _name_flow_pool(plan.config.flow)}
         self._undecided_s: dict[str, float] = {}
+        """The duration of each clip that was handed to the engine and is not yet counted as processed, by clip id."""
         self._open_ids: dict[int, list[str]] = {}
+        """The clip ids of each block that was handed to the engine and is not yet committed. Only runs with pieces use
+        it.
+        """
         self._measuring: ServicePool | None = None
+        """The pool of workers that run measures (plug-ins that score windows) on GPUs, if there is one."""
         self._captioning = _captioning
         self._written = dict[int, WrittenBlock]()
         self._attempted: set[int] = set()
+        """The blocks that may already have files from an earlier attempt of this run."""
 
     def run(self) -> Progress:
-        """Decide every block that has no ledger fragment, then mark the dataset as complete. Returns the final progress.
+        """Process every block that is not committed yet, mark the dataset as complete, and return the final progress.
 
-        Raises :class:`UserError` if another driver works on this output, if workers cannot start or if the output cannot be
-        written. Committed blocks stay, and the same command resumes from there.
+        After an error, committed blocks stay, and the same command resumes from there.
+
+        Raises:
+            UserError: If another driver is working on this output, workers cannot start, or the output cannot be written.
         """
         with self._watch:
             self._run()
         return self.progress
 
     def _run(self) -> None:
+        """Clean up after earlier runs, process the remaining blocks and seal the dataset. The caller holds the lease."""
         plan = self._plan
         if kept_out(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
             raise UserError(
@@ -120,84 +142,107 @@ class Runner:
             )
         # Between this driver's preflight and its lease, another driver may have committed more blocks.
         plan = self._plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
-        self.progress.decided = _clips_done(plan)
+        self.progress.decided = _count_committed_clips(plan)
+
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
-        if plan._before and plan._before.manifest.blocks > plan.record.manifest.blocks:  # no block would replace these
+        # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
+        if plan._before and plan._before.manifest.blocks > plan.record.manifest.blocks:
             from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 
             _remove_unfinished_blocks(plan.out)
-        if plan.record_name != RECORD_NAME:  # the old record stays in force, and may list blocks that are written again
+        # The old record stays in force, and may list blocks that are written again. Delete the cached tables of those.
+        if plan.record_name != RECORD_NAME:
             remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)
+
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
         if plan._pieces is not None:
             store_lengths(plan.out, plan._pieces.lengths)
+
+        # Blocks of earlier manifests that were never written become empty blocks.
         for block in plan.never_written:
             run_task_with_retries(partial(self.write, block, [], []))
         self._process_blocks()
         seal_dataset(plan, self._written)
 
     def _process_blocks(self) -> None:
-        if left := self._plan.blocks_left:
-            self._writes_here = left == 1 and has_own_cluster() and not is_remote(self._plan.out)
+        """Run the engine on the remaining blocks, together with the measure pool if there is one."""
+        if num_blocks_left := self._plan.blocks_left:
+            self._writes_here = num_blocks_left == 1 and has_own_cluster() and not is_remote(self._plan.out)
             self._measuring = self._measure_service()
             with self._measuring or nullcontext():
                 self.engine().run()
         self._watch.check()
-        self._remove_unfinished_writes()  # a writer may have died with its node
+        self._remove_unfinished_writes()  # A writer may have died with its node.
 
     def _remove_unfinished_writes(self) -> None:
+        """Delete the temporary files that interrupted writers have left in the folders of a local dataset."""
         if not is_remote(out := self._plan.out):
             folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
             for folder in (*(out / name for name in folders), *list_analysis_folders(out)):
                 remove_temporaries(folder)
 
     def _measure_service(self) -> ServicePool | None:
+        """Create the pool that runs measures on GPUs, or return None if the run has none."""
         config = self._plan.config
-        size = partial(_count_measure_workers, config)
-        workers = self._sizes.measure or size(ray.cluster_resources())
-        return ServicePool(create_measure_pool_spec(config, workers), size, config.run.wait_s) if workers else None
+        count_workers = partial(_count_measure_workers, config)
+        num_workers = self._sizes.measure or count_workers(ray.cluster_resources())
+        return (
+            ServicePool(create_measure_pool_spec(config, num_workers), count_workers, config.run.wait_s)
+            if num_workers
+            else None
+        )
 
     def _report(self, progress: Progress) -> None:
+        """Report the progress, including that of the measure pool."""
         if self._measuring is not None:
             self._measuring.add_to_progress(progress)
         self._watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
-        """The engine with its pools. Nothing is started yet."""
+        """Create the engine with its pools, without starting it."""
         config = self._plan.config
         run = self._plan.config.run
-        settings = ray.put(config)
-        earlier = ray.put(self._earlier)
+        config_ref = ray.put(config)
+        earlier_ref = ray.put(self._earlier)
         mailbox = None if self._measuring is None else self._measuring.mailbox
-        finishing = self._plan.record.fingerprints.get("face_tokens"), self._earlier is not None
-        pools = 1 + needs_flow_pool(config)
+        encoder_fingerprint = self._plan.record.fingerprints.get("face_tokens")
+        is_reusing = self._earlier is not None
+        num_pools = 1 + needs_flow_pool(config)
         all_statistics = self._plan.all_statistics
-        more = [mailbox, self._precutter and ray.put(self._precutter)]
-        more += [ray.put(partial(FlowWork, config, *finishing))] if pools == 1 else []
-        while more and more[-1] is None:  # a subclass of the worker may not know them
-            more.pop()
+
+        # These are the last arguments of `FaceWork`. Without a flow pool, it gets a function that creates its own
+        # `FlowWork`.
+        optional_arguments = [mailbox, self._precutter and ray.put(self._precutter)]
+        optional_arguments += (
+            [ray.put(partial(FlowWork, config, encoder_fingerprint, is_reusing))] if num_pools == 1 else []
+        )
+        # Omit unused trailing arguments, because a subclass of the worker may not accept them.
+        while optional_arguments and optional_arguments[-1] is None:
+            optional_arguments.pop()
 
         def face_worker() -> Any:
-            return start_worker(FaceWorker, size_face_pool(config), settings, all_statistics, earlier, *more)
+            return start_worker(
+                FaceWorker, size_face_pool(config), config_ref, all_statistics, earlier_ref, *optional_arguments
+            )
 
         def flow_worker() -> Any:
-            return start_worker(FlowWorker, run.flow, settings, *finishing)
+            return start_worker(FlowWorker, run.flow, config_ref, encoder_fingerprint, is_reusing)
 
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
-            if streams:
+            if is_streaming:
                 return worker._decide_as_stream.options(num_returns="streaming").remote(clip)
-            return worker.decide_as_objects.options(num_returns=1 + most + run.store_analysis).remote(clip)
+            return worker.decide_as_objects.options(num_returns=1 + max_windows + run.store_analysis).remote(clip)
 
         def sizes(resources: Mapping[str, float]) -> tuple[int, ...]:
-            fitting = pool_sizes(run, resources, config)
-            return (fitting.face, fitting.flow)[:pools]
+            worker_counts = pool_sizes(run, resources, config)
+            return (worker_counts.face, worker_counts.flow)[:num_pools]
 
-        most = config.window.most
-        streams = most > _MOST_RETURNED
-        face: PoolSpec[Clip, Decision] = PoolSpec(
+        max_windows = config.window.most
+        is_streaming = max_windows > _MAX_WINDOWS_WITHOUT_STREAM
+        face_pool: PoolSpec[Clip, Decision] = PoolSpec(
             "face",
             self._sizes.face,
             face_worker,
@@ -210,23 +255,24 @@ class Runner:
             close=lambda worker: worker._close.remote(),
             source=remote_source,
             _files=list_files,
-            attach=_with_analysis if run.store_analysis else None,
+            attach=_attach_analysis if run.store_analysis else None,
         )
-        flow: PoolSpec[Clip, Decision] = PoolSpec(
+        flow_pool: PoolSpec[Clip, Decision] = PoolSpec(
             "flow",
             self._sizes.flow,
             flow_worker,
-            _finish,
+            _submit_draft,
             deadline_s=run.flow.deadline_s,
             recycle_after=run.flow.recycle_clips,
             needs=run.flow.needs,
         )
-        # A subclass may count on seeing every decision in the driver.
-        engine: Callable[..., Engine[Clip, Decision]]
-        engine = partial(BlockScheduler, deputy=self._make_deputy) if type(self) is Runner else Engine
-        return engine(
+        # BlockScheduler may leave whole blocks to engines on other nodes. A subclass gets the plain engine, because it
+        # may rely on seeing every decision in the driver.
+        create_engine: Callable[..., Engine[Clip, Decision]]
+        create_engine = partial(BlockScheduler, deputy=self._make_deputy) if type(self) is Runner else Engine
+        return create_engine(
             self,
-            (face, flow)[:pools],
+            (face_pool, flow_pool)[:num_pools],
             self._blocks(),
             item_mib=SAMPLE_MIB,
             held_mib=run.held_mib,
@@ -238,53 +284,67 @@ class Runner:
         )
 
     def _make_deputy(self) -> "Runner":
+        """Return a copy of this runner for the engine on another node, without the state that only the driver needs."""
         deputy = copy_procedure_for_node(self)
-        deputy._output, deputy._installation, deputy._undecided_s = self._output, self._installation, {}
+        # Evaluate the cached properties in the driver, since the copy will have no plan.
+        deputy._output = self._output
+        deputy._installation = self._installation
+        deputy._undecided_s = {}
         del deputy._plan, deputy._earlier, deputy._measuring, deputy._written, deputy._open_ids
         return deputy
 
     def _reopen(self, block: int) -> None:
+        """Note that another node may already have written files of ``block``."""
         self._attempted.add(block)
 
     @cached_property
     def _output(self) -> tuple[str, CurationConfig, str, str | None]:
-        """What a writer needs of the plan: the folder, the settings, and the fingerprints of run and face encoder."""
+        """What a writer needs of the plan: the folder, the settings, and the fingerprints of the run and the face
+        encoder.
+        """
         plan = self._plan
-        encoder = plan.record.fingerprints.get("face_tokens")
-        return str(plan.out.absolute()), plan.config, plan.record.config_fingerprint, encoder
+        encoder_fingerprint = plan.record.fingerprints.get("face_tokens")
+        return str(plan.out.absolute()), plan.config, plan.record.config_fingerprint, encoder_fingerprint
 
     @cached_property
     def _installation(self) -> str:
-        """The driver's installation counts, because the next driver compares it with its own."""
+        """The id of the driver's software installation. The next driver compares it with its own, to retry after a bug
+        fix.
+        """
         return identify_installation()
 
     def _tag_with_installation(self, decision: Decision) -> Decision:
+        """Return the decision with the installation's id if it failed with an error that suggests a bug, or else
+        unchanged.
+        """
         if isinstance(decision.outcome, Failed) and is_defect(decision.outcome.error):
             return dataclasses.replace(decision, _installation=self._installation)
         return decision
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
-        """The blocks to do. With pieces, the progress also counts their footage."""
-        seconds = self._plan._clip_seconds_by_block()
-        self.progress._footage_s = sum(float(each.sum()) for each in seconds.values())
-        self.progress._decided_s = sum(float(seconds[block].sum()) for block in self._plan.done & seconds.keys())
+        """Yield the number and the clips of each remaining block, and add their durations to the progress if known."""
+        seconds_by_block = self._plan._clip_seconds_by_block()
+        self.progress._footage_s = sum(float(clip_seconds.sum()) for clip_seconds in seconds_by_block.values())
+        self.progress._decided_s = sum(
+            float(seconds_by_block[block].sum()) for block in self._plan.done & seconds_by_block.keys()
+        )
         for block, clips in self._plan.blocks():
-            if seconds:
+            if seconds_by_block:
                 self._open_ids[block] = [clip.clip_id for clip in clips]
-                self._undecided_s.update(zip(self._open_ids[block], seconds[block].tolist(), strict=True))
+                self._undecided_s.update(zip(self._open_ids[block], seconds_by_block[block].tolist(), strict=True))
             yield block, clips
 
     def name(self, clip: Clip) -> str:
-        """The clip's source key."""
+        """Return the clip's name for messages, which is its source key."""
         return clip.source_key
 
     def identity(self, clip: Clip) -> str:
-        """The clip's id."""
+        """Return the clip's id, by which logs name it."""
         return clip.clip_id
 
     def verdict(self, decision: Decision) -> Verdict:
-        """Only a clip that is kept moves on to the next pool."""
-        failure = _failure(decision)
+        """Tell the engine how to count a decision. Only a kept clip moves on to the next pool."""
+        failure = _get_failure(decision)
         if failure is not None:
             return Verdict.failed(failure, worn=decision.worn)
         if isinstance(decision.outcome, Rejected):
@@ -295,35 +355,64 @@ class Runner:
         return Verdict("kept", passed=True, worn=decision.worn)
 
     def given_up(self, clip: Clip, decision: Decision | None, loss: Loss) -> Decision:
-        """The outcome ``failed``, with everything measured by the previous pool."""
-        known = decision or Decision(clip, Kept())
-        message = f"{clip.path}: {loss.message('clip', _remedies(loss.pool))}"
-        return dataclasses.replace(known, outcome=Failed(loss.pool, loss.error, message))
+        """Return a failed decision for a clip on which workers were repeatedly lost, keeping what the previous pool
+        measured.
+        """
+        base_decision = decision or Decision(clip, Kept())
+        message = f"{clip.path}: {loss.message('clip', _get_remedies(loss.pool))}"
+        return dataclasses.replace(base_decision, outcome=Failed(loss.pool, loss.error, message))
 
     def write(self, block: int, decisions: list[Decision], samples: list[ray.ObjectRef]) -> ray.ObjectRef:
-        """Start :func:`write_block`, unless another driver has taken over."""
+        """Start the task that writes and commits a block, and return a reference to its :class:`WrittenBlock`.
+
+        The only block of a local run may be written in this process instead. Nothing is written if another driver has
+        taken over the lease.
+        """
         self._watch.check()
-        root, config, run, encoder = self._output
+        root, config, run_fingerprint, encoder_fingerprint = self._output
         decisions, samples = _drop_duplicate_windows([*map(self._tag_with_installation, decisions)], samples)
-        share = partial(iter_samples_with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
-        fresh = block not in self._attempted
+        add_tokens = (
+            partial(iter_samples_with_tokens, config=config, planned=encoder_fingerprint)
+            if config.face.per == "shot"
+            else None
+        )
+        is_first_attempt = block not in self._attempted
         self._attempted.add(block)
         captioning = self._captioning
         describe = captioning.describe if captioning and block not in captioning.captioned else None
-        given = root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config), share
-        lacking = () if config._has_expression_strength else ("expression_strength",)
-        # After a failed sample, the writer may have to load SigLIP.
-        if self._writes_here and not any(map(_failure, decisions)):
-            # Ctrl-C does not reach the thread. A task meets any error again, and the engine knows what to do then.
+        writer_arguments = (
+            root,
+            block,
+            decisions,
+            samples,
+            run_fingerprint,
+            config.storage,
+            own_statistics(config),
+            own_texts(config),
+            add_tokens,
+        )
+        omitted_columns = () if config._has_expression_strength else ("expression_strength",)
+        # After a failed sample, the writer may have to load SigLIP, so leave that case to a task.
+        if self._writes_here and not any(map(_get_failure, decisions)):
+            # Write in a thread, which Ctrl-C does not interrupt. After an error, fall back to a task: it meets the same
+            # error again, and the engine then handles it.
             with suppress(Exception), ThreadPoolExecutor(1) as thread:
-                return ray.put(thread.submit(write_block_files, *given, lacking, fresh, describe).result())
-            fresh = False
-        return apply_placement(write_block).remote(*given, lacking, fresh, describe)
+                return ray.put(
+                    thread.submit(
+                        write_block_files, *writer_arguments, omitted_columns, is_first_attempt, describe
+                    ).result()
+                )
+            is_first_attempt = False
+        return apply_placement(write_block).remote(*writer_arguments, omitted_columns, is_first_attempt, describe)
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
-        """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
+        """Update the progress, the metrics and the log. A clip's footage counts once, not again for its further windows.
+
+        Raises:
+            UserError: If a flow worker could not load a model that it needed.
+        """
         clip = decision.clip
-        failure = _failure(decision)
+        failure = _get_failure(decision)
         self._watch.spent(decision.wall_s)
         if decision._reuse is not None and decision._reuse.cannot_load:
             raise UserError(f"flow workers cannot start: {decision._reuse.cannot_load}")
@@ -336,56 +425,82 @@ class Runner:
             self._watch.failed(clip.clip_id, clip.source_key, failure)
 
     def committed(self, _block: int, shard_bytes: WrittenBlock | int) -> None:
-        """Keep the block's checksums for the seal, and update the metrics."""
-        # Of a block that was dealt out, the driver has seen no decision.
-        self.progress._decided_s += sum(self._undecided_s.pop(each, 0.0) for each in self._open_ids.pop(_block, ()))
+        """Keep a committed block's checksums for sealing the dataset, and update the progress and the metrics.
+
+        Args:
+            shard_bytes: What the writer returned, or only the size of the shard in bytes.
+        """
+        # If another node's engine processed the block, the driver has seen none of its decisions, so count its footage
+        # now.
+        self.progress._decided_s += sum(
+            self._undecided_s.pop(clip_id, 0.0) for clip_id in self._open_ids.pop(_block, ())
+        )
         if isinstance(shard_bytes, WrittenBlock):
             self._reused.update(shard_bytes.reused or ReuseTally())
-            self._written[_block], shard_bytes = shard_bytes._replace(reused=None), shard_bytes.shard.bytes
+            self._written[_block] = shard_bytes._replace(reused=None)
+            shard_bytes = shard_bytes.shard.bytes
         self._watch.metrics.committed(shard_bytes)
 
 
-def _failure(decision: Decision) -> Failure | None:
+def _get_failure(decision: Decision) -> Failure | None:
+    """Return the engine's description of a failed decision, or None if the decision has not failed."""
     outcome = decision.outcome
     if not isinstance(outcome, Failed):
         return None
     return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILE_ERRORS, decision.traceback)
 
 
-def _remedies(pool: str) -> dict[str, str]:
-    """Remedies by the error for which a clip was given up."""
-    remove = "or remove the clip from the manifest"
+def _get_remedies(pool: str) -> dict[str, str]:
+    """Return advice for a clip that ``pool`` has given up, by error name. The empty key covers all other errors."""
+    removal_advice = "or remove the clip from the manifest"
     return {
-        "DeadlineExceeded": f"raise run.{pool}.deadline_s, {remove}",
-        "MemoryLimitError": f"raise run.{pool}.memory_mib, {remove}",
-        "WorkerDied": f"if its node ran out of memory, lower run.{pool}.workers; otherwise re-encode the file, {remove}",
-        "NodeLost": f"re-encode the file, {remove}",
+        "DeadlineExceeded": f"raise run.{pool}.deadline_s, {removal_advice}",
+        "MemoryLimitError": f"raise run.{pool}.memory_mib, {removal_advice}",
+        "WorkerDied": f"if its node ran out of memory, lower run.{pool}.workers; otherwise re-encode the file, "
+        f"{removal_advice}",
+        "NodeLost": f"re-encode the file, {removal_advice}",
         "": "fix the machine, and run the same command again with --retry-failed",
     }
 
 
-def _clips_done(plan: CurationPlan) -> int:
+def _count_committed_clips(plan: CurationPlan) -> int:
+    """Return the number of manifest clips in the plan's committed blocks."""
     return sum(plan.record.manifest.block_rows(block) for block in plan.done)
 
 
-def _finish(worker: Any, _clip: Clip, decision: Decision | None, draft: ray.ObjectRef | None) -> list[ray.ObjectRef]:
+def _submit_draft(
+    worker: Any, _clip: Clip, decision: Decision | None, draft: ray.ObjectRef | None
+) -> list[ray.ObjectRef]:
+    """Send a draft to a flow worker, and return references to the final decision and the finished sample."""
     return list(worker.finish.options(num_returns=2).remote(decision, draft))
 
 
-def _with_analysis(decision: Decision, tables: ray.ObjectRef) -> Decision:
+def _attach_analysis(decision: Decision, tables: ray.ObjectRef) -> Decision:
+    """Return the decision with a reference to the analysis tables of its clip."""
     return dataclasses.replace(decision, _analysis=tables)
 
 
 def _drop_duplicate_windows(
     decisions: list[Decision], samples: list[ray.ObjectRef]
 ) -> tuple[list[Decision], list[ray.ObjectRef]]:
-    """Without those further windows that are also clips of the block, because spans of a manifest may overlap."""
-    kept = iter(samples)
-    sample_of = [next(kept) if isinstance(decision.outcome, Kept) else None for decision in decisions]
-    known = {decision.clip.clip_id for decision in decisions if decision.of_clip is None}
-    chosen = []
+    """Remove the further windows whose id already occurs in the block, which happens if the manifest's spans overlap.
+
+    Args:
+        samples: One sample per kept decision, in the same order.
+
+    Returns:
+        The remaining decisions and their samples.
+    """
+    remaining_samples = iter(samples)
+    sample_per_decision = [
+        next(remaining_samples) if isinstance(decision.outcome, Kept) else None for decision in decisions
+    ]
+    seen_ids = {decision.clip.clip_id for decision in decisions if decision.of_clip is None}
+    unique_indices = []
     for i, decision in enumerate(decisions):
-        if decision.of_clip is None or decision.clip.clip_id not in known:
-            known.add(decision.clip.clip_id)
-            chosen.append(i)
-    return [decisions[i] for i in chosen], [ref for i in chosen if (ref := sample_of[i]) is not None]
+        if decision.of_clip is None or decision.clip.clip_id not in seen_ids:
+            seen_ids.add(decision.clip.clip_id)
+            unique_indices.append(i)
+    return [decisions[i] for i in unique_indices], [
+        ref for i in unique_indices if (ref := sample_per_decision[i]) is not None
+    ]

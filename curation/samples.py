@@ -1,4 +1,8 @@
-"""Reads kept clips back from the shards, by clip id or source key. If a clip has no sample, the error says why."""
+"""Read kept clips back from a dataset's shards, by clip id or source key. If a clip has no sample, the error says why.
+
+The *ledger* is the table of per-clip results. A *part* is the number of a block of clips that were written together,
+and a *layer* is a group of sample fields with its own tar in each part.
+"""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -20,83 +24,105 @@ _LEDGER_COLUMNS = ["clip_id", "source_key", "outcome", "rule", "value", "thresho
 
 
 def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]:
-    """The decoded fields of the kept clips that ``clip`` names, or of all kept clips.
+    """Yield the decoded fields of kept clips, including flow and face tokens that were added later.
 
-    They include flow and face tokens that were added later. Yields at least one, or raises :class:`UserError`.
+    Args:
+        clip: A clip id or source key, or None for all kept clips.
+
+    Raises:
+        UserError: If there is no such kept clip, or the dataset is damaged.
     """
     dataset = find_dataset(dataset)
     try:
-        base = DatasetRecord.load(dataset)
-        added = [
-            LayerRecord.load(dataset, n, base, may_lag=True).layer for n in layer_names(dataset) if n in ADDED_LAYERS
+        record = DatasetRecord.load(dataset)
+        added_layers = [
+            LayerRecord.load(dataset, name, record, may_lag=True).layer
+            for name in layer_names(dataset)
+            if name in ADDED_LAYERS
         ]
         for part, clip_id in kept_clips(dataset, clip):
-            tar, sample = tar_path(dataset, part), _fields(dataset, part, BASE_LAYER, clip_id)
+            tar = tar_path(dataset, part)
+            sample = _read_layer_fields(dataset, part, BASE_LAYER, clip_id)
             # Files are named after the id, so it must be a valid id, and the sample must have the same one.
             if not CLIP_ID.fullmatch(clip_id) or sample.get("meta.json", {}).get("clip_id") != clip_id:
                 raise DamageError(f"{tar}: the sample that the ledger lists as clip {clip_id!a} does not have that id")
-            later: dict[str, Any] = {}
-            for layer in added:
+            added_fields: dict[str, Any] = {}
+            for layer in added_layers:
                 if layer_ledger_path(dataset, layer, part).is_file():
-                    later |= _fields(dataset, part, layer, clip_id)
-            meta = amended_meta(sample["meta.json"], later.pop("flow.json", None), "face_tokens.npy" in later)
-            yield sample | later | {"meta.json": meta}
+                    added_fields |= _read_layer_fields(dataset, part, layer, clip_id)
+            meta = amended_meta(
+                sample["meta.json"], added_fields.pop("flow.json", None), "face_tokens.npy" in added_fields
+            )
+            yield sample | added_fields | {"meta.json": meta}
     except (DamageError, ValueError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
 
 
 def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
-    """The one kept clip that ``clip`` names. Raises :class:`UserError` if there is none, or more than one."""
+    """Return the decoded fields of the one kept clip with this id or source key.
+
+    Raises:
+        UserError: If there is no such clip or more than one, or if the dataset is damaged.
+    """
     dataset = find_dataset(dataset)
-    sample, *others = kept_samples(dataset, clip)
-    if others:
-        ids = ", ".join(each["meta.json"]["clip_id"] for each in [sample, *others])
+    sample, *other_samples = kept_samples(dataset, clip)
+    if other_samples:
+        ids = ", ".join(match["meta.json"]["clip_id"] for match in [sample, *other_samples])
         raise UserError(f"{dataset} has several kept clips of {clip}; give the id of one of them: {ids}")
     return sample
 
 
 def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
-    """Part and id of the clips that :func:`kept_samples` reads.
+    """Yield the part and the id of kept clips, as listed in the ledger.
 
-    They come from the ledger, which also knows why a clip has no sample. A replaced clip is found only by its id.
+    A clip that was replaced by processing it again is found only by its id.
+
+    Args:
+        clip: A clip id or source key, or None for all kept clips.
+
+    Raises:
+        UserError: If there is no such kept clip. If the clip exists, the message says why it has no sample.
     """
     dataset = location(dataset)
     DatasetRecord.load(dataset)
     table = ClipTable(dataset)
-    refused = []
-    kept = 0
-    named = pc.scalar(True) if clip is None else pc.field("source_key") == clip
-    current = (
+    reasons = []
+    num_kept = 0
+    row_filter = pc.scalar(True) if clip is None else pc.field("source_key") == clip
+    current_rows = (
         row | {"part": part}
         for part, rows in table.iter_blocks(_LEDGER_COLUMNS)
-        for row in rows.filter(named).to_pylist()
+        for row in rows.filter(row_filter).to_pylist()
     )
-    for row in table.find(filter(None, [clip]), _LEDGER_COLUMNS).values() or current:
+
+    # Look `clip` up as an id first. `current_rows` is lazy, so it is read only if that finds nothing.
+    for row in table.find(filter(None, [clip]), _LEDGER_COLUMNS).values() or current_rows:
         if row["outcome"] == "kept":
-            kept += 1
+            num_kept += 1
             yield row["part"], row["clip_id"]
         elif clip is not None:
-            refused.append(_why_not(row))
-    if refused and not kept:
+            reasons.append(_explain_missing_sample(row))
+    if reasons and not num_kept:
         raise UserError(
-            f"{clip} has no sample in {dataset}: {refused[0]}; list all clips with: "
+            f"{clip} has no sample in {dataset}: {reasons[0]}; list all clips with: "
             f"faceloom status {quote_path(dataset)} --clips"
         )
-    if not kept:
+    if not num_kept:
         raise UserError(
             f"{dataset} has no {'kept clip yet' if clip is None else f'clip with the id or source key {clip}'}"
         )
 
 
-def _fields(dataset: Path, part: int, layer: str, clip_id: str) -> dict[str, Any]:
-    """The decoded fields that one layer has of a sample."""
+def _read_layer_fields(dataset: Path, part: int, layer: str, clip_id: str) -> dict[str, Any]:
+    """Read and decode the fields that one layer holds for a sample."""
     tar = tar_path(dataset, part, layer)
     index = read_index(index_path(dataset, part, layer))
     entries = [entry for entry in index.entries if entry.key == clip_id]
     return {entry.field: decode_field(entry.field, read_field(tar, entry)) for entry in entries}
 
 
-def _why_not(row: Mapping[str, Any]) -> str:
+def _explain_missing_sample(row: Mapping[str, Any]) -> str:
+    """Return a sentence on why the clip of a ledger row has no sample."""
     if row["outcome"] == "rejected":
         return f"it was rejected by rule {row['rule']} ({row['value']:.4g}, threshold {row['threshold']:.4g})"
     if row["outcome"] == "unknown":

@@ -1,4 +1,12 @@
-"""The state of a dataset's run, read from its files alone: from any terminal, during the run and after it."""
+"""Read the state of a dataset's run from its files alone, so that any terminal can show it during or after the run.
+
+- The *manifest* lists the input clips, which are committed in *blocks*. A clip is *decided* once it has an outcome.
+- The *ledger* is the table of outcomes. It also has a row for each further sample of a clip. A clip's rows are
+  *replaced* when it is processed again.
+- A *driver* is the process that runs a command. It holds a *lease*, a lock file in which it also reports its progress.
+- A *job* is a whole command. Its file stays unless the command finishes.
+- A *layer* is a group of sample fields with its own tars, such as latents.
+"""
 
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
@@ -32,21 +40,30 @@ from faceloom.shards.schema import ADDED_LAYERS
 from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath
 
-_COUNTED = ["of_clip", "outcome", "rule", "error"]
-_LAST_CHANGES = 5
-_LONG_RUNS = ("curate", "encode", "add", "export")
+_OUTCOME_COLUMNS = ["of_clip", "outcome", "rule", "error"]
+"""The ledger columns that are needed to count outcomes."""
+_MAX_LISTED_CHANGES = 5
+"""How many of the latest changes in the dataset's history the text shows."""
+_LONG_COMMANDS = ("curate", "encode", "add", "export")
+"""The commands whose lease is reported as a job even if they have no job file."""
 
 
 @dataclass(frozen=True)
 class Status:
-    """What is committed, and which drivers hold a lease on the dataset, on a part of it, or on its build's export."""
+    """The progress of a dataset: what is committed, and which commands are working on it.
+
+    Attributes:
+        drivers: The processes that hold a lease on the dataset, on a part of it, or on the export of its build.
+        _surveyed: The ledger's table and an index of its sources, which spare :attr:`time` one pass over the ledger.
+        _is_photo: A mask of the rows of ``ledger`` that are photos and have no sample.
+    """
 
     dataset: Path
     record: DatasetRecord
     ledger: pa.Table
-    """All rows that are not replaced, with only the columns that are needed to count outcomes."""
+    """The ledger rows that are not replaced, with only the columns that are needed to count outcomes."""
     blocks: int
-    """Number of committed blocks."""
+    """The number of committed blocks."""
     drivers: tuple[Sighting, ...]
     _surveyed: tuple[ClipTable, SourceBatchIndex] | None = field(default=None, repr=False, compare=False)
     _is_photo: pa.ChunkedArray | None = field(default=None, repr=False, compare=False)
@@ -55,54 +72,66 @@ class Status:
 
     @property
     def clips_decided(self) -> int:
-        """Number of clips of the manifest in committed blocks. Photos count too."""
-        return len(self._of_manifest(self.ledger))
+        """The number of manifest clips in committed blocks, including photos."""
+        return len(self._select_clip_rows(self.ledger))
 
     @property
     def samples(self) -> int:
-        """Number of kept rows."""
+        """The number of kept rows in the ledger."""
         return sum(count for outcome, _, count in outcome_counts(self.ledger) if outcome == "kept")
 
     @cached_property
     def time(self) -> TimeBreakdown:
-        """Where the time of the decided footage went. It is read from the ledger on first use."""
+        """The duration of the processed footage, by outcome. It is read from the ledger on first use."""
         return compute_time_breakdown(iter_stretch_batches(self.dataset, self._surveyed))
 
     @cached_property
     def _table(self) -> SampleTable | None:
-        """None until the run is complete, when people and copies can be known."""
+        """The table of samples, or None until the run is complete, because people and duplicates are not known before."""
         return SampleTable(self.dataset, self.record) if self.record.complete else None
 
     @cached_property
     def _clips(self) -> int:
+        """The total number of clips, processed or not, without those that were replaced."""
         return self.record.manifest.clips - ReplacedRows(self.dataset, self.record).count_clips()
 
     @property
     def _videos(self) -> pa.Table:
+        """The rows of the ledger that are not photos."""
         return self.ledger if self._is_photo is None else self.ledger.filter(pc.invert(self._is_photo))
 
     @cached_property
-    def _photos(self) -> list[tuple[str, str, int]]:
-        """Their :func:`outcome_counts`. The ledger calls even a good photo rejected, because it gives no sample."""
+    def _photo_counts(self) -> list[tuple[str, str, int]]:
+        """The :func:`outcome_counts` of the photos.
+
+        The ledger lists even a good photo as rejected, because it gives no sample. Such photos get their own outcome
+        here.
+        """
         counts = [] if self._is_photo is None else outcome_counts(self.ledger.filter(self._is_photo))
         return [
-            (PHOTO_OUTCOME_LABEL, "", n) if because == PHOTO_RULE else (outcome, because, n)
-            for outcome, because, n in counts
+            (PHOTO_OUTCOME_LABEL, "", count) if reason == PHOTO_RULE else (outcome, reason, count)
+            for outcome, reason, count in counts
         ]
 
-    def _of_manifest(self, rows: pa.Table) -> pa.Table:
+    def _select_clip_rows(self, rows: pa.Table) -> pa.Table:
+        """Return the rows that the dataset's record counts as clips."""
         # A repacked dataset has no manifest; its record counts samples instead of clips.
         return rows if self.record.repacked else manifest_rows(rows)
 
     def as_json(self) -> dict[str, Any]:
-        """What ``--json`` prints. :meth:`faceloom.runtime.progress.Progress.state` describes what a driver reports."""
-        counts = outcome_counts(self._of_manifest(self._videos))
-        photos = [{"outcome": o, "because": b, "photos": n} for o, b, n in self._photos]
+        """Return the status as ``--json`` prints it.
+
+        :meth:`faceloom.runtime.progress.Progress.state` describes the state that each driver reports.
+        """
+        counts = outcome_counts(self._select_clip_rows(self._videos))
+        photos = [
+            {"outcome": outcome, "because": reason, "photos": count} for outcome, reason, count in self._photo_counts
+        ]
         return {
             **summarise_jobs(self._jobs),
             "clips": self._clips,
             "decided": self.clips_decided,
-            "outcomes": [{"outcome": o, "because": b, "clips": n} for o, b, n in counts],
+            "outcomes": [{"outcome": outcome, "because": reason, "clips": count} for outcome, reason, count in counts],
             **({"photos": photos} if photos else {}),
             "samples": self.samples,
             **({"training_samples": self._table.count()} if self._table and len(self._table.read_left_out()) else {}),
@@ -116,104 +145,139 @@ class Status:
         }
 
     def lines(self) -> list[str]:
-        """The same as text, without the table of outcomes."""
+        """Return the status as lines of text, without the table of outcomes."""
         manifest = self.record.manifest
         state = summarise_jobs(self._jobs)["state"]
-        listed = pluralize(self._clips, "photo", "clips and photos") if self._photos else pluralize(self._clips, "clip")
+        total_text = (
+            pluralize(self._clips, "photo", "clips and photos")
+            if self._photo_counts
+            else pluralize(self._clips, "clip")
+        )
         lines = [
-            f"{self.dataset}: {self.clips_decided} of {listed} decided, {pluralize(self.samples, 'sample')}; {state}"
+            f"{self.dataset}: {self.clips_decided} of {total_text} decided, {pluralize(self.samples, 'sample')}; {state}"
         ]
         lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
             lines.append(f"blocks: {self.blocks} of {manifest.blocks} committed")
             if self.record.continues:
                 lines.append("readers see the dataset as it was before clips were added, until all are decided")
-        if self._photos:
-            told = (f"{n} {outcome}" + (f" ({because})" if because else "") for outcome, because, n in self._photos)
-            lines.append(f"photos: {', '.join(told)}")
+        if self._photo_counts:
+            photo_texts = (
+                f"{count} {outcome}" + (f" ({reason})" if reason else "")
+                for outcome, reason, count in self._photo_counts
+            )
+            lines.append(f"photos: {', '.join(photo_texts)}")
         if self._table and (note := self._table.describe_training_subset()):
             lines.append(note)
+
         if self.record.history:
             lines.append(f"id: {self.record._id}")
-        for number, change in [*enumerate(self.record.history, 1)][-_LAST_CHANGES:]:
-            samples = f", {pluralize(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
-            rows = f", {pluralize(abs(change.replaced), 'row')} {'restored' if change.replaced < 0 else 'replaced'}"
-            lines.append(
-                f"change {number}: {change.cause}{samples * bool(change.samples)}{rows * bool(change.replaced)}"
+        for number, change in [*enumerate(self.record.history, 1)][-_MAX_LISTED_CHANGES:]:
+            samples_text = (
+                f", {pluralize(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
             )
+            rows_text = (
+                f", {pluralize(abs(change.replaced), 'row')} {'restored' if change.replaced < 0 else 'replaced'}"
+            )
+            lines.append(
+                f"change {number}: {change.cause}{samples_text * bool(change.samples)}{rows_text * bool(change.replaced)}"
+            )
+
         for driver in self.drivers:
-            lines += _driver(driver)
+            lines += _describe_driver(driver)
         return lines
 
 
 def status_of(dataset: AnyPath) -> Status:
-    """Read the status of ``dataset``. Raises :class:`UserError` if it is not a dataset, or if its ledger cannot be read."""
+    """Read the status of a dataset.
+
+    Raises:
+        UserError: If the folder is not a dataset, or its ledger cannot be read.
+    """
     dataset = find_dataset(dataset)
     record = DatasetRecord.load(dataset).in_work(dataset)
-    leases = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
-    drivers = tuple(found for path in leases if (found := sighting(path)) is not None)
-    with suppress(OSError):  # a key may open only the dataset
+
+    lease_paths = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
+    drivers = tuple(driver for path in lease_paths if (driver := sighting(path)) is not None)
+    with suppress(OSError):  # The storage credentials may give access to the dataset folder only.
         if dataset.name == DATASET_FOLDER and (exporter := sighting(lease_path(dataset.parent / "export"))):
             drivers += (exporter,)
     jobs = _list_jobs(dataset, record, drivers)
+
     clip_table = ClipTable(dataset)
     survey = SourceSurvey()
     tables = []
-    photos = []
-    for batch in clip_table.iter_batches([*_COUNTED, *SOURCE_KEY_COLUMNS, "path"]):
+    photo_mask_chunks = []
+    for batch in clip_table.iter_batches([*_OUTCOME_COLUMNS, *SOURCE_KEY_COLUMNS, "path"]):
         survey.add(batch)
-        photos += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks
-        tables.append(batch.select([name for name in _COUNTED if name in batch.column_names]))
-    ledger = pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_COUNTED)
-    blocks = len(committed(dataset, record.manifest.blocks))
+        photo_mask_chunks += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks
+        tables.append(batch.select([name for name in _OUTCOME_COLUMNS if name in batch.column_names]))
+    ledger = (
+        pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_OUTCOME_COLUMNS)
+    )
+    num_blocks = len(committed(dataset, record.manifest.blocks))
     surveyed = clip_table, survey.finish()
-    return Status(dataset, record, ledger, blocks, drivers, surveyed, pa.chunked_array(photos, pa.bool_()), jobs)
+    return Status(
+        dataset, record, ledger, num_blocks, drivers, surveyed, pa.chunked_array(photo_mask_chunks, pa.bool_()), jobs
+    )
 
 
 def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ...]) -> tuple[JobStatus, ...]:
-    """Plain ``curate`` and earlier releases record no job, so their leases and records tell."""
+    """List the unfinished commands of a dataset and of its build's export.
+
+    Plain ``curate`` and earlier releases write no job file, so their state is inferred from leases and records.
+    """
     jobs = {job.name: job for job in find_unfinished_jobs(dataset)}
-    with suppress(OSError):  # a key may open only the dataset
+    with suppress(OSError):  # The storage credentials may give access to the dataset folder only.
         if dataset.name == DATASET_FOLDER:
             jobs |= {job.name: job for job in find_unfinished_jobs(dataset.parent / EXPORT_FOLDER)}
-    running = {job.holder.process for job in jobs.values() if job.holder and job.state == "running"}
+
+    # Add the commands that hold a lease but have no job file.
+    running_processes = {job.holder.process for job in jobs.values() if job.holder and job.state == "running"}
     for driver in drivers:
-        if driver.at_work and driver.holder.doing in _LONG_RUNS and driver.holder.process not in running:
+        if driver.at_work and driver.holder.doing in _LONG_COMMANDS and driver.holder.process not in running_processes:
             jobs[driver.holder.token] = JobStatus.from_lease(driver.holder.doing, driver)
-    is_told = BUILD_JOB_NAME in jobs or "curate" in {job.command for job in jobs.values()}
-    if not is_told and record.complete and was_left_unfinished(dataset):
+
+    # Add a curation that stopped without leaving a job file.
+    has_curation_job = BUILD_JOB_NAME in jobs or "curate" in {job.command for job in jobs.values()}
+    if not has_curation_job and record.complete and was_left_unfinished(dataset):
         jobs[BUILD_JOB_NAME] = JobStatus(BUILD_JOB_NAME, BUILD_JOB_NAME, "stopped")
-    # The run may have ended since its record was read.
-    if not is_told and not record.complete and not DatasetRecord.load(dataset).in_work(dataset).complete:
-        gone = next((driver for driver in drivers if driver.holder.doing == "curate"), None)
+    # Load the record again, because the run may have ended since it was first read.
+    if not has_curation_job and not record.complete and not DatasetRecord.load(dataset).in_work(dataset).complete:
+        curate_driver = next((driver for driver in drivers if driver.holder.doing == "curate"), None)
         jobs[BUILD_JOB_NAME] = (
-            JobStatus.from_lease("curate", gone) if gone else JobStatus(BUILD_JOB_NAME, "build or curate", "stopped")
+            JobStatus.from_lease("curate", curate_driver)
+            if curate_driver
+            else JobStatus(BUILD_JOB_NAME, "build or curate", "stopped")
         )
+
+    # An incomplete layer means that the command which writes it has stopped.
     for layer in layer_names(dataset):
         command = "add" if layer in ADDED_LAYERS else "encode"
         if layer not in jobs and not any(job.name == command for job in jobs.values()):
             path = layer_record_path(dataset, layer)
-            with suppress(UserError, OSError):  # `verify` reports damage
+            with suppress(UserError, OSError):  # Damage is left for `verify` to report.
                 if not LayerRecord.from_bytes(read_bytes(path), path, "").complete:
                     jobs[layer] = JobStatus(layer, command, "stopped")
     return tuple(jobs.values())
 
 
-def _driver(driver: Sighting) -> list[str]:
+def _describe_driver(driver: Sighting) -> list[str]:
+    """Return lines that say whether a driver is running, what it is waiting for, and what progress it last reported."""
     holder = driver.holder
-    seen = f"last seen {duration(driver.seen_s)} ago"
+    last_seen_text = f"last seen {duration(driver.seen_s)} ago"
     if driver.at_work:
-        # By the driver's clock alone, because ours may differ.
+        # Subtract two times of the driver's own clock, because this machine's clock may differ.
         running_s = max(0.0, holder.renewed_at - holder.taken_at) + driver.seen_s
-        first = f"running: {holder} ({duration(running_s)}), {seen}"
+        headline = f"running: {holder} ({duration(running_s)}), {last_seen_text}"
     else:
-        first = f"its driver is gone: {holder}, {seen}; the same command resumes it"
-    waiting = [f"  {reason}" for reason in holder.waiting if driver.at_work]
+        headline = f"its driver is gone: {holder}, {last_seen_text}; the same command resumes it"
+    waiting_lines = [f"  {reason}" for reason in holder.waiting if driver.at_work]
     state = read_state(holder.state)
-    if state is None:  # the run has only just started, or another version wrote the state
-        return [first, *waiting]
+    if state is None:  # The run has only just started, or another version wrote the state.
+        return [headline, *waiting_lines]
     if not driver.at_work:
         state["clips_per_s"] = None
-    decided = f"{state['decided']} of {pluralize(state['clips'], 'clip')} decided, including those of open blocks"
-    blocks = f"{pluralize(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} open"
-    return [first, *waiting, *(f"  {line}" for line in [decided, *describe(state), blocks])]
+    clips_text = f"{state['decided']} of {pluralize(state['clips'], 'clip')} decided, including those of open blocks"
+    blocks_text = f"{pluralize(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} open"
+    return [headline, *waiting_lines, *(f"  {line}" for line in [clips_text, *describe(state), blocks_text])]
