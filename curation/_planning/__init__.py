@@ -1,1 +1,1 @@
-"""Turns a manifest into the pieces and blocks of a run."""
+"""Prepare a run's list of clips: split long clips into *pieces*, and group clips into *blocks* that are written together."""
