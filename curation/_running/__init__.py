@@ -1,1 +1,1 @@
-"""The parts of a run beside its workers: the self-test, the measure pool, and writing blocks."""
+"""Support a curation run: test the libraries, run measures on GPUs, write blocks of samples, and complete the dataset."""

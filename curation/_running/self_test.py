@@ -1,4 +1,4 @@
-"""Tries the installed libraries on a drawn face, so that a fault of theirs is not blamed on the footage."""
+"""Test the installed libraries on a drawn face, so that a broken installation is not mistaken for bad footage."""
 
 import tempfile
 from collections.abc import Iterator
@@ -19,64 +19,90 @@ from faceloom.landmarks.landmarker import Landmarker
 from faceloom.shards.video import decode_video
 
 _SIDE_PX = 192
-_FRAMES = 3
+"""The width and height of the test image."""
+_NUM_FRAMES = 3
 _FPS = 12
 _EYES_PX = [(77, 89), (115, 89)]
-_IRISES = [468, 473]
-_DARK = (50, 35, 25)
+"""The centres (x, y) of the drawn eyes."""
+_IRIS_LANDMARKS = [468, 473]
+"""The indices of the two iris centres among MediaPipe's face landmarks."""
+_DARK_RGB = (50, 35, 25)
 _ELLIPSES = [
-    ((96, 84), (52, 60), _DARK),  # hair
+    ((96, 84), (52, 60), _DARK_RGB),  # hair
     ((96, 100), (44, 58), (215, 165, 135)),  # skin
-    *(((x, y - 11), (12, 2), _DARK) for x, y in _EYES_PX),
+    *(((x, y - 11), (12, 2), _DARK_RGB) for x, y in _EYES_PX),
     *((eye, (9, 4), (240, 240, 240)) for eye in _EYES_PX),
-    *((eye, (4, 4), _DARK) for eye in _EYES_PX),
+    *((eye, (4, 4), _DARK_RGB) for eye in _EYES_PX),
     ((96, 113), (8, 3), (160, 110, 90)),  # nose
     ((96, 131), (16, 5), (160, 70, 70)),  # lips
 ]
-_MOST_LEVELS = 5
-_MOST_PX = 5
+"""The shapes of the test face, each as its centre, its semi-axes and its RGB colour."""
+_MAX_MEAN_ERROR = 5
+"""The largest mean absolute difference, in 8-bit levels, between the written frames and the decoded ones."""
+_MAX_IRIS_ERROR_PX = 5
+"""The largest distance, along each axis, between a detected iris and the drawn one."""
 
 
 @cache
 def check_video() -> None:
-    """Encode a short video with audio, and read it as footage and as a sample. Raises :class:`UserError`."""
-    frames = np.stack([_draw_face()] * _FRAMES)
-    seconds = _FRAMES / _FPS
-    tone = np.sin(np.arange(round(seconds * AUDIO_RATE), dtype=np.float32) / 10)[None] / 2
-    with _blaming("av", "write a video"):
+    """Encode a short video with audio, and check that the readers of source videos and of samples both decode it.
+
+    After one success, further calls in this process do nothing.
+
+    Raises:
+        UserError: If a library fails, or the decoded frames or audio are wrong.
+    """
+    frames = np.stack([_draw_face()] * _NUM_FRAMES)
+    duration_s = _NUM_FRAMES / _FPS
+    tone = np.sin(np.arange(round(duration_s * AUDIO_RATE), dtype=np.float32) / 10)[None] / 2
+    with _blame_package("av", "write a video"):
         video = encode_sample(frames, _FPS, tone, SampleVideoConfig(preset="ultrafast"))
-    # A full temporary folder says nothing of the libraries, and the run may not need it.
+    # Skip the rest if the temporary folder is full. That says nothing about the libraries, and the run may not need the
+    # folder.
     with suppress(OSError), tempfile.NamedTemporaryFile(suffix=".mp4") as file:
         Path(file.name).write_bytes(video)
-        with _blaming("av", "read a video"):
-            as_footage = np.stack([*FrameReader(probe(file.name)).frames(range(len(skim(file.name)[2])))])
-            for read in (as_footage, decode_video(video)):
-                if read.shape != frames.shape or np.abs(read.astype(int) - frames).mean() > _MOST_LEVELS:
+        with _blame_package("av", "read a video"):
+            source_frames = np.stack([*FrameReader(probe(file.name)).frames(range(len(skim(file.name)[2])))])
+            for decoded_frames in (source_frames, decode_video(video)):
+                if (
+                    decoded_frames.shape != frames.shape
+                    or np.abs(decoded_frames.astype(int) - frames).mean() > _MAX_MEAN_ERROR
+                ):
                     raise ValueError("the frames differ from the ones that were written")
-            if (heard := read_sound(file.name, 0.0, seconds)) is None or heard.std() < tone.std() / 2:
+            if (
+                decoded_audio := read_sound(file.name, 0.0, duration_s)
+            ) is None or decoded_audio.std() < tone.std() / 2:
                 raise ValueError("the audio is lost")
 
 
 def check_face_model(task_file: Path) -> None:
-    """Find the eyes of a face with the landmarker in ``task_file``. Raises :class:`UserError`."""
-    picture = _draw_face()
-    with _blaming("ai-edge-litert", "run the face network"):
+    """Check that the landmark model in ``task_file`` finds the eyes of a drawn face, or raise :class:`UserError`."""
+    image = _draw_face()
+    with _blame_package("ai-edge-litert", "run the face network"):
         with closing(Landmarker(task_file)) as landmarker:
-            faces = landmarker.faces(picture, (0, 0, _SIDE_PX, _SIDE_PX))
-        if not faces or not np.allclose(faces[0].points[_IRISES, :2] * _SIDE_PX, _EYES_PX, atol=_MOST_PX):
+            faces = landmarker.faces(image, (0, 0, _SIDE_PX, _SIDE_PX))
+        if not faces or not np.allclose(
+            faces[0].points[_IRIS_LANDMARKS, :2] * _SIDE_PX, _EYES_PX, atol=_MAX_IRIS_ERROR_PX
+        ):
             raise ValueError("it misses the face in a test picture")
 
 
 def _draw_face() -> np.ndarray:
-    picture = np.full((_SIDE_PX, _SIDE_PX, 3), (70, 90, 120), np.uint8)
-    with _blaming("opencv-python", "draw a picture"):
+    """Draw the test face as a uint8 RGB image, ``[H, W, 3]``."""
+    image = np.full((_SIDE_PX, _SIDE_PX, 3), (70, 90, 120), np.uint8)
+    with _blame_package("opencv-python", "draw a picture"):
         for centre, axes, colour in _ELLIPSES:
-            cv2.ellipse(picture, centre, axes, 0, 0, 360, colour, cv2.FILLED)
-        return np.asarray(cv2.GaussianBlur(picture, (0, 0), 1.5))
+            cv2.ellipse(image, centre, axes, 0, 0, 360, colour, cv2.FILLED)
+        return np.asarray(cv2.GaussianBlur(image, (0, 0), 1.5))
 
 
 @contextmanager
-def _blaming(package: str, task: str) -> Iterator[None]:
+def _blame_package(package: str, task: str) -> Iterator[None]:
+    """Convert an exception in the block, except :class:`MemoryError`, to a :class:`UserError` that blames ``package``.
+
+    Args:
+        task: What was attempted, such as ``read a video``, for the message.
+    """
     try:
         yield
     except MemoryError:

@@ -1,4 +1,11 @@
-"""Finishes a decided block where its samples are: the tar, its tables, its captions and their checksums."""
+"""Write the files of a finished block: its shard, its tables and its captions.
+
+A *block* is a group of consecutive clips that are written together; its number is called ``part``. It is normally
+written by a Ray task, so that its samples need not pass through the driver. A *decision* is the outcome of a clip or of
+one of its further samples. The block's decisions form its *fragment* of the *ledger*, which is written last and commits
+the block. A clip's *analysis* is its shots, faces, landmarks and results of measures, and a *signature* is a
+fingerprint for finding duplicates.
+"""
 
 import hashlib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -26,24 +33,34 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 
 CaptionFunction = Callable[[Decision, EncodedFields, Callable[[], ClipTables]], Caption | None]
-"""Gets a kept sample, its encoded fields, and a function that fetches the analysis of its clip."""
+"""Captions a sample, given its decision, its encoded fields, and a function that fetches the analysis of its clip."""
 
 
 @dataclass(frozen=True)
 class BlockCaptioning:
-    """How the writers ``describe`` their samples. The blocks ``captioned`` keep the captions that they have."""
+    """How samples are captioned while their block is written.
+
+    Attributes:
+        describe: Returns the caption of a sample, or None.
+        captioned: The blocks that are skipped, and so keep the captions that they have.
+    """
 
     describe: CaptionFunction
     captioned: Collection[int]
 
 
 class WrittenBlock(NamedTuple):
-    """What ``dataset.json`` says of a block: its ``shard``, and the sha256 of its ``ledger`` fragment."""
+    """What ``dataset.json`` records about a block.
+
+    Attributes:
+        shard: The description of the block's tar.
+        ledger: The sha256 of the block's ledger fragment.
+    """
 
     shard: LayerFile
     ledger: str
     reused: ReuseTally | None = None
-    """For the last words of the run that has written it."""
+    """What the block reused from an earlier build. This is not recorded, and serves only the run's final summary."""
 
 
 def write_block_files(
@@ -51,48 +68,74 @@ def write_block_files(
     part: int,
     decisions: list[Decision],
     samples: list[ray.ObjectRef],
-    run: str,
+    run_fingerprint: str,
     storage: StorageConfig,
-    own: Sequence[Statistic] = (),
-    texts: Mapping[str, str] | None = None,
-    share: Callable[..., Iterator[tuple[str, EncodedFields]]] | None = None,
-    lacking: Sequence[str] = (),
-    fresh: bool = False,
+    added_statistics: Sequence[Statistic] = (),
+    text_columns: Mapping[str, str] | None = None,
+    add_tokens: Callable[..., Iterator[tuple[str, EncodedFields]]] | None = None,
+    omitted_columns: Sequence[str] = (),
+    is_first_attempt: bool = False,
     describe: CaptionFunction | None = None,
 ) -> WrittenBlock:
-    """Write the files of one block, the ledger fragment last.
+    """Write the files of one block, ending with the ledger fragment that commits it.
 
-    Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens. A ``fresh`` block has no
-    files from an earlier attempt. The ledger of this dataset is ``lacking`` some columns.
+    Samples are fetched one at a time, to save memory.
+
+    Args:
+        root: The dataset folder.
+        samples: References to the encoded fields of each kept decision, in the same order.
+        run_fingerprint: The configuration fingerprint of the run.
+        added_statistics: The statistics of the added measures, which become ledger columns.
+        text_columns: The meaning of each text column of the added measures, by name.
+        add_tokens: If samples share face tokens, a function like
+            :func:`faceloom.curation._cut.shared_tokens.iter_samples_with_tokens` that takes the sample ids and a
+            function to fetch a sample.
+        omitted_columns: The ledger columns that this dataset does not have.
+        is_first_attempt: Whether no earlier attempt has left files of this block, so that none need be removed.
+        describe: Returns the caption of a sample. If None, no captions are written.
     """
     refuse_unchecked_node()
-    kept = {each.clip.clip_id: each for each in decisions if isinstance(each.outcome, Kept)}
-    analyses = {each.clip.clip_id: each._analysis for each in decisions if each._analysis is not None}
+    kept_decisions = {decision.clip.clip_id: decision for decision in decisions if isinstance(decision.outcome, Kept)}
+    analysis_refs = {
+        decision.clip.clip_id: decision._analysis for decision in decisions if decision._analysis is not None
+    }
     folder = location(root)
-    refs = dict(zip(kept, samples, strict=True))
+    sample_refs = dict(zip(kept_decisions, samples, strict=True))
     captions = dict[str, Caption]()
 
     @lru_cache(maxsize=1)
     def fetch_analysis(clip_id: str) -> ClipTables:
-        return (clip_id in analyses and ray.get(analyses[clip_id])) or {}
+        """Fetch a clip's analysis tables from Ray, or return an empty dict if it has none."""
+        return (clip_id in analysis_refs and ray.get(analysis_refs[clip_id])) or {}
 
     def fetch_samples() -> Iterator[tuple[str, EncodedFields]]:
-        plain = ((key, ray.get(ref)) for key, ref in refs.items())
-        for key, fields in share(list(kept), lambda key: ray.get(refs[key])) if share else plain:
+        """Yield the id and the fields of each sample, and collect its caption while it is in memory."""
+        unchanged_samples = ((key, ray.get(ref)) for key, ref in sample_refs.items())
+        for key, fields in (
+            add_tokens(list(kept_decisions), lambda key: ray.get(sample_refs[key])) if add_tokens else unchanged_samples
+        ):
             yield key, fields
-            if describe and (caption := describe(kept[key], fields, partial(fetch_analysis, kept[key].of_clip or key))):
+            if describe and (
+                caption := describe(
+                    kept_decisions[key], fields, partial(fetch_analysis, kept_decisions[key].of_clip or key)
+                )
+            ):
                 captions[key] = caption
 
-    fragment = _serialise_table(_build_fragment_table(decisions, run, own, texts).drop_columns(list(lacking)))
+    fragment = _serialise_table(
+        _build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns).drop_columns(
+            list(omitted_columns)
+        )
+    )
     with attempts(storage):
-        if not fresh:  # a node may have been lost between its commit and its report
+        if not is_first_attempt:  # A node may have been lost after it committed the block, but before it reported that.
             ledger_path(folder, part).unlink(missing_ok=True)
         shard = write_layer(folder, part, BASE_LAYER, fetch_samples())
         write_telemetry(folder, part, decisions)
         write_signatures(folder, part, list(list_signatures(decisions).items()))
-        if analyses:
-            write_analysis(folder, part, map(fetch_analysis, analyses), fragment, fresh=fresh)
-        elif not fresh:
+        if analysis_refs:
+            write_analysis(folder, part, map(fetch_analysis, analysis_refs), fragment, fresh=is_first_attempt)
+        elif not is_first_attempt:
             remove_analysis(folder, part)
         if captions:
             write_captions(folder, part, captions)
@@ -102,9 +145,11 @@ def write_block_files(
 
 
 write_block: Any = ray.remote(**_WRITER_OPTIONS)(write_block_files)
+""":func:`write_block_files` as a Ray task."""
 
 
 def _count_reuse(decisions: list[Decision]) -> ReuseTally:
+    """Count the clips and samples of a block by what they reused from an earlier build."""
     tally = ReuseTally()
     for decision in decisions:
         if decision._reuse is not None and decision.of_clip is None:
@@ -115,9 +160,12 @@ def _count_reuse(decisions: list[Decision]) -> ReuseTally:
 
 
 def list_signatures(decisions: list[Decision]) -> dict[str, Signature]:
-    """The signature of each clip of the manifest that has a sample, by clip id."""
+    """Return the signatures of the kept decisions, by track id, or by the manifest clip's id if there is no track.
+
+    A *track* is one person's samples in one shot.
+    """
     return {
-        each.track or each.of_clip or each.clip.clip_id: each.signature
-        for each in decisions
-        if each.signature is not None and isinstance(each.outcome, Kept)
+        decision.track or decision.of_clip or decision.clip.clip_id: decision.signature
+        for decision in decisions
+        if decision.signature is not None and isinstance(decision.outcome, Kept)
     }
