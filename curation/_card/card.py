@@ -1,7 +1,16 @@
-"""The dataset card, ``README.md``: files and features for Hugging Face ``datasets``, and a description for people.
+"""Write the dataset card, ``README.md``.
 
-It names no file of the footage and no person, only the addresses of downloads. It has no time stamp: equal datasets have
-equal cards.
+Its YAML header declares the files and features for Hugging Face ``datasets``, and its text describes the dataset for
+people. It names no person and no file of the footage, only the addresses of downloads. It has no time stamp, so equal
+datasets have equal cards. Its last line is a hash of the rest, which reveals whether somebody has edited it.
+
+- The *record* is ``dataset.json``, and the *ledger* is the table of per-clip results, stored per *block* of clips. A
+  clip's own row describes its first sample. Each *further window* (additional sample) has a row whose ``of_clip`` names
+  the clip.
+- A *track* is one person's samples in one shot, and a *stretch* is a time span of one person with one outcome.
+- A *rule* is a filter with a threshold. A *source* in the card is the name of an input dataset.
+- *Left-out* samples are in the tars but are not used for training, for example because a reviewer dropped them.
+- A *repacked* dataset is a copy with selected samples of another one.
 """
 
 import hashlib
@@ -56,62 +65,87 @@ from faceloom.storage._whole_files import make_folder, read_bytes, write_atomic
 logger = getLogger("faceloom.shards.card")
 
 ADDRESS_LABEL = "downloaded_from"
-"""The label with the address of a download."""
-_MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
-_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
+"""The key in a clip's ``labels`` that holds the address from which it was downloaded."""
+_HASH_PREFIX = "Written by Faceloom, which keeps this file up to date unless you edit it:"
+"""The text before the hash in the last line of a generated file."""
+_COUNTED_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
+"""The ledger columns that are needed to count clips and samples."""
 _BYTES_PER_SAMPLE = 300
-"""An allowance for joining the samples to their people, and for counting the downloads."""
-_DIFFERENCE = "## The tars differ from what training gets\n"
+"""The memory to allow per sample for joining the samples to their people, and for counting the downloads."""
+_DIFFERENCE_HEADING = "## The tars differ from what training gets\n"
 
 
 def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Table | None = None) -> bool:
-    """Write the card of the dataset at ``root``, whose ``record`` and ``people`` need not be saved yet.
+    """Write the card of the dataset at ``root``, and a smaller one in the folder of its shards.
 
-    The caller holds the lease. Returns False, after a warning, if a file that somebody else wrote or edited is in the way;
-    that file stays. Raises :class:`UserError` if the dataset is not complete or is damaged, or if the card cannot be
-    written.
+    The caller must hold the dataset's lease (its write lock).
+
+    Args:
+        record: The dataset's record, which need not be saved yet. By default, the saved one is loaded.
+        people: The ``person`` of each ``track``, which need not be saved yet either.
+
+    Returns:
+        False if somebody else wrote or edited one of the two files. That file is left alone, and a warning is logged.
+
+    Raises:
+        UserError: If the dataset is incomplete or damaged, or the card cannot be written.
     """
     record = record or DatasetRecord.load_complete(root)
     try:
-        fields = _fields(root, record)
-        description = offload_if_large(partial(_describe, record, people), root, record, _BYTES_PER_SAMPLE)
+        fields = _read_stored_fields(root, record)
+        description = offload_if_large(partial(_render_description, record, people), root, record, _BYTES_PER_SAMPLE)
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(root)}") from None
-    declared = declare_licence(record.licences) + _declaration(record, fields, f"{SHARD_FOLDER}/")
-    card = f"---\n{declared}---\n\n{description}\n\n"
-    make_folder(root / SHARD_FOLDER)  # there is none if all clips were taken down in advance
-    # Given the folder of the shards, `datasets` would otherwise load their indexes.
-    beside_shards = _write_unless_edited(
-        root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n"
+    yaml_header = declare_licence(record.licences) + _declare_dataset(record, fields, f"{SHARD_FOLDER}/")
+    card = f"---\n{yaml_header}---\n\n{description}\n\n"
+    make_folder(root / SHARD_FOLDER)  # It does not exist if all clips were taken down before the run.
+    # If `datasets` is pointed at the folder of the shards, it would load their indexes without this second card.
+    is_shards_card_current = _write_unless_edited(
+        root / SHARD_FOLDER / SHARDS_CARD_NAME, _declare_dataset(record, fields, ""), "# {}\n"
     )
-    return _write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and beside_shards
+    return _write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and is_shards_card_current
 
 
 def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
-    """Whether the card is wrong about what training gets, or how fit it is. Finding that out does not read the ledger."""
+    """Return whether the card misstates what training gets or what the spot checks found, without reading the ledger.
+
+    Args:
+        left_out: The samples that are excluded from training.
+    """
     card = read_dataset_file(root, CARD_NAME) or b""
-    section = "\n".join(_training(root, record, left_out))
+    section = "\n".join(_describe_training_data(root, record, left_out))
     if "\n".join(describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))).encode() not in card:
         return True
-    return section.encode() not in card if section else _DIFFERENCE.encode() in card
+    return section.encode() not in card if section else _DIFFERENCE_HEADING.encode() in card
 
 
 def _write_unless_edited(
     path: Path, text: str, comment: str, remedy: str = "move it away, then run: faceloom card"
 ) -> bool:
-    """Write ``text`` and, as a ``comment``, its hash, unless the file is there without a hash that matches."""
+    """Write ``text`` followed by its hash, unless the existing file was written or edited by somebody else.
 
-    def signed(body: bytes) -> bytes:
-        return body + comment.format(f"{_MARK} {hashlib.sha256(body).hexdigest()[:16]}").encode()
+    Args:
+        comment: A format string that turns the hash line into a comment in the file's syntax.
+        remedy: The advice in the warning that is logged if the file is left alone.
+
+    Returns:
+        Whether the file is now up to date. It is False if the file has content that does not end with its own hash.
+
+    Raises:
+        UserError: If the file cannot be read or written.
+    """
+
+    def append_hash(body: bytes) -> bytes:
+        return body + comment.format(f"{_HASH_PREFIX} {hashlib.sha256(body).hexdigest()[:16]}").encode()
 
     try:
-        before = read_bytes(path) if path.exists() else b""
-        now = signed(text.encode())
-        if before and before != signed(before[: -len(signed(b""))]):
+        old_content = read_bytes(path) if path.exists() else b""
+        new_content = append_hash(text.encode())
+        if old_content and old_content != append_hash(old_content[: -len(append_hash(b""))]):
             logger.warning("%s has your own text and was not updated; %s", path, remedy)
             return False
-        if before != now:
-            write_atomic(path, now)
+        if old_content != new_content:
+            write_atomic(path, new_content)
     except OSError as error:
         raise UserError(
             f"cannot write {path}: {error.strerror}; free some space or fix its permissions, then run the same command again"
@@ -119,19 +153,33 @@ def _write_unless_edited(
     return True
 
 
-def _fields(root: Path, record: DatasetRecord) -> tuple[Field, ...]:
+def _read_stored_fields(root: Path, record: DatasetRecord) -> tuple[Field, ...]:
+    """Return the sample fields of the base layer's tars, judging by the index of the first shard that has samples."""
     part = next((shard.part for shard in record.shards if shard.samples), None)
     entries = () if part is None else read_index(index_path(root, part)).entries
     return stored_fields(BASE_LAYER, {entry.field for entry in entries})
 
 
-def _declaration(record: DatasetRecord, fields: Sequence[Field], folder: str) -> str:
+def _declare_dataset(record: DatasetRecord, fields: Sequence[Field], folder: str) -> str:
+    """Return the YAML that declares a dataset's tars and fields.
+
+    Args:
+        folder: The path from the card to the tars, with a trailing slash, or empty for the same folder.
+    """
     features = [declare_field(field.name, field.dtype, field.shape) for field in fields]
     return declare(f"Faceloom dataset {record.checksum}", f"{folder}*.{BASE_LAYER}.tar", features)
 
 
 def declare(description: str, tars: str, features: Sequence[dict[str, Any]]) -> str:
-    """YAML that spares ``datasets`` its guesses: of the files by their names, and of the types by the first five samples."""
+    """Return the YAML that declares the files and features of a WebDataset to Hugging Face ``datasets``.
+
+    Without it, ``datasets`` guesses the files from their names, and the types from the first five samples.
+
+    Args:
+        description: A text that changes whenever the data does, so that ``datasets`` renews its cache.
+        tars: The glob pattern of the tars, relative to the card.
+        features: The results of :func:`declare_field`.
+    """
     config = {
         "config_name": "default",
         # The cache of `datasets` is keyed by this declaration, so it must change when clips are added or taken down.
@@ -144,9 +192,14 @@ def declare(description: str, tars: str, features: Sequence[dict[str, Any]]) -> 
 
 
 def declare_field(name: str, dtype: str | None, shape: Sequence[int | None] | None) -> dict[str, Any]:
-    """The feature for a member of the samples. Only an array has ``dtype`` and ``shape``."""
+    """Return the ``datasets`` feature for one field of the samples.
+
+    An array is described by ``dtype`` and ``shape``. For any other field they are None, and the suffix of ``name``
+    decides.
+    """
     if shape is None:
-        # The type `video` would need torchcodec and FFmpeg's libraries. `json` takes keys that only some samples have.
+        # The type `video` would need torchcodec and FFmpeg's libraries. The type `json` accepts keys that only some
+        # samples have.
         types = {".mp4": "binary", ".jpg": "image", ".json": "json", ".txt": "string"}
         return {"name": name, "dtype": types[Path(name).suffix]}
     if len(shape) == 1:
@@ -154,200 +207,255 @@ def declare_field(name: str, dtype: str | None, shape: Sequence[int | None] | No
     return {"name": name, "dtype": {f"array{len(shape)}_d": {"shape": list(shape), "dtype": dtype}}}
 
 
-def _describe(record: DatasetRecord, people: pa.Table | None, root: Path) -> str:
-    return "\n".join(_description(root, record, read_people(root, ["track", "person"]) if people is None else people))
+def _render_description(record: DatasetRecord, people: pa.Table | None, root: Path) -> str:
+    """Return the card's Markdown text. If ``people`` is None, the dataset's stored table of people is read."""
+    return "\n".join(
+        _iter_description_lines(root, record, read_people(root, ["track", "person"]) if people is None else people)
+    )
 
 
-def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
+def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
+    """Yield the lines of the card's Markdown text, reading the ledger once.
+
+    Args:
+        people: The ``person`` of each ``track``. It is empty if faces have not been clustered by identity.
+    """
     downloads = Counter[tuple[str, str]]()
-    tracks = []
-    lost_s = defaultdict[tuple[str, str], float](float)
-    replaced = ReplacedRows(root, record)
+    track_ids = []
+    rejected_s = defaultdict[tuple[str, str], float](float)
+    replaced_rows = ReplacedRows(root, record)
     parts = range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
-        for table in map(replaced.drop_replaced, _read_volumes(root, record)):
-            kept = table.filter(pc.equal(table["outcome"], "kept"))
-            downloads.update(_count_downloads(kept))
+        """Yield the ledger's current rows for counting, and collect downloads, rejected time and tracks on the way."""
+        for table in map(replaced_rows.drop_replaced, _read_volumes(root, record)):
+            kept_rows = table.filter(pc.equal(table["outcome"], "kept"))
+            downloads.update(_count_downloads(kept_rows))
             for row in () if record.repacked else _sum_rejected(table):
-                lost_s[row["rule"], f"{row['threshold']:.4g}"] += row["t1_s_sum"] - row["t0_s_sum"]
+                rejected_s[row["rule"], f"{row['threshold']:.4g}"] += row["t1_s_sum"] - row["t0_s_sum"]
             if len(people):
-                tracks.append(get_track_ids(kept))
-            yield table.select([name for name in _COLUMNS if name in table.column_names])
+                track_ids.append(get_track_ids(kept_rows))
+            yield table.select([name for name in _COUNTED_COLUMNS if name in table.column_names])
 
-    sources, rules = _counts(read_ledger(), record)
-    total = sum(sources.values(), Counter[str]())
+    source_counts, rule_counts = _count_outcomes(read_ledger(), record)
+    totals = sum(source_counts.values(), Counter[str]())
+
     yield "# Portrait video clips\n"
     yield f"Curated with Faceloom. Each sample shows one person in {FRAMES} frames of {HEIGHT}×{WIDTH} px.\n"
-    made_by = [
+    model_cells = [
         escape_cell(record.config.get(section, {}).get(key))
         for section, key in (("landmarks", "backend"), ("flow", "model"), ("face", "encoder"))
     ]
-    size = f"{sum(shard.bytes for shard in record.shards) / 1e9:,.2f}"
+    size_gb = f"{sum(shard.bytes for shard in record.shards) / 1e9:,.2f}"
     yield from format_table(
-        ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(total["samples"], size, *made_by)]
+        ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(totals["samples"], size_gb, *model_cells)]
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
-    left_out = read_left_out(root, parts, read_barred(root, parts, replaced), replaced)
-    yield from _training(root, record, left_out)
+
+    left_out = read_left_out(root, parts, read_barred(root, parts, replaced_rows), replaced_rows)
+    yield from _describe_training_data(root, record, left_out)
     yield from describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))
-    yield from describe_sources(sources, ("clips", "kept", "rejected", "failed", "samples"))
+
+    yield from describe_sources(source_counts, ("clips", "kept", "rejected", "failed", "samples"))
     if downloads:
-        shown = (
+        truncation_note = (
             "" if len(downloads) <= MAX_LISTED_SOURCES else f" These are {MAX_LISTED_SOURCES} of {len(downloads):,}."
         )
-        yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
-        most = nsmallest(MAX_LISTED_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
-        yield from format_table(
-            ("address", "licence", "samples"), [(*map(escape_cell, names), count) for names, count in most]
+        yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{truncation_note}\n"
+        top_downloads = nsmallest(
+            MAX_LISTED_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0])
         )
-    yield from _people(tracks, people)
+        yield from format_table(
+            ("address", "licence", "samples"), [(*map(escape_cell, names), count) for names, count in top_downloads]
+        )
+    yield from _describe_people(track_ids, people)
     yield UNCHECKED_SECTION
+
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
-    if rules or lost_s:
-        name = load_rule_names(record)
-        keys = sorted({*rules, *lost_s}, key=lambda key: (-rules[key], -lost_s[key], key))
+    if rule_counts or rejected_s:
+        get_rule_label = load_rule_names(record)
+        rule_keys = sorted({*rule_counts, *rejected_s}, key=lambda key: (-rule_counts[key], -rejected_s[key], key))
         rows = [
             (
                 escape_cell(key[0]),
                 key[1],
-                rules[key],
-                f"{lost_s[key]:,.1f}" * bool(lost_s[key]),
-                escape_cell(name(key[0])),
+                rule_counts[key],
+                f"{rejected_s[key]:,.1f}" * bool(rejected_s[key]),
+                escape_cell(get_rule_label(key[0])),
             )
-            for key in keys
+            for key in rule_keys
         ]
         yield from format_table(("rule", "threshold", "clips rejected", "seconds, of each person", "meaning"), rows)
     yield "`dataset.json` has the thresholds of all rules, and `ledger/` the outcome and statistics of each clip."
 
 
 def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
-    """The ledger of ``record``, which need not be the saved one, many blocks at a time."""
-    columns = [*_COLUMNS, "labels", "stretches"]
+    """Yield the ledger in tables of many blocks each. ``record`` need not be the saved one."""
+    columns = [*_COUNTED_COLUMNS, "labels", "stretches"]
     parts = range(record.manifest.blocks)
 
-    def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
-        paths = [ledger_path(root, part) for part in some]
+    def read_fragments(requested_parts: Sequence[int]) -> Iterator[pa.Table]:
+        paths = [ledger_path(root, part) for part in requested_parts]
         return read_ledger_files(paths, columns, f"find all damage with: faceloom verify {quote_path(root)}")
 
     blocks = iter_with_progress(
-        Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_each), len(parts), "block"
+        Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_fragments), len(parts), "block"
     )
     while tables := list(islice(blocks, VOLUME_BLOCKS)):
         yield pa.concat_tables(tables, promote_options="permissive").combine_chunks()
 
 
-def _counts(
+def _count_outcomes(
     ledger: Iterable[pa.Table], record: DatasetRecord
 ) -> tuple[dict[tuple[str, str], Counter[str]], Counter[tuple[str, str]]]:
-    """Clips, outcomes and samples by source and licence; and rejected clips by rule and threshold. Sources are Markdown."""
-    sources: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    rules: Counter[tuple[str, str]] = Counter()
-    seen: set[str] = set()
+    """Count the clips and samples of a ledger.
+
+    A clip with tracks counts as kept if any of its windows is kept.
+
+    Returns:
+        The numbers of ``clips``, of clips with each outcome and of ``samples``, by source and licence, both escaped for
+        Markdown; and the number of rejected clips, by rule and formatted threshold.
+    """
+    source_counts: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    rule_counts: Counter[tuple[str, str]] = Counter()
+    seen_clip_ids: set[str] = set()
     for table in ledger:
-        table = table.append_column("saved", pa.repeat(False, len(table)) if record.repacked else _saved(table))
+        table = table.append_column(
+            "saved", pa.repeat(False, len(table)) if record.repacked else _find_clips_with_kept_windows(table)
+        )
         if record.repacked and "track" in table.column_names:
-            table = _by_first_rows(table, seen)
+            table = _reassign_clip_rows(table, seen_clip_ids)
         table = table.drop_columns([name for name in ("clip_id", "track") if name in table.column_names])
         if "of_clip" in table.column_names:
             table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
+
+        # Group identical rows, so that Python sees only a few. They are visited in the order of their first occurrence.
         groups = table.append_column("row", [np.arange(len(table))]).group_by(table.column_names, use_threads=False)
         for row in groups.aggregate([([], "count_all"), ("row", "min")]).sort_by("row_min").to_pylist():
-            counts = sources[escape_cell(row.get("dataset")), escape_cell(row.get("licence"))]
-            rows = row["count_all"]
-            counts["samples"] += rows * (row["outcome"] == "kept")
+            counts = source_counts[escape_cell(row.get("dataset")), escape_cell(row.get("licence"))]
+            num_rows = row["count_all"]
+            counts["samples"] += num_rows * (row["outcome"] == "kept")
             if row["saved"]:
-                counts.update({"clips": rows, "kept": rows})
+                counts.update({"clips": num_rows, "kept": num_rows})
             elif not row.get("further"):
-                counts.update({"clips": rows, row["outcome"]: rows})
+                counts.update({"clips": num_rows, row["outcome"]: num_rows})
                 if row.get("rule"):
                     threshold = row.get("threshold")
-                    rules[row["rule"], "" if threshold is None else f"{threshold:.4g}"] += rows
-    return sources, rules
+                    rule_counts[row["rule"], "" if threshold is None else f"{threshold:.4g}"] += num_rows
+    return source_counts, rule_counts
 
 
 def _sum_rejected(ledger: pa.Table) -> list[dict[str, Any]]:
-    """The starts and ends of rejected stretches, by rule and threshold. Kept clips have some too."""
+    """Sum the start and end times of the rejected stretches, by rule and threshold. Kept clips have such stretches too.
+
+    Returns:
+        Rows with ``rule``, ``threshold``, ``t0_s_sum`` and ``t1_s_sum``. The difference of the sums is the rejected time.
+    """
     if "stretches" not in ledger.column_names or ledger["stretches"].null_count == len(ledger):
         return []
-    flat = pc.list_flatten(ledger["stretches"])
-    found = {name: pc.struct_field(flat, name) for name in ("rule", "threshold", "t0_s", "t1_s")}
-    table = pa.table(found | {"rule": to_display_rules(found["rule"], pc.struct_field(flat, "face"))}).drop_null()
+    stretches = pc.list_flatten(ledger["stretches"])
+    columns = {name: pc.struct_field(stretches, name) for name in ("rule", "threshold", "t0_s", "t1_s")}
+    table = pa.table(
+        columns | {"rule": to_display_rules(columns["rule"], pc.struct_field(stretches, "face"))}
+    ).drop_null()
     groups = table.group_by(["rule", "threshold"], use_threads=False)
     return list(groups.aggregate([("t0_s", "sum"), ("t1_s", "sum")]).to_pylist())
 
 
-def _count_downloads(kept: pa.Table) -> Counter[tuple[str, str]]:
-    """The samples that were downloaded, by address and licence."""
-    samples = Counter[tuple[str, str]]()
-    if "labels" in kept.column_names and len(
-        found := kept.filter(pc.match_substring(kept["labels"], f'"{ADDRESS_LABEL}":'))
+def _count_downloads(kept_rows: pa.Table) -> Counter[tuple[str, str]]:
+    """Count the samples that come from downloaded videos, by address and licence."""
+    sample_counts = Counter[tuple[str, str]]()
+    if "labels" in kept_rows.column_names and len(
+        downloaded_rows := kept_rows.filter(pc.match_substring(kept_rows["labels"], f'"{ADDRESS_LABEL}":'))
     ):
-        for row in found.group_by(["labels", "licence"], use_threads=False).aggregate([([], "count_all")]).to_pylist():
+        for row in (
+            downloaded_rows.group_by(["labels", "licence"], use_threads=False)
+            .aggregate([([], "count_all")])
+            .to_pylist()
+        ):
             if address := find_address(row["labels"]):
-                samples[address, row["licence"]] += row["count_all"]
-    return samples
+                sample_counts[address, row["licence"]] += row["count_all"]
+    return sample_counts
 
 
 def find_address(labels: str | None) -> str:
-    """Of a download, from the ledger's ``labels``; empty for other footage."""
-    with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
+    """Return the download address in a clip's ``labels`` (JSON text), or an empty string if there is none."""
+    with suppress(ValueError, TypeError, KeyError):  # The labels of an edited manifest may be any text.
         return str(json.loads(labels or "{}")[ADDRESS_LABEL])
     return ""
 
 
-def _people(tracks: Sequence[pa.Array], people: pa.Table) -> Iterator[str]:
-    """How many people the samples show, without a name or an id; nothing if the dataset does not know them."""
+def _describe_people(track_ids: Sequence[pa.Array], people: pa.Table) -> Iterator[str]:
+    """Yield the section on how many people the samples show, without names or ids. Yield nothing if that is unknown.
+
+    Args:
+        track_ids: The track of each sample, in chunks.
+        people: The ``person`` of each ``track``.
+    """
     if not len(people):
         return
-    shown = people["person"].take(pc.index_in(pa.chunked_array(tracks, pa.string()), people["track"].combine_chunks()))
-    if samples := pc.value_counts(shown.drop_null()).field("counts").to_pylist():
+    sample_people = people["person"].take(
+        pc.index_in(pa.chunked_array(track_ids, pa.string()), people["track"].combine_chunks())
+    )
+    if samples_per_person := pc.value_counts(sample_people.drop_null()).field("counts").to_pylist():
         yield "## People\n"
         yield (
-            f"A face recognition network tells {in_words(len(samples), 'person', 'people', grouped=True)} apart in the "
-            f"samples, and may count one twice. The most frequent one is in {max(samples) / len(shown):.0%} of the samples.\n"
+            f"A face recognition network tells {in_words(len(samples_per_person), 'person', 'people', grouped=True)} "
+            "apart in the samples, and may count one twice. The most frequent one is in "
+            f"{max(samples_per_person) / len(sample_people):.0%} of the samples.\n"
         )
 
 
-def _training(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
-    """How the plain tars differ from what training gets; nothing if they do not."""
+def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
+    """Yield the section on how the plain tars differ from what training gets.
+
+    If they do not differ, yield nothing, or for a dataset that was repacked for training, a sentence that says so.
+    """
     lines = []
     if len(left_out):
-        stored = sum(shard.samples for shard in record.shards)
+        num_stored = sum(shard.samples for shard in record.shards)
         lines.append(
-            f"Training gets {stored - len(left_out):,} of {in_words(stored, 'sample', grouped=True)} "
+            f"Training gets {num_stored - len(left_out):,} of {in_words(num_stored, 'sample', grouped=True)} "
             f"({summarise_reasons(left_out)}). `load_dataset` and `webdataset` read them all."
         )
     if not record.repacked and has_file(root, PROMPTS_NAME):
         lines.append("Captions and people are stored beside the tars.")
-    if record.repacked and any(each.action in ("caption", "name", "merge", "split") for each in read_decisions(root)):
+    if record.repacked and any(
+        decision.action in ("caption", "name", "merge", "split") for decision in read_decisions(root)
+    ):
         lines.append("A review has changed captions or people since the tars were written.")
     if lines:
-        yield _DIFFERENCE
+        yield _DIFFERENCE_HEADING
         yield from lines
         yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack --scope training`.\n"
     elif record._has_labels:
         yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"
 
 
-def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:
-    """Marks the own rows of clips with tracks of which a further window is kept, whatever became of the first."""
+def _find_clips_with_kept_windows(table: pa.Table) -> pa.ChunkedArray | pa.Array:
+    """Return a mask of the clips' own rows for which a further window with a track is kept, whatever became of the first."""
     if "track" not in table.column_names:
         return pa.repeat(False, len(table))
-    kept = table.filter((pc.field("outcome") == "kept") & pc.field("track").is_valid())
-    return pc.is_in(table["clip_id"], kept["of_clip"].combine_chunks())
+    kept_rows = table.filter((pc.field("outcome") == "kept") & pc.field("track").is_valid())
+    return pc.is_in(table["clip_id"], kept_rows["of_clip"].combine_chunks())
 
 
-def _by_first_rows(table: pa.Table, seen: set[str]) -> pa.Table:
-    """Repacked rows, in which a clip with tracks counts in the first that is ``seen``: its own row may be left behind."""
+def _reassign_clip_rows(table: pa.Table, seen_clip_ids: set[str]) -> pa.Table:
+    """Rewrite ``of_clip`` in a repacked ledger, so that the first row of each clip with tracks counts as its own row.
+
+    The repack may have left out the clip's real row.
+
+    Args:
+        seen_clip_ids: The clips that occurred in earlier tables. It is updated in place.
+    """
     rows = table.select(["clip_id", "of_clip", "track"]).to_pylist()
     for row in rows:
         if row["track"] is not None:
-            clip = row["of_clip"] or row["clip_id"]
-            row["of_clip"] = clip if clip in seen else None
-            seen.add(clip)
+            clip_id = row["of_clip"] or row["clip_id"]
+            row["of_clip"] = clip_id if clip_id in seen_clip_ids else None
+            seen_clip_ids.add(clip_id)
     return table.drop_columns("of_clip").append_column(
         "of_clip", pa.array([row["of_clip"] for row in rows], pa.string())
     )

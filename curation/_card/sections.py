@@ -1,4 +1,8 @@
-"""The sections that every card has: the card of a dataset, of a repack, and of exported shards."""
+"""Format the Markdown sections that the cards (``README.md``) of datasets, repacks and exported shards have in common.
+
+A *repack* is a copy with selected samples of a dataset. A *spot check* is a manual review of a random draw of samples.
+A *rule* is a filter, and the *record* is a dataset's ``dataset.json``.
+"""
 
 import re
 from collections import Counter
@@ -21,59 +25,83 @@ Faceloom does not check anybody's age, nudity, consent, or whether a face is rea
 At most, it notes which files declare that they are generated.
 It verifies no signature, and a generated file may declare nothing.
 """
+"""The section on what Faceloom does not check."""
 MAX_LISTED_SOURCES = 100
+"""The maximum number of sources, or of download addresses, that a table lists."""
 CHECKS_KEY = "spot_checks"
-"""In ``repacked_from``: what the spot checks of the original said."""
-_HUB_LICENCE = re.compile(r"mit|apache-2\.0|bsd-[23]-clause|cc0-1\.0|cc-by(-nc)?(-sa|-nd)?-4\.0")
+"""The key in a record's ``repacked_from`` that holds the sentences on the original dataset's spot checks."""
+_HUB_LICENCE_PATTERN = re.compile(r"mit|apache-2\.0|bsd-[23]-clause|cc0-1\.0|cc-by(-nc)?(-sa|-nd)?-4\.0")
+"""Matches the licence names that are passed on to the Hugging Face hub as they are."""
 
 
 def declare_licence(licences: Iterable[str]) -> str:
-    """The line of YAML for the Hugging Face hub, which takes only its own names."""
-    first, *others = {"-".join(each.lower().split()) for each in licences} or {"unknown"}
-    return f"license: {first if not others and (first == 'unknown' or _HUB_LICENCE.fullmatch(first)) else 'other'}\n"
+    """Return the YAML line ``license:`` for the Hugging Face hub, which accepts only its own names.
+
+    The value is ``other`` if there are several licences or an unrecognised one, and ``unknown`` if there is none.
+    """
+    first, *others = {"-".join(licence.lower().split()) for licence in licences} or {"unknown"}
+    return f"license: {first if not others and (first == 'unknown' or _HUB_LICENCE_PATTERN.fullmatch(first)) else 'other'}\n"
 
 
 def describe_sources(sources: Mapping[tuple[str, str], Counter[str]], counted: Sequence[str]) -> Iterator[str]:
-    """``sources`` has the numbers that are ``counted``, with ``samples``, by source and licence. Names are Markdown."""
+    """Yield the section on sources and licences, with the sources that have the most samples first.
+
+    Args:
+        sources: Counts by source name and licence, both already escaped for Markdown. They must include ``samples``.
+        counted: The names of the counts to show as columns.
+    """
     yield "## Sources and licences\n"
     yield (
         "The licences are as they were given with the footage."
         + " A kept clip may have several samples." * ("kept" in counted)
         + "\n"
     )
-    ordered = sorted(sources.items(), key=lambda source: (-source[1]["samples"], source[0]))
-    rows = [(*names, *(counts[name] for name in counted)) for names, counts in ordered[:MAX_LISTED_SOURCES]]
+    sorted_sources = sorted(sources.items(), key=lambda source: (-source[1]["samples"], source[0]))
+    rows = [(*names, *(counts[name] for name in counted)) for names, counts in sorted_sources[:MAX_LISTED_SOURCES]]
     if len(sources) > 1:
-        rows.append((f"all {len(sources):,}", "", *(sum(each[name] for each in sources.values()) for name in counted)))
+        rows.append(
+            (
+                f"all {len(sources):,}",
+                "",
+                *(sum(source_counts[name] for source_counts in sources.values()) for name in counted),
+            )
+        )
     yield from format_table(("source", "licence", *counted), rows)
 
 
 def summarise_spot_checks(root: Path, record: DatasetRecord, left_out: Callable[[], pa.Table]) -> list[list[str]]:
-    """The sentences on each spot check of a dataset, or else of the dataset that it was repacked from."""
+    """Return sentences on a dataset's latest spot checks, as one list per check.
+
+    If the dataset has none, return those that it inherited from the dataset that it was repacked from.
+
+    Args:
+        left_out: Returns the samples that are excluded from training. It is called only if the dataset has checks.
+    """
     if checks := list_spot_checks(read_decisions(root)):
-        name = load_rule_names(record)
-        return describe_latest_checks(checks, record, left_out(), lambda rule: escape_cell(name(rule)))
+        get_rule_label = load_rule_names(record)
+        return describe_latest_checks(checks, record, left_out(), lambda rule: escape_cell(get_rule_label(rule)))
     return list(record.config.get("repacked_from", {}).get(CHECKS_KEY, ()))
 
 
-def inherit_checks(told: Sequence[Sequence[str]]) -> list[list[str]]:
-    """What :func:`summarise_spot_checks` has ``told``, for clips that were taken from that dataset."""
-    origin = "This check was made on the dataset that these clips were taken from."
-    return [list(dict.fromkeys([*sentences, origin])) for sentences in told]
+def inherit_checks(summaries: Sequence[Sequence[str]]) -> list[list[str]]:
+    """Adapt the result of :func:`summarise_spot_checks` for a copy, by noting that each check was made on the original."""
+    origin_note = "This check was made on the dataset that these clips were taken from."
+    return [list(dict.fromkeys([*sentences, origin_note])) for sentences in summaries]
 
 
-def describe_spot_checks(told: Sequence[Sequence[str]]) -> Iterator[str]:
-    """Nothing if none was made."""
-    if told:
+def describe_spot_checks(summaries: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Yield the section on spot checks, given the result of :func:`summarise_spot_checks`, or nothing if that is empty."""
+    if summaries:
         yield "## Spot check\n"
-        yield from ("\n".join(sentences) + "\n" for sentences in told)
+        yield from ("\n".join(sentences) + "\n" for sentences in summaries)
         yield "Ranges are 95 % confidence intervals. Whoever made the check decided what is fit.\n"
 
 
 def load_rule_names(record: DatasetRecord) -> Callable[[str], str]:
-    """Gives the label of a rule; its bare name in an installation that lacks the libraries for curation.
+    """Return a function that maps the name of a rule to a readable label.
 
-    Labels in the record would change its checksum with every new wording.
+    It returns the bare name if the libraries for curation are not installed, or the recorded configuration cannot be
+    read. Labels are not stored in the record, because every new wording would then change its checksum.
     """
     with suppress(ImportError, UserError):
         from faceloom.curation.config import recorded_config
@@ -84,13 +112,16 @@ def load_rule_names(record: DatasetRecord) -> Callable[[str], str]:
 
 
 def format_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> Iterator[str]:
-    """The lines of a Markdown table."""
+    """Yield the lines of a Markdown table, followed by an empty line. Integers get thousands separators."""
     for row in (headings, ["---"] * len(headings), *rows):
         yield "| " + " | ".join(f"{cell:,}" if isinstance(cell, int) else str(cell) for cell in row) + " |"
     yield ""
 
 
-def escape_cell(given: object) -> str:
-    """Text of a user as a cell of a Markdown table, in which it can be neither markup nor a link."""
-    line = "".join(character if character.isprintable() else " " for character in str(given or "unknown"))
+def escape_cell(value: object) -> str:
+    """Escape a user's text for a Markdown table cell, so that it is neither markup nor a link.
+
+    An empty value becomes ``unknown``.
+    """
+    line = "".join(character if character.isprintable() else " " for character in str(value or "unknown"))
     return re.sub(r"[\\`*\[\]<>|&~$:]|\b_|_\b", r"\\\g<0>", line)
