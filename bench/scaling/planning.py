@@ -82,7 +82,7 @@ def plan_build(out: Path, *, decides: bool) -> None:
         end(step.__name__)
         return result
 
-    for name in ("list_footage", "compare_sources", "Neighbours"):
+    for name in ("list_footage", "compare_sources", "SidecarFiles"):
         setattr(_setup, name, partial(take, getattr(_setup, name)))
     end("start")
     with setup.temporary_manifest() as manifest:

@@ -125,8 +125,21 @@ def test_shared_code_imports_no_trainer(graph):
 
 def test_few_modules_outside_shards_touch_the_ledger():
     """The others ask ``SampleTable`` or ``ClipTable``, which know which rows count."""
-    doors = {"fragments", "ledger_fragments", "read_fragments", "read_ledger", "read_rows", "ledger_path"}
-    doors |= {"LEDGER", "LEDGER_FOLDER", "read_parts", "read_files", "read_checked"}
+    doors = {
+        "iter_ledger_fragments",
+        "ledger_fragments",
+        "read_fragments",
+        "read_ledger",
+        "iter_current_rows",
+        "ledger_path",
+    }
+    doors |= {
+        "LEDGER_CATALOGUE_TABLE",
+        "LEDGER_FOLDER",
+        "read_ledger_parts",
+        "read_ledger_files",
+        "read_verified_fragment",
+    }
     files = {file.resolve() for room in ("faceloom", *ROOMS) for file in (ROOT / room).rglob("*.py")}
     users = {
         file

@@ -39,8 +39,8 @@ from faceloom.runtime import cluster
 from faceloom.runtime._nodes import node_size
 with tempfile.TemporaryDirectory("x" * 22, dir="/tmp") as os.environ["RAY_TMPDIR"]:  # short enough for Linux
     sys.platform = "darwin"
-    validate_socket_filepath(cluster._folders()["_temp_dir"] + cluster._SOCKET)
-print(node_size.memory_shares()[1])
+    validate_socket_filepath(cluster._folders()["_temp_dir"] + cluster._SOCKET_PATH_SUFFIX)
+print(node_size.divide_node_memory()[1])
 """
     assert int(run_on("darwin", "-c", program)) <= 2 << 30
 

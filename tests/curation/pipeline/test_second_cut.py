@@ -258,7 +258,7 @@ def test_what_a_setting_changes_is_made_again_as_in_a_fresh_build(first, setting
 @pytest.mark.parametrize(
     ("name", "changed"),
     [
-        ("late_ms", lambda *_: 120.0),
+        ("get_audio_delay_ms", lambda *_: 120.0),
         ("_sample_crop", lambda window: replace(window.crop, y=abs(window.crop.y - 2))),
     ],
 )
