@@ -26,6 +26,7 @@ _NEW_FORMATS = {
     "86f1cf37": ["make_derived.py"],
     "12616a47": ["make_set_aside.py", "make_paper.py"],
     "46e7f854": ["make_lineage.py"],
+    "01ec0c92": ["make_jobs.py"],
 }
 # As quick and as small as can be. A block has one clip.
 _SETTINGS = (
@@ -95,7 +96,9 @@ def _fill(folder: Path, commit: str, environment: dict[str, str]) -> None:
 
 def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     name = Path(member.name).name
-    if name in ("man.mp4", "telemetry", "heartbeats") or name.startswith("driver."):  # logs and leases name the machine
+    # Logs and leases name the machine. ``make_jobs.py`` has removed that name from the state of its run.
+    names_machine = name in ("telemetry", "heartbeats") or name.startswith("driver.")
+    if name == "man.mp4" or (names_machine and "preview/run/heartbeats" not in member.name):
         return None
     member.uid = member.gid = 0
     member.uname = member.gname = ""

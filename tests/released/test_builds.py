@@ -23,7 +23,9 @@ FINISHED, UNFINISHED = Path("finished"), Path("unfinished")
 DATASET = FINISHED / "dataset"
 
 
-@pytest.fixture(autouse=True, params=["70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854"])
+@pytest.fixture(
+    autouse=True, params=["70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854", "01ec0c92"]
+)
 def _unpacked(request, tmp_path, monkeypatch):
     """Into the working folder, since the manifest names the footage by a relative path."""
     unpack(Path(__file__).with_name(f"{request.param}.tar.xz"), tmp_path)
@@ -129,7 +131,8 @@ def test_an_unfinished_build_ends_as_the_release_ended_it(run, task_file):
     assert_same_content(dataset, DATASET, "base")
     decided = ["clip_id", "outcome", "rule"]
     assert read_ledger(dataset, decided) == read_ledger(DATASET, decided)
-    assert "expression_strength" not in read_ledger(dataset).column_names
+    has_strength = "expression_strength" in read_ledger(DATASET).column_names  # only since 01ec0c92
+    assert ("expression_strength" in read_ledger(dataset).column_names) == has_strength
 
     assert not (dataset / "clips-in-progress").exists()
     assert_same_export(UNFINISHED / "export", FINISHED / "export")
