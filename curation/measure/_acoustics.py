@@ -1,4 +1,7 @@
-"""The measure ``acoustics``: music, noise and narrow bandwidth in a window's audio."""
+"""The measure ``acoustics``, which detects music, noise and narrow bandwidth in audio.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+"""
 
 import numpy as np
 from pydantic import Field
@@ -12,7 +15,7 @@ from faceloom.weights.models import file_sha256
 
 
 class Acoustics(Measure):
-    """Tells whether there is music or noise behind the voice, and whether high frequencies are missing."""
+    """A measure of whether there is music or noise behind the voice, and whether high frequencies are missing."""
 
     max_music: float | None = Field(None, ge=0, le=1)
     """Highest score for music. Prompts mention music above 0.8."""
@@ -34,15 +37,18 @@ class Acoustics(Measure):
     )
 
     def weight_hashes(self) -> list[str]:
-        """The hash of the network that finds music."""
+        """Return the hash of the music detector's weights."""
         return [file_sha256(self._own_versions.locate("music"))]
 
     def load(self, device: str) -> dict[str, np.ndarray]:
-        """Its weights."""
+        """Load the music detector's weights."""
         return read_weights(self._own_versions.locate("music"))
 
     def __call__(self, window: Window) -> dict[str, float | None]:
-        """With less than a second of sound, all is None."""
+        """Return the music score, signal-to-noise ratio and bandwidth of the window's audio.
+
+        All three are None if the audio is missing, silent or shorter than a second.
+        """
         audio = window.audio()
         if audio is not None:
             audio = np.trim_zeros(np.nan_to_num(audio, posinf=0, neginf=0))  # padding would count as a clean pause

@@ -1,4 +1,7 @@
-"""The measure ``backlight``: whether the face itself has light, however bright its surroundings are."""
+"""The measure ``backlight``, which checks that the face itself is lit, however bright its surroundings are.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+"""
 
 import numpy as np
 from pydantic import Field
@@ -6,12 +9,14 @@ from pydantic import Field
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
 
-_LOOKS = np.array([1, 5, 9])  # in tenths of the window: the measure `picture` has just read these frames
-_MARGIN = 0.2  # of the face's box; beside the cheeks, it shows the background
+_SAMPLED_TENTHS = np.array([1, 5, 9])
+"""The positions of the sampled frames, in tenths of the window. The measure ``picture`` has just read the same frames."""
+_BOX_MARGIN = 0.2
+"""The fraction of the face's box that is ignored on each side, because the box shows background beside the cheeks."""
 
 
 class Backlight(Measure):
-    """Judges the highlights inside the face. Eyes, teeth and the sheen of the skin depend least on its tone."""
+    """A measure of the highlights inside the face. Eyes, teeth and the sheen of the skin depend least on the skin tone."""
 
     min_light: float | None = Field(70.0, ge=0, le=255)
     """Least level, 0 to 255, of the highlights inside the face."""
@@ -29,21 +34,31 @@ class Backlight(Measure):
     )
 
     def __call__(self, window: Window) -> dict[str, float | None]:
-        """The median of three frames."""
-        at = _LOOKS * window.length // 10
+        """Return the median highlight level of three frames, as the statistic ``light``."""
+        positions = _SAMPLED_TENTHS * window.length // 10
         if isinstance(window, SourceWindow):
-            points = window.record.points[at, :, :2] * [window.record.width, window.record.height]
-            levels = map(measure_highlights, window.source_frames(at), points)
+            points = window.record.points[positions, :, :2] * [window.record.width, window.record.height]
+            levels = map(measure_highlights, window.source_frames(positions), points)
         else:
-            levels = map(measure_highlights, window._frames(at), window._landmarks(at))
+            levels = map(measure_highlights, window._frames(positions), window._landmarks(positions))
         return {"light": float(np.median(list(levels)).round())}
 
 
 def measure_highlights(frame: np.ndarray, points: np.ndarray) -> float:
-    """For the face at ``points[478, 2]``, in px of ``frame`` (uint8 RGB ``[H, W, 3]``); NaN if it is outside."""
-    low = points.min(axis=0)
-    high = points.max(axis=0)
-    (x0, y0), (x1, y1) = np.maximum([low + _MARGIN * (high - low), high - _MARGIN * (high - low)], 0).astype(int)
-    step = 1 + (y1 - y0) // 96
-    middle = frame[y0:y1:step, x0:x1:step]
-    return float(np.percentile(middle.max(axis=2), 95)) if middle.size else np.nan
+    """Return the 95th percentile of the brightness, 0 to 255, in the middle of a face, or NaN if that is outside the
+    frame.
+
+    A pixel's brightness is that of its brightest channel.
+
+    Args:
+        frame: uint8 RGB ``[H, W, 3]``.
+        points: The face's landmarks in px, ``[478, 2]``.
+    """
+    box_min = points.min(axis=0)
+    box_max = points.max(axis=0)
+    (x0, y0), (x1, y1) = np.maximum(
+        [box_min + _BOX_MARGIN * (box_max - box_min), box_max - _BOX_MARGIN * (box_max - box_min)], 0
+    ).astype(int)
+    stride = 1 + (y1 - y0) // 96
+    face_centre = frame[y0:y1:stride, x0:x1:stride]
+    return float(np.percentile(face_centre.max(axis=2), 95)) if face_centre.size else np.nan

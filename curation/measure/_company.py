@@ -1,4 +1,8 @@
-"""The measure ``company``: people in the background of a crop, also those who turn their backs."""
+"""The measure ``company``, which finds people in the background of a crop, including those who turn their backs.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+This one applies a linear classifier to the DINOv2 features of each image patch.
+"""
 
 from collections.abc import Callable
 
@@ -13,7 +17,7 @@ from faceloom.weights.models import file_sha256
 
 
 class Company(Measure):
-    """Finds people behind the person. It misses most who face the camera, as the person does."""
+    """A measure of people behind the main person. It misses most of those who face the camera, as the main person does."""
 
     max_share: float | None = Field(0.02, ge=0, le=1)
     """Largest share of the crop in which they may be found. They usually fill more than is found."""
@@ -33,24 +37,38 @@ class Company(Measure):
     models = (DINO_FILE,)
 
     def weight_hashes(self) -> list[str]:
-        """The hashes of the network, and of the fitted weights."""
+        """Return the hashes of the DINOv2 model and of the linear classifier."""
         return [*super().weight_hashes(), file_sha256(self._own_versions.locate("company"))]
 
     def load(self, device: str) -> Callable[[np.ndarray], float]:
-        """A function from a frame to its share. ``python -m bench.company`` fits the weights."""
-        describe = load_patch_encoder()
-        fitted = np.load(self._own_versions.locate("company"), allow_pickle=False)
-        return lambda frame: measure_company_fraction(describe(frame), fitted)
+        """Return a function that maps a frame to the fraction of its patches that show people in the background.
+
+        ``python -m bench.company`` fits the classifier's weights.
+        """
+        encode_patches = load_patch_encoder()
+        classifier = np.load(self._own_versions.locate("company"), allow_pickle=False)
+        return lambda frame: measure_company_fraction(encode_patches(frame), classifier)
 
     def __call__(self, window: Window) -> dict[str, float | None]:
-        """The share in the middle frame; if it has any, the median of three. A blurred hand may look like somebody else."""
+        """Return the fraction of the crop that shows people in the background, as the statistic ``share``.
+
+        The middle frame is checked first. If anybody is found there, the result is the median of three frames, because
+        a blurred hand may look like another person. During curation, the result is None unless another face is in the
+        frame or, in a split screen, in the same panel.
+        """
         if isinstance(window, SourceWindow) and (window.shot._is_alone or not window.others):
-            return {"share": None}  # a draped flag looks like a back, so the panel must also show another face
-        (share,) = map(self.loaded, window._frames(np.array([window.length // 2])))
-        more = window._frames(np.array([1, 5]) * window.length // 6) if share else ()
-        return {"share": float(np.median([share, *map(self.loaded, more)]))}
+            # A draped flag looks like a person's back, so a second face is required as further evidence.
+            return {"share": None}
+        (middle_fraction,) = map(self.loaded, window._frames(np.array([window.length // 2])))
+        extra_frames = window._frames(np.array([1, 5]) * window.length // 6) if middle_fraction else ()
+        return {"share": float(np.median([middle_fraction, *map(self.loaded, extra_frames)]))}
 
 
-def measure_company_fraction(patches: np.ndarray, fitted: np.ndarray) -> float:
-    """The share of ``patches[R, C, 384]`` that show somebody else."""
-    return float(np.mean(patches @ fitted[:-1] + fitted[-1] > 0))
+def measure_company_fraction(patches: np.ndarray, classifier: np.ndarray) -> float:
+    """Return the fraction of the image patches that are classified as another person.
+
+    Args:
+        patches: The DINOv2 features, ``[R, C, 384]``.
+        classifier: The weights of a linear classifier, followed by its bias.
+    """
+    return float(np.mean(patches @ classifier[:-1] + classifier[-1] > 0))

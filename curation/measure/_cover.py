@@ -1,4 +1,8 @@
-"""The measure ``cover``: for how long a hand, a microphone or anything else hides mouth or eyes."""
+"""The measure ``cover``, which finds for how long a hand, a microphone or anything else hides the mouth or the eyes.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+The windows of one *shot*, a run of frames without a cut, may overlap, so results are cached per frame.
+"""
 
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
@@ -11,11 +15,12 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.weights.models import file_sha256, model_path
 
-_LOOK_EVERY_S = 0.75
+_SAMPLING_INTERVAL_S = 0.75
+"""The search starts with about one frame from each interval of this length."""
 
 
 class Cover(Measure):
-    """Finds what hides mouth or eyes, whether it passes by or stays for the whole take."""
+    """A measure of occlusions of the mouth or the eyes, whether they pass by or stay for the whole take."""
 
     max_time_s: float | None = Field(0.1, ge=0)
     """Longest time of a window in which the face may be covered. The default forgives one analysed frame."""
@@ -38,49 +43,87 @@ class Cover(Measure):
     models = (DINO_FILE,)
 
     def weight_hashes(self) -> list[str]:
-        """The hashes of the network, and of the fit on top of it."""
+        """Return the hashes of the DINOv2 model and of the weights that were fitted on its features."""
         return [*super().weight_hashes(), file_sha256(self._own_versions.locate("covers"))]
 
     def load(self, device: str) -> CoverFinder:
-        """The network."""
+        """Load the occlusion detector."""
         return CoverFinder(model_path(DINO_FILE, "measures.cover"), self._own_versions.locate("covers"))
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """Looks at a few frames. Between two that disagree, it searches by halves where the cover begins or ends."""
-        covered: dict[int, bool] = {}
-        looks = sorted({0, *_choose_looks(window), window.length - 1})
-        while looks:
-            covered.update(zip(looks, map(self.is_covered, self._look(window, looks)), strict=True))
-            looks = [(a + b) // 2 for a, b in pairwise(sorted(covered)) if covered[a] != covered[b] and b - a > 1]
-        return {"time_s": sum(b - a for a, b in pairwise([*sorted(covered), window.length]) if covered[a]) / window.fps}
+        """Return for how many seconds the mouth or the eyes are hidden, as the statistic ``time_s``.
+
+        Only a few frames are checked. Between two that disagree, bisection finds where the occlusion begins or ends.
+        """
+        is_covered_at: dict[int, bool] = {}
+        positions = sorted({0, *_choose_initial_frames(window), window.length - 1})
+        while positions:
+            is_covered_at.update(
+                zip(positions, map(self.is_covered, self._estimate_hidden_fractions(window, positions)), strict=True)
+            )
+            positions = [
+                (a + b) // 2
+                for a, b in pairwise(sorted(is_covered_at))
+                if is_covered_at[a] != is_covered_at[b] and b - a > 1
+            ]
+
+        # Each checked frame stands for the frames up to the next checked one.
+        return {
+            "time_s": sum(b - a for a, b in pairwise([*sorted(is_covered_at), window.length]) if is_covered_at[a])
+            / window.fps
+        }
 
     def is_covered(self, hidden: Mapping[str, float]) -> bool:
-        """Whether a frame with these ``hidden`` shares counts as covered."""
+        """Return whether a frame counts as covered, given the hidden fractions of its ``mouth`` and its ``eyes``."""
         return hidden["mouth"] > self.mouth_share or hidden["eyes"] > self.eyes_share
 
-    def _look(self, window: Window, looks: list[int]) -> list[dict[str, float]]:
-        """The hidden shares in these frames. The windows of a shot share them."""
+    def _estimate_hidden_fractions(self, window: Window, positions: list[int]) -> list[dict[str, float]]:
+        """Return the hidden fraction of each part of the face, for each of the window's frames at ``positions``.
+
+        During curation, the results are cached for the other windows of the shot.
+        """
         if not isinstance(window, SourceWindow):
-            return [*map(self.loaded.estimate, window._frames(np.array(looks)), window._landmarks(np.array(looks)))]
+            return [
+                *map(self.loaded.estimate, window._frames(np.array(positions)), window._landmarks(np.array(positions)))
+            ]
         record = window.record
-        known = window.shot.memo.setdefault(self.name, {})
-        # Where the face was lost, two windows may have filled in different landmarks.
-        keys = {at: (window.start + at, record.points[at, 0].tobytes()) for at in looks}
-        if new := [at for at in looks if keys[at] not in known]:
-            for at, frame in zip(new, window.source_frames(np.array(new)), strict=True):
-                known[keys[at]] = self.loaded.estimate(frame, record.points[at, :, :2] * [record.width, record.height])
-        return [known[keys[at]] for at in looks]
+        cache = window.shot.memo.setdefault(self.name, {})
+        # The key includes a landmark, because where the face was lost, two windows may have filled in different
+        # landmarks.
+        keys = {position: (window.start + position, record.points[position, 0].tobytes()) for position in positions}
+        if uncached_positions := [position for position in positions if keys[position] not in cache]:
+            for position, frame in zip(
+                uncached_positions, window.source_frames(np.array(uncached_positions)), strict=True
+            ):
+                cache[keys[position]] = self.loaded.estimate(
+                    frame, record.points[position, :, :2] * [record.width, record.height]
+                )
+        return [cache[keys[position]] for position in positions]
 
 
-def _choose_looks(window: Window) -> Iterator[int]:
-    """One frame in each step of a grid on the shot: where the face was lost, or else where its colours are least usual."""
-    step = max(1, round(_LOOK_EVERY_S * window.fps))
+def _choose_initial_frames(window: Window) -> Iterator[int]:
+    """Yield the indices of the window's frames with which the search for occlusions starts.
+
+    The shot is divided into fixed intervals. From each, this takes a frame in which the face was lost, or else the
+    frame with the most unusual skin colours, provided that it lies in the window. Without skin colours, the frames are
+    evenly spaced.
+    """
+    interval_frames = max(1, round(_SAMPLING_INTERVAL_S * window.fps))
     if not isinstance(window, SourceWindow) or (skin := window.shot._skin) is None:
-        yield from range(0, window.length, step)
+        yield from range(0, window.length, interval_frames)
         return
-    for first in range(window.start // step * step, window.start + window.length, step):
-        usual = np.median(np.nan_to_num(skin[max(0, first - step) : first + 2 * step].astype(np.float32)), axis=0)
-        change = np.square(skin[first : first + step] - usual).mean(axis=(1, 2))
-        at = first + int(change.argmax()) - window.start  # NaN counts as the largest
-        if 0 <= at < window.length:
-            yield at
+    for interval_start in range(
+        window.start // interval_frames * interval_frames, window.start + window.length, interval_frames
+    ):
+        median_colours = np.median(
+            np.nan_to_num(
+                skin[max(0, interval_start - interval_frames) : interval_start + 2 * interval_frames].astype(np.float32)
+            ),
+            axis=0,
+        )
+        deviations = np.square(skin[interval_start : interval_start + interval_frames] - median_colours).mean(
+            axis=(1, 2)
+        )
+        position = interval_start + int(deviations.argmax()) - window.start  # NaN counts as the largest
+        if 0 <= position < window.length:
+            yield position

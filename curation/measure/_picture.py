@@ -1,4 +1,11 @@
-"""The measure ``picture``: the detail that a face really has, its compression, its light and its proportions."""
+"""The measure ``picture``, which rates a face's true detail, its compression, its lighting and its proportions.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+
+A small model estimates detail and compression from a *coarse* patch that shows the eyes and the mouth. For detailed
+faces, it also rates a *fine* patch around each eye. Detail is expressed as the height in px of a sharp face that has as
+much of it.
+"""
 
 from collections.abc import Iterable, Mapping
 from statistics import median
@@ -26,16 +33,27 @@ from faceloom.landmarks.landmarker import landmark_box
 from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import file_sha256
 
-_LOOKS = 5
-_HANDOVER_PX = 110, 150  # of detail: in this range, the fine patch takes over from the coarse one
-_SHOWN_PX = 112, 240  # about the heights at which clips show faces
-_AROUND = 3.0  # light is judged in so many face boxes, because the face's own brightness depends on its skin
-_LEVELS, _MIDDLE_LEVEL, _LEVEL_POWER = (50, 160), 115, 0.15  # so that an encoding costs all skin tones alike
-_DETAIL_ERROR = 1.5  # the network overrates detail by less than this ratio
+_NUM_SAMPLED_FRAMES = 5
+_FINE_BLEND_RANGE_PX = 110, 150
+"""Over this range of detail, the estimate from the fine patches gradually replaces that from the coarse patch."""
+_DISPLAYED_HEIGHT_RANGE_PX = 112, 240
+"""Roughly the range of heights at which clips show faces."""
+_LIGHT_REGION_SCALE = 3.0
+"""The side of the square in which light is measured, as a multiple of the face's box. It includes the surroundings,
+because the face's own brightness depends on the skin tone.
+"""
+_BRIGHTNESS_RANGE = (50, 160)
+"""The range, within 0 to 255, to which a face's brightness is clipped when its compression is corrected."""
+_REFERENCE_BRIGHTNESS = 115
+"""The brightness at which the compression needs no correction."""
+_BRIGHTNESS_EXPONENT = 0.15
+"""The exponent of the brightness correction, which makes one encoding score alike for all skin tones."""
+_MAX_DETAIL_OVERESTIMATE = 1.5
+"""The model overestimates detail by less than this factor."""
 
 
 class Picture(Measure):
-    """Judges the face's pixels, whatever size and bitrate the file has."""
+    """A measure of the quality of the face's pixels, whatever resolution and bitrate the file has."""
 
     min_light: float | None = Field(40.0, ge=0, le=255)
     """Least level, 0 to 255, of the highlights on and around the head."""
@@ -89,62 +107,100 @@ class Picture(Measure):
     )
 
     def weight_hashes(self) -> list[str]:
-        """The hash of the network, which comes with Faceloom."""
+        """Return the hash of the quality model, which comes with Faceloom."""
         return [file_sha256(self._own_versions.locate("picture"))]
 
     def load(self, device: str) -> dict[str, np.ndarray]:
-        """The network's weights."""
-        stored = load_file(self._own_versions.locate("picture"))
-        return {name: values.astype(np.float32) for name, values in stored.items()}
+        """Load the quality model's weights as float32."""
+        weights = load_file(self._own_versions.locate("picture"))
+        return {name: values.astype(np.float32) for name, values in weights.items()}
 
     def __call__(self, window: Window) -> dict[str, float | None]:
-        """Judge five frames of the source. A stored sample is judged as it was stored, and only by its face."""
-        at = (2 * np.arange(_LOOKS) + 1) * window.length // (2 * _LOOKS)
+        """Return the quality statistics of five evenly spaced frames of the source.
+
+        A stored sample is rated from its stored frames. It gets only the statistics of :func:`measure_face`, and None
+        for the others.
+        """
+        positions = (2 * np.arange(_NUM_SAMPLED_FRAMES) + 1) * window.length // (2 * _NUM_SAMPLED_FRAMES)
         if not isinstance(window, SourceWindow):
-            return {**dict.fromkeys(self.statistics), **self._measure_faces(window._frames(at), window._landmarks(at))}
-        size = window.record.width, window.record.height
-        frames = list(window.source_frames(at))
-        points = window.record.points[..., :2] * size
-        found = self._measure_faces(frames, points[at])
+            return {
+                **dict.fromkeys(self.statistics),
+                **self._measure_faces(window._frames(positions), window._landmarks(positions)),
+            }
+        frame_size = window.record.width, window.record.height
+        frames = list(window.source_frames(positions))
+        points = window.record.points[..., :2] * frame_size
+        face_statistics = self._measure_faces(frames, points[positions])
+
+        # Find out whether the video was enlarged from a smaller original.
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames[::2]]
-        ratio = find_enlargement(greys)
-        if ratio > 1 and (panel := window.shot._panel):  # cutting it out would hide an enlargement of the whole video
-            own = find_enlargement([blank_outside(grey, panel) for grey in greys])
-            ratio = ratio if np.isclose(own, ratio, rtol=0.05) else 1.0
-        if found["detail_px"] * ratio > _DETAIL_ERROR * np.median(face_height_px(points, 1, 1)):
-            ratio = 1.0  # only the background was enlarged
+        enlargement = find_enlargement(greys)
+        if enlargement > 1 and (panel := window.shot._panel):
+            # In a split screen, the face's own panel must show the same enlargement. The rest of the frame is blanked,
+            # because cutting the panel out would hide an enlargement of the whole video.
+            panel_enlargement = find_enlargement([blank_outside(grey, panel) for grey in greys])
+            enlargement = enlargement if np.isclose(panel_enlargement, enlargement, rtol=0.05) else 1.0
+        if face_statistics["detail_px"] * enlargement > _MAX_DETAIL_OVERESTIMATE * np.median(
+            face_height_px(points, 1, 1)
+        ):
+            enlargement = 1.0  # The face is too detailed for that, so only the background was enlarged.
         return {
-            **found,
+            **face_statistics,
             "face_stretch": round(measure_aspect_distortion(points, window.shot.canonical), 2),
-            "enlargement": round(ratio, 2),
-            "upscale": round(HEIGHT * ratio / min(size), 2) if ratio > 1 else None,
+            "enlargement": round(enlargement, 2),
+            "upscale": round(HEIGHT * enlargement / min(frame_size), 2) if enlargement > 1 else None,
         }
 
     def _measure_faces(self, frames: Iterable[np.ndarray], points: np.ndarray) -> dict[str, float]:
-        found = [measure_face(self.loaded, *look) for look in zip(frames, points, strict=True)]
-        return {name: float(f"{median(each[name] for each in found):.3g}") for name in found[0]}
+        """Return the median of each statistic of :func:`measure_face` over the frames, rounded to three significant
+        digits.
+        """
+        frame_statistics = [
+            measure_face(self.loaded, *frame_and_points) for frame_and_points in zip(frames, points, strict=True)
+        ]
+        return {
+            name: float(f"{median(statistics[name] for statistics in frame_statistics):.3g}")
+            for name in frame_statistics[0]
+        }
 
 
 def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: np.ndarray) -> dict[str, float]:
-    """The statistics of the face at ``points[478, 2]``, in px of ``frame`` (uint8 RGB ``[H, W, 3]``)."""
+    """Return ``detail_px``, ``blur_px``, ``compression``, ``clear_px`` and ``light`` for the face in one frame.
+
+    :attr:`Picture.statistics` describes these statistics.
+
+    Args:
+        weights: The weights of the quality model.
+        frame: uint8 RGB ``[H, W, 3]``.
+        points: The face's landmarks in px, ``[478, 2]``.
+    """
     height_px = max(float(face_height_px(points, 1, 1)), 1.0)
     eyes = points[np.array(EYES)]
     centre = (eyes.mean(axis=(0, 1)) + points[MOUTH_CORNER_INDICES].mean(axis=0)) / 2
     patch = cut_patch(frame, centre, COARSE_PX / height_px)
-    coarse, _, compression = run_quality_model(weights, patch)
-    detail_px = COARSE_PX * np.exp(coarse)
-    if handed := np.interp(detail_px, _HANDOVER_PX, (0, 1)):
-        fine = [run_quality_model(weights, cut_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes]
-        detail_px += handed * (FINE_PX * np.exp(np.mean(fine)) - detail_px)
-    x, y, w, h = landmark_box(points, 1, 1).square(_AROUND, frame.shape[1], frame.shape[0])
-    step = 1 + max(w, h) // 64
-    light = np.percentile(frame[y : y + h : step, x : x + w : step].max(axis=2), 99)
+    coarse_log_detail, _, compression = run_quality_model(weights, patch)
+    detail_px = COARSE_PX * np.exp(coarse_log_detail)
+    if fine_weight := np.interp(detail_px, _FINE_BLEND_RANGE_PX, (0, 1)):
+        fine_log_details = [
+            run_quality_model(weights, cut_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes
+        ]
+        detail_px += fine_weight * (FINE_PX * np.exp(np.mean(fine_log_details)) - detail_px)
+
+    # Measure the highlights on and around the head.
+    x, y, w, h = landmark_box(points, 1, 1).square(_LIGHT_REGION_SCALE, frame.shape[1], frame.shape[0])
+    stride = 1 + max(w, h) // 64
+    light = np.percentile(frame[y : y + h : stride, x : x + w : stride].max(axis=2), 99)
+
     compression = float(np.clip(compression, 0, 1))
-    # Compression has its own limit, so the detail that it took is no blur.
-    blur_px = np.clip(height_px, *_SHOWN_PX) / detail_px * np.sqrt(max(1 - compression, 0.1))
+    # Compression has its own limit, so the detail that it has removed must not count as blur too.
+    blur_px = np.clip(height_px, *_DISPLAYED_HEIGHT_RANGE_PX) / detail_px * np.sqrt(max(1 - compression, 0.1))
     detail_px = min(float(detail_px), height_px)
-    # The same encoding changes a larger share of a darker face.
-    compression = min(compression * float((np.clip(np.median(patch), *_LEVELS) / _MIDDLE_LEVEL) ** _LEVEL_POWER), 1.0)
+    # The same encoding changes a larger fraction of a darker face, so correct for the brightness.
+    compression = min(
+        compression
+        * float((np.clip(np.median(patch), *_BRIGHTNESS_RANGE) / _REFERENCE_BRIGHTNESS) ** _BRIGHTNESS_EXPONENT),
+        1.0,
+    )
     return {
         "detail_px": detail_px,
         "blur_px": float(blur_px),
@@ -155,7 +211,14 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
 
 
 def measure_aspect_distortion(points: np.ndarray, canonical: CanonicalFace) -> float:
-    """How much more the picture scales a face with ``points[T, 478, 2]`` (px) along x than along y, in any pose."""
+    """Return the ratio of the image's horizontal scale to its vertical scale, as a face shows it in any pose.
+
+    The scales come from an affine projection of the canonical face, which is fitted to each frame. The result is the
+    median.
+
+    Args:
+        points: The face's landmarks in px, ``[T, 478, 2]``.
+    """
     projections = np.linalg.pinv(canonical.vertices - canonical.vertices.mean(axis=0)) @ points[:, :MESH_POINTS]
-    along_x, along_y = np.linalg.norm(projections, axis=1).T
-    return float(np.median(along_x / along_y))
+    x_scales, y_scales = np.linalg.norm(projections, axis=1).T
+    return float(np.median(x_scales / y_scales))

@@ -1,4 +1,7 @@
-"""SigLIP and SigLIP 2, which embed images and phrases in one space. ``key`` is the setting that names the model."""
+"""Load and run SigLIP and SigLIP 2, which embed images and text in one space.
+
+Several functions take ``key``, the name of the setting that selects the model. Error messages begin with it.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -13,7 +16,11 @@ from faceloom.weights.models import file_sha256
 
 
 def fetch_model(model: str, key: str) -> Path:
-    """Find or download the folder of ``model``. Raises :class:`UserError`."""
+    """Return the folder of ``model``, a local folder or a Hugging Face id, and download it if necessary.
+
+    Raises:
+        UserError: If the download fails, or the folder lacks ``config.json`` or ``tokenizer.json``.
+    """
     folder = hub.fetch(model, wanted_by=key) or Path(model)
     if not (folder / "config.json").is_file() or not (folder / "tokenizer.json").is_file():
         raise UserError(f"{key}: {model!r} has no config.json or no tokenizer.json; give a whole SigLIP model")
@@ -21,62 +28,79 @@ def fetch_model(model: str, key: str) -> Path:
 
 
 def hash_model(model: str, key: str) -> list[str]:
-    """Identify the weights. A model that Faceloom knows by its revision need not be downloaded for this."""
-    if row := hub.recorded(model):
-        return [row.revision]
+    """Return hashes that identify the weights and the tokenizer of ``model``.
+
+    For a model whose revision Faceloom pins, this returns that revision and needs no download.
+    """
+    if known_model := hub.recorded(model):
+        return [known_model.revision]
     folder = fetch_model(model, key)
     return [file_sha256(file) for file in (*sorted(folder.glob("*.safetensors")), folder / "tokenizer.json")]
 
 
 def load_model(folder: Path, key: str) -> Any:
-    """Load both towers. Raises :class:`UserError` if one is missing."""
+    """Load the text tower and the vision tower from ``folder``. Raises :class:`UserError` if any weights are missing."""
     import torch
     from transformers import SiglipModel
     from transformers.utils import logging
 
-    # The progress bar and the warnings of transformers would land among a command's results.
-    had_bar = logging.is_progress_bar_enabled()
+    # Silence the progress bar and the warnings of transformers, which would mix with a command's output.
+    had_progress_bar = logging.is_progress_bar_enabled()
     logging.disable_progress_bar()
     try:
         with _suppress_load_warnings():
-            model, report = SiglipModel.from_pretrained(
+            model, loading_info = SiglipModel.from_pretrained(
                 folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
             )
     finally:
-        if had_bar:
+        if had_progress_bar:
             logging.enable_progress_bar()
-    if absent := sorted(report["missing_keys"]):
-        raise UserError(f"{key}: {folder} lacks {absent[0]}; give a SigLIP model with its text tower")
+    if missing_keys := sorted(loading_info["missing_keys"]):
+        raise UserError(f"{key}: {folder} lacks {missing_keys[0]}; give a SigLIP model with its text tower")
     return model
 
 
 class TextTower:
-    """That of the ``model`` in ``folder``, on the CPU. ``scale`` turns a cosine into a logit."""
+    """SigLIP's text encoder, which runs on the CPU.
+
+    Args:
+        model: The result of :func:`load_model`.
+        folder: The model's folder, from which the tokenizer is read.
+
+    Attributes:
+        scale: The factor that turns a cosine similarity into a logit.
+    """
 
     def __init__(self, model: Any, folder: Path) -> None:
-        from tokenizers import Tokenizer  # transformers' own needs sentencepiece
+        from tokenizers import Tokenizer  # The tokenizer of transformers would need sentencepiece.
 
         self.scale = float(model.logit_scale.detach().exp())
         self._network = model.text_model
         self._length = model.config.text_config.max_position_embeddings
         self._tokenizer = tokenizer = Tokenizer.from_file(str(folder / "tokenizer.json"))
-        tokenizer.encode_special_tokens = True  # "<eos>" in a phrase is text
-        # As in training: padded to the full length, and without an attention mask. Only SigLIP 2 has <eos>.
+        tokenizer.encode_special_tokens = True  # Treat "<eos>" in a phrase as ordinary text.
+        # As in training, the text is padded to the full length and has no attention mask. Only SigLIP 2 has the token
+        # <eos>, which tells the two padding conventions apart.
         padding = "</s>" if tokenizer.token_to_id("<eos>") is None else "<pad>"
         tokenizer.enable_padding(pad_id=tokenizer.token_to_id(padding), length=self._length)
 
     def embed(self, text: str) -> np.ndarray:
-        """The embedding, of length 1. Raises :class:`UserError` if the text is too long."""
+        """Return the unit-length embedding of ``text``. Raises :class:`UserError` if the text has too many tokens."""
         import torch
 
         if len(ids := self._tokenizer.encode(text).ids) > self._length:
             raise UserError(f"the phrase {text!r} has {len(ids)} tokens, but SigLIP reads {self._length}; shorten it")
         with repeatable_inference():
-            return _unit(self._network(torch.tensor([ids])).pooler_output[0].numpy())
+            return _normalise_vector(self._network(torch.tensor([ids])).pooler_output[0].numpy())
 
 
 class VisionTower:
-    """That of ``model``, with its pooling head."""
+    """SigLIP's image encoder, with its pooling head.
+
+    Args:
+        model: The result of :func:`load_model`.
+        device: ``cuda`` for the GPU. Any other value selects the CPU.
+    """
 
     def __init__(self, model: Any, device: str) -> None:
         self._device = torch_device("cuda" if device == "cuda" else "cpu", "the device of SigLIP")
@@ -84,7 +108,9 @@ class VisionTower:
         self._vision = model.vision_model.to(self._device)
 
     def encode_image(self, image: np.ndarray) -> np.ndarray:
-        """uint8 RGB ``[H, W, 3]`` → float16 ``[tokens, width]``, as a sample stores them."""
+        """Encode a uint8 RGB image ``[H, W, 3]`` to float16 tokens ``[tokens, width]``, the form in which samples store
+        them.
+        """
         import torch
 
         pixels = torch.from_numpy(siglip_pixels(image, self._size)).to(self._device)
@@ -92,14 +118,15 @@ class VisionTower:
             return np.asarray(self._vision(pixels[None]).last_hidden_state[0].cpu().numpy(), np.float16)
 
     def pool_tokens(self, tokens: np.ndarray) -> np.ndarray:
-        """The image's embedding, of length 1."""
+        """Pool the tokens of :meth:`encode_image` into the image's unit-length embedding."""
         import torch
 
         with repeatable_inference():
-            return _unit(
+            return _normalise_vector(
                 self._vision.head(torch.from_numpy(tokens.astype(np.float32)).to(self._device)[None])[0].cpu().numpy()
             )
 
 
-def _unit(vector: np.ndarray) -> np.ndarray:
+def _normalise_vector(vector: np.ndarray) -> np.ndarray:
+    """Return ``vector`` scaled to unit length, as float64."""
     return np.asarray(vector.astype(np.float64) / np.linalg.norm(vector))

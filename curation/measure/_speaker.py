@@ -1,4 +1,8 @@
-"""The measure ``speaker``: whether the person of a window speaks or listens, and whether somebody else speaks too."""
+"""The measure ``speaker``, which finds out whether a person speaks or listens, and whether somebody else speaks too.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+Voices are attributed to people in *moments* of 0.2 s, and this module sums them up for a window.
+"""
 
 from typing import Any
 
@@ -21,13 +25,18 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SOUND_RATE, SourceWindow, Window
 from faceloom.weights.models import model_path
 
-_LEAST_SPEECH_S = 0.5
-_CLEAR = 2 / 3  # share of the speech that decides the role
-_EYE_CORNERS, _EYES_CM = (33, 263), 8.9  # the outer ones, and their distance in the canonical face
+_MIN_SPEECH_S = 0.5
+"""A window with less speech than this counts as having none."""
+_MIN_ROLE_FRACTION = 2 / 3
+"""The fraction of the speech during which the person must speak, or listen, to be given that role."""
+_EYE_CORNERS = (33, 263)
+"""The landmark indices of the outer corners of the eyes."""
+_EYE_CORNER_DISTANCE_CM = 8.9
+"""The distance between the outer corners of the eyes in the canonical face."""
 
 
 class Speaker(Measure):
-    """Tells whether the person speaks, listens or is silent, by comparing everybody's lips with the audio."""
+    """A measure of whether the person speaks, listens or is silent. It compares everybody's lips with the audio."""
 
     max_listening_s: float | None = Field(None, ge=0)
     """Longest time of a window in which only another voice may be heard."""
@@ -61,15 +70,18 @@ class Speaker(Measure):
     models = (SPEECH_FILE,)
 
     def weight_hashes(self) -> list[str]:
-        """The hashes of the speech detector, and of what compares lips and audio."""
+        """Return the hashes of the speech detector and of the lip-sync model."""
         return [*super().weight_hashes(), self._read_fit().fingerprint]
 
     def load(self, device: str) -> SpeechFinder:
-        """The speech detector."""
+        """Load the speech detector."""
         return SpeechFinder(model_path(SPEECH_FILE, "measures.speaker"))
 
     def __call__(self, window: Window) -> dict[str, Any]:
-        """Without audio, all is None. A stored sample shows nobody else, so its overlap is None."""
+        """Return the durations of speaking, listening and overlapping speech, and the person's role.
+
+        Without audio, all results are None. For a stored sample, ``overlap_s`` is None, because it shows nobody else.
+        """
         if isinstance(window, SourceWindow):
             return measure_speaker_role(window, self.loaded, self._own_versions.lip_sync)
         return summarise_voices(self._find_sample_turns(window).between(0.0, window.length / window.fps)) | {
@@ -77,40 +89,57 @@ class Speaker(Measure):
         }
 
     def _read_fit(self) -> LipSync:
+        """Load the lip-sync model in the version that the run has chosen."""
         return LipSync.read(version=self._own_versions.lip_sync)
 
     def _find_sample_turns(self, window: Window) -> SpeakerTurns:
+        """Return the speaker turns of a stored sample, with times counted from its start.
+
+        The 2D landmarks are converted to cm by the distance between the eyes.
+        """
         audio = window.audio()
         points = window.landmarks(None)
-        eyes_px = np.linalg.norm(points[:, _EYE_CORNERS[0]] - points[:, _EYE_CORNERS[1]], axis=1)
-        lips = LipTrack(np.arange(len(points)) / window.fps, lip_shape(points * (_EYES_CM / eyes_px)[:, None, None]))
+        eye_distances_px = np.linalg.norm(points[:, _EYE_CORNERS[0]] - points[:, _EYE_CORNERS[1]], axis=1)
+        lips = LipTrack(
+            np.arange(len(points)) / window.fps,
+            lip_shape(points * (_EYE_CORNER_DISTANCE_CM / eye_distances_px)[:, None, None]),
+        )
 
         def read(start_s: float, duration_s: float) -> np.ndarray | None:
-            first = round(start_s * SOUND_RATE)
-            count = round(duration_s * SOUND_RATE)
-            return None if audio is None else np.pad(audio, (0, count))[None, first : first + count]
+            first_sample = round(start_s * SOUND_RATE)
+            num_samples = round(duration_s * SOUND_RATE)
+            return (
+                None
+                if audio is None
+                else np.pad(audio, (0, num_samples))[None, first_sample : first_sample + num_samples]
+            )
 
         return SpeakerTurns(lips, [], read, 0.0, window.length / window.fps, self.loaded, self._read_fit())
 
 
 def measure_speaker_role(window: SourceWindow, finder: SpeechFinder, version: int) -> dict[str, Any]:
-    """The results of :class:`Speaker`, with this ``version`` of the weights ``lip_sync``."""
+    """Return the results of :class:`Speaker` for a window of a source video.
+
+    Args:
+        version: The version of the ``lip_sync`` weights.
+    """
     start_s = float(window.shot.times_s[window.start])
     return summarise_voices(
         find_shot_turns(window, finder, version).between(start_s, start_s + window.length / window.fps)
     )
 
 
-def summarise_voices(found: VoiceStates | None) -> dict[str, Any]:
-    """The results of :class:`Speaker` for a window with these moments."""
-    if found is None:
+def summarise_voices(voice_states: VoiceStates | None) -> dict[str, Any]:
+    """Sum up the voice states of a window into the results of :class:`Speaker`. Without states, all results are None."""
+    if voice_states is None:
         return dict.fromkeys([*Speaker.statistics, *Speaker.text_columns])
-    speech_s, _, speaking_s, listening_s, overlap_s = map(sum_moments_s, found)
+    speech_s, _, speaking_s, listening_s, overlap_s = map(sum_moments_s, voice_states)
     role = None
-    if speech_s < _LEAST_SPEECH_S:
-        role = "silent" if found.moving.mean() < 0.5 else None  # else the voice may have been muted, or not noticed
-    elif speaking_s >= _CLEAR * speech_s:
+    if speech_s < _MIN_SPEECH_S:
+        # If the lips move, the voice may have been muted or missed by the detector, so the role is unknown.
+        role = "silent" if voice_states.moving.mean() < 0.5 else None
+    elif speaking_s >= _MIN_ROLE_FRACTION * speech_s:
         role = "speaking"
-    elif listening_s >= _CLEAR * speech_s and listening_s > MAX_LISTENING_S:
+    elif listening_s >= _MIN_ROLE_FRACTION * speech_s and listening_s > MAX_LISTENING_S:
         role = "listening"
     return {"speaking_s": speaking_s, "listening_s": listening_s, "overlap_s": overlap_s, "role": role}

@@ -1,4 +1,9 @@
-"""The measure ``transcript``: what is said in each window, by Whisper."""
+"""The measure ``transcript``, which transcribes speech with Whisper.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+During curation, the windows of one *shot*, a run of frames without a cut, share a transcriber. Whisper thus hears whole
+sentences, and overlapping windows reuse its results.
+"""
 
 import math
 from collections.abc import Callable, Iterator
@@ -24,16 +29,18 @@ from faceloom.weights.models import file_sha256, model_path
 
 CPU_MODEL = "openai/whisper-small"
 GPU_MODEL = "openai/whisper-large-v3-turbo"
-_PARAMETERS = {CPU_MODEL: 242e6, GPU_MODEL: 809e6}
-"""So that a run can be planned without a download."""
-_BEYOND_S = 1.0
-"""Audio before and after a shot that is heard, too: words at its edges stay whole, and the audio may be moved."""
-_WHOLE_S = 60.0
-"""A longer shot is transcribed only around its windows."""
+_KNOWN_PARAMETER_COUNTS = {CPU_MODEL: 242e6, GPU_MODEL: 809e6}
+"""The number of parameters of the two standard models, so that a run can be planned without downloading them."""
+_SHOT_MARGIN_S = 1.0
+"""How much audio before and after a shot is also transcribed. It keeps words at the edges whole, and allows for a later
+shift of the audio.
+"""
+_MAX_FULLY_TRANSCRIBED_S = 60.0
+"""A shot that is longer than this, including its margins, is transcribed only around its windows."""
 
 
 class Transcription(Measure):
-    """Transcribes the speech of each window, with its language and the time of each word."""
+    """A measure that transcribes the speech of each window, with its language and the time of each word."""
 
     model: str = CPU_MODEL
     """Whisper in the format of transformers: a folder, or an id on the Hugging Face hub."""
@@ -57,115 +64,151 @@ class Transcription(Measure):
 
     @property
     def memory_gib(self) -> float:  # type: ignore[override]
-        """PyTorch, and the weights as float32 beside the file that they are read from."""
+        """The memory for PyTorch, the float32 weights, and the file from which they are read."""
         return round(0.75 + 6.5 * self._count_parameters() / 2**30, 1)
 
     @property
     def window_s(self) -> float:  # type: ignore[override]
-        """Three pieces of 30 s on one slow core."""
+        """The time in seconds that one slow core needs for three chunks of 30 s."""
         return round(30 + self._count_parameters() / 1e6)
 
     def fetch(self) -> None:
-        """Whisper; the default has 1 GB."""
+        """Download Whisper if necessary. The default model takes 1 GB."""
         self._fetch_model_folder()
 
     def weight_hashes(self) -> list[str]:
-        """A model that Faceloom knows by its revision need not be downloaded for this."""
-        if row := hub.recorded(self.model):
-            return [*super().weight_hashes(), row.revision]
+        """Return the hashes of the speech detector and of Whisper's files.
+
+        A Whisper model whose revision Faceloom pins is identified by that revision, and needs no download.
+        """
+        if known_model := hub.recorded(self.model):
+            return [*super().weight_hashes(), known_model.revision]
         folder = self._fetch_model_folder()
         files = (*sorted(folder.glob("*.safetensors")), *whisper_folder.list_model_files(folder))
         return [*super().weight_hashes(), *map(file_sha256, files)]
 
     def load(self, device: str) -> TranscriptionTools:
-        """The speech detector and Whisper."""
+        """Load the speech detector and Whisper."""
         return self._make_tools(Whisper(self._fetch_model_folder(), device, keep_signs=self.keep_signs))
 
     def _make_tools(self, whisper: Callable[[np.ndarray, str | None], WhisperResult]) -> TranscriptionTools:
+        """Load the speech detector, and bundle it with the language setting and a function that runs Whisper."""
         return TranscriptionTools(SpeechFinder(model_path(SPEECH_FILE, "measures.transcript")), whisper, self.language)
 
     def __call__(self, window: Window) -> dict[str, Any]:
-        """All is None without audio, and if the measure ``speaker`` has found another voice."""
+        """Return the text, language and confidence of the clip that starts with ``window``, and the timed words around
+        it.
+
+        All results are None if there is no audio, or if the measure ``speaker`` has found another voice.
+        """
         start_s = window._audio_start_s()
         length_s = window.length / window.fps
-        clip = around = start_s, start_s + length_s
+        clip_span = stored_span = start_s, start_s + length_s
         if isinstance(window, SourceWindow):
-            recording = None if describe_other_voice(window._statistics) else self._recording(window.shot)
-            clip = start_s, start_s + (window.clip_s or length_s)
-            # The longer window has a frame at both of its ends, and a rounded number of them.
-            more_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)
-            around = start_s - more_s, max(clip[1], around[1] + more_s)
+            transcriber = None if describe_other_voice(window._statistics) else self._get_transcriber(window.shot)
+            clip_span = start_s, start_s + (window.clip_s or length_s)
+            # Also store the words of any longer window around this one (``window.longer_s``). Such a window has a frame
+            # at both of its ends, and its number of frames is rounded.
+            extension_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)
+            stored_span = start_s - extension_s, max(clip_span[1], stored_span[1] + extension_s)
         else:
             audio = None if describe_other_voice(window._statistics) else window.audio()
-            recording = None if audio is None else LazyTranscriber.from_audio(audio, start_s, self.loaded)
-        if recording is None:
+            transcriber = None if audio is None else LazyTranscriber.from_audio(audio, start_s, self.loaded)
+        if transcriber is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])
-        stored = recording.transcribe(max(around[0], recording.start_s), min(around[1], recording.end_s))
-        said = stored.between(*clip)
-        touched = recording.transcribe(*clip)
+
+        # The text has the words whose middle lies in the clip. Confidence and language come from all words that overlap
+        # it.
+        stored_transcript = transcriber.transcribe(
+            max(stored_span[0], transcriber.start_s), min(stored_span[1], transcriber.end_s)
+        )
+        clip_transcript = stored_transcript.between(*clip_span)
+        overlapping_transcript = transcriber.transcribe(*clip_span)
         return {
-            "confidence": touched.confidence if said.covers_all_speech else 0.0,
-            "text": said.text,
-            "language": touched.language or stored.language or None,
-            "words": stored.to_json(),
+            "confidence": overlapping_transcript.confidence if clip_transcript.covers_all_speech else 0.0,
+            "text": clip_transcript.text,
+            "language": overlapping_transcript.language or stored_transcript.language or None,
+            "words": stored_transcript.to_json(),
         }
 
     def _find_word_spans(self, shot: Shot) -> np.ndarray | None:
-        """In a long shot, each run of words between two pauses counts as one word, which needs no Whisper."""
-        recording = self._recording(shot)
-        if recording is None:
-            return None
-        if recording.end_s - recording.start_s > _WHOLE_S:
-            return recording.speech_runs
-        said = recording.transcribe(recording.start_s, recording.end_s)
-        return np.array(sorted([*(word[1:] for word in said.words), *said.missed]), float).reshape(-1, 2)
+        """Return the start and end times ``[N, 2]`` of the words in ``shot``, or None if it has no audio that can be
+        decoded.
 
-    def _recording(self, shot: Shot) -> LazyTranscriber | None:
-        """None if the shot has no audio that can be decoded."""
+        Speech that Whisper missed is included. In a long shot, each run of speech between two pauses counts as one
+        word, which avoids running Whisper.
+        """
+        transcriber = self._get_transcriber(shot)
+        if transcriber is None:
+            return None
+        if transcriber.end_s - transcriber.start_s > _MAX_FULLY_TRANSCRIBED_S:
+            return transcriber.speech_runs
+        transcript = transcriber.transcribe(transcriber.start_s, transcriber.end_s)
+        return np.array(sorted([*(word[1:] for word in transcript.words), *transcript.missed]), float).reshape(-1, 2)
+
+    def _get_transcriber(self, shot: Shot) -> LazyTranscriber | None:
+        """Return the transcriber of ``shot``, which is created on first use, or None if the shot has no audio that can
+        be decoded.
+        """
         probed = shot.probed
 
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
             return iter_voice_blocks(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
 
         if self.name not in shot.memo:
-            span = float(shot.times_s[0]) - _BEYOND_S, float(shot.times_s[-1]) + 1 / shot.fps + _BEYOND_S
+            audio_start_s = float(shot.times_s[0]) - _SHOT_MARGIN_S
+            audio_end_s = float(shot.times_s[-1]) + 1 / shot.fps + _SHOT_MARGIN_S
             try:
-                shot.memo[self.name] = LazyTranscriber(read, *span, self.loaded) if probed.has_audio else None
-            except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
+                shot.memo[self.name] = (
+                    LazyTranscriber(read, audio_start_s, audio_end_s, self.loaded) if probed.has_audio else None
+                )
+            except (av.FFmpegError, ValueError):
+                # Audio that cannot be decoded counts as missing, as it does for the sample.
                 shot.memo[self.name] = None
-        recording: LazyTranscriber | None = shot.memo[self.name]
-        return recording
+        transcriber: LazyTranscriber | None = shot.memo[self.name]
+        return transcriber
 
     def _count_parameters(self) -> float:
-        if self.model in _PARAMETERS:
-            return _PARAMETERS[self.model]
-        count = 0
+        """Return the number of Whisper's parameters. Any but the two standard models is fetched for this.
+
+        Raises:
+            UserError: If such a model cannot be fetched, or its files are damaged.
+        """
+        if self.model in _KNOWN_PARAMETER_COUNTS:
+            return _KNOWN_PARAMETER_COUNTS[self.model]
+        num_parameters = 0
         for file in hub.weights_in(self._fetch_model_folder()):
             try:
-                with safe_open(file, "np") as stored:
-                    count += sum(math.prod(stored.get_slice(name).get_shape()) for name in stored.keys())  # noqa: SIM118
+                with safe_open(file, "np") as tensors:
+                    num_parameters += sum(math.prod(tensors.get_slice(name).get_shape()) for name in tensors.keys())  # noqa: SIM118
             except (SafetensorError, OSError) as error:
                 raise UserError(f"{MODEL_KEY}: {file} is damaged ({error}); download it again") from None
-        return count
+        return num_parameters
 
     def _fetch_model_folder(self) -> Path:
+        """Return Whisper's folder, after downloading the model if necessary and checking it.
+
+        Raises:
+            UserError: If files are missing, the settings are damaged, the model is not Whisper, or it does not know the
+                configured language.
+        """
         folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
         remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
-        lacking = [file.name for file in whisper_folder.list_model_files(folder) if not file.is_file()]
-        if lacking or not any(folder.glob("*.safetensors")):
-            raise UserError(f"{MODEL_KEY}: {self.model!r} has no {[*lacking, '*.safetensors'][0]}; {remedy}")
+        missing_files = [file.name for file in whisper_folder.list_model_files(folder) if not file.is_file()]
+        if missing_files or not any(folder.glob("*.safetensors")):
+            raise UserError(f"{MODEL_KEY}: {self.model!r} has no {[*missing_files, '*.safetensors'][0]}; {remedy}")
         try:
-            kind = whisper_folder.read_generation_config(folder).get("model_type")
-            known = [*whisper_folder.read_language_tokens(folder)]
+            model_type = whisper_folder.read_generation_config(folder).get("model_type")
+            languages = [*whisper_folder.read_language_tokens(folder)]
             hub.weights_in(folder)
         except (ValueError, AttributeError, KeyError, TypeError) as error:
             raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None
-        if kind != "whisper":
-            raise UserError(f"{MODEL_KEY}: {self.model!r} is a model of the type {kind}; {remedy}")
-        known = sorted([*known, *(CHINESE_SCRIPT_PROMPTS if "zh" in known else ())]) or ["en"]
-        if self.language is not None and self.language not in known:
+        if model_type != "whisper":
+            raise UserError(f"{MODEL_KEY}: {self.model!r} is a model of the type {model_type}; {remedy}")
+        languages = sorted([*languages, *(CHINESE_SCRIPT_PROMPTS if "zh" in languages else ())]) or ["en"]
+        if self.language is not None and self.language not in languages:
             raise UserError(
                 f"measures.transcript.language: {self.model} does not know {self.language!r}; choose one of: "
-                f"{', '.join(known)}"
+                f"{', '.join(languages)}"
             )
         return folder

@@ -1,4 +1,8 @@
-"""Lips and turns of a shot, which the measures of audio share."""
+"""Compute and cache the lip shapes and the speaker turns of a shot, which the measures ``speaker`` and ``sound`` share.
+
+A *shot* is a run of analysed frames that show one face without a cut, and a *window* is a part of it that may become a
+training sample. The *turns* say who speaks when.
+"""
 
 import math
 
@@ -16,7 +20,11 @@ from faceloom.landmarks.geometry import metric_landmarks, pieces
 
 
 def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) -> SpeakerTurns:
-    """The turns in the shot of ``window``, by this ``version`` of the weights ``lip_sync``. All its windows share them."""
+    """Return the speaker turns of the shot that contains ``window``. They are cached for all windows of the shot.
+
+    Args:
+        version: The version of the ``lip_sync`` weights.
+    """
     shot = window.shot
     probed = window.shot.probed
 
@@ -27,28 +35,40 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
                 if probed.has_audio
                 else None
             )
-        except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
+        except (av.FFmpegError, ValueError):
+            # Audio that cannot be decoded counts as missing, as it does for the sample.
             return None
 
     if "_turns" not in shot.memo:
-        span = float(shot.times_s[0]), float(shot.times_s[-1]) + 1 / shot.fps
-        fit = LipSync.read(version=version)
+        shot_start_s = float(shot.times_s[0])
+        shot_stop_s = float(shot.times_s[-1]) + 1 / shot.fps
+        lip_sync = LipSync.read(version=version)
         shot.memo["_turns"] = SpeakerTurns(
-            measure_shot_lips(shot), [*map(measure_shot_lips, window.others)], read, *span, finder, fit
+            measure_shot_lips(shot),
+            [*map(measure_shot_lips, window.others)],
+            read,
+            shot_start_s,
+            shot_stop_s,
+            finder,
+            lip_sync,
         )
     turns: SpeakerTurns = shot.memo["_turns"]
     return turns
 
 
 def measure_shot_lips(shot: Shot) -> LipTrack:
-    """The lips in each analysed frame."""
+    """Return the shape of the lips in each analysed frame of ``shot``, and the face's median height. The result is
+    cached.
+    """
     if "_lips" not in shot.memo:
         record = shot.record
-        shape = np.full((len(record), 3), np.nan)
-        for piece in pieces(len(record)):  # because an hour of all points takes 250 MB
-            found = metric_landmarks(record.points[piece], record.width, record.height, shot.canonical)
-            shape[piece] = lip_shape(found.points)
-        heights = face_height_px(record.points, record.width, record.height)[record.found]
-        shot.memo["_lips"] = LipTrack(shot.times_s, shape, float(np.median(heights)) if len(heights) else math.inf)
+        lip_shapes = np.full((len(record), 3), np.nan)
+        for chunk in pieces(len(record)):  # Work in chunks, because an hour of all landmarks takes 250 MB.
+            metric = metric_landmarks(record.points[chunk], record.width, record.height, shot.canonical)
+            lip_shapes[chunk] = lip_shape(metric.points)
+        face_heights_px = face_height_px(record.points, record.width, record.height)[record.found]
+        shot.memo["_lips"] = LipTrack(
+            shot.times_s, lip_shapes, float(np.median(face_heights_px)) if len(face_heights_px) else math.inf
+        )
     lips: LipTrack = shot.memo["_lips"]
     return lips

@@ -1,4 +1,10 @@
-"""What a measure is: one class that says all about some statistics of a window. See docs/guides/measures.md."""
+"""The base class of all measures. See docs/guides/measures.md.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+One class declares the measure's settings, the statistics that it computes, and the *limits* on them. Each limit becomes
+a *rule*, a filter that can reject the window. The statistics become columns of the *ledger*, the dataset's table of
+per-clip results.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
@@ -19,10 +25,18 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Limit:
-    """The rule called ``rule``: ``statistic`` must be ``at_least`` or ``at_most`` the setting of that name.
+    """A filter that compares one statistic of a measure with one of its settings.
 
-    The rule is off while the setting is None. ``says`` is the reason for a rejection, with ``{}`` for the value and its unit.
-    With ``absolute``, the limit is on the absolute value. ``label`` is a few words for lists and sliders.
+    Exactly one of ``at_least`` and ``at_most`` must be given. The filter is off while that setting is None.
+
+    Attributes:
+        rule: The name of the rule that this limit becomes.
+        statistic: The name of the statistic to check.
+        at_least: The name of the setting that holds the minimum.
+        at_most: The name of the setting that holds the maximum.
+        says: The reason for a rejection, with ``{}`` for the value and its unit.
+        absolute: Whether the limit applies to the absolute value of the statistic.
+        label: A few words that name the rule in lists and on sliders.
     """
 
     rule: str
@@ -47,9 +61,10 @@ class Limit:
 
 
 class Measure(Section):
-    """Computes statistics of each window that passed the cheaper rules. Its annotated attributes are its settings.
+    """A plug-in that computes statistics of each window that has passed the cheaper rules.
 
-    Ledger columns, rules, reasons, ``what-if``, ``explain`` and the sliders of the audit page follow from the class.
+    The annotated attributes of a subclass are its settings. Faceloom derives the ledger's columns, the rules, the
+    reasons for rejections, the output of ``what-if`` and ``explain``, and the sliders of the audit page from the class.
     """
 
     name: ClassVar[str] = ""
@@ -75,52 +90,72 @@ class Measure(Section):
     """Whether its only result is a packed vector. Only a finished dataset can store that."""
 
     def fetch(self) -> None:
-        """Download what this machine lacks. Called before a run, unless it is only planned, and in each worker."""
+        """Download the files that this machine lacks.
+
+        This is called before a run, unless the run is only planned, and again in each worker.
+        """
 
     def load(self, device: str) -> Any:
-        """Load networks, once per worker; what this returns becomes :attr:`loaded`. ``device`` is ``cuda`` or ``cpu``."""
+        """Load the models, once per worker. The return value becomes :attr:`loaded`.
+
+        Args:
+            device: ``cuda`` or ``cpu``.
+        """
         return None
 
     def __call__(self, window: "Window") -> Mapping[str, Any]:
-        """A number for each of :attr:`statistics`. None or NaN means "cannot be judged", and passes every limit.
+        """Measure one window.
 
-        Also a string or None for each of :attr:`text_columns`.
+        Returns:
+            A number for each name in :attr:`statistics`, and a string or None for each name in :attr:`text_columns`. In
+            place of a number, None or NaN means "cannot be judged", and passes every limit.
         """
         raise NotImplementedError(f"{type(self).__name__} has no __call__(self, window)")
 
     def _find_word_spans(self, shot: "Shot") -> "np.ndarray | None":
-        """When the words of ``shot`` begin and end: ``[N, 2]``, on the clock of its ``times_s``. None if unknown."""
+        """Return the start and end of each spoken word in ``shot``, or None if this measure does not know them.
+
+        The result is ``[N, 2]``, in seconds on the same time axis as ``shot.times_s``.
+        """
         return None
 
     def weight_hashes(self) -> list[str]:
-        """Hashes of the files that results depend on: :attr:`models`, and each ``Path`` in the settings.
+        """Return the hashes of the files that results depend on: :attr:`models`, and each ``Path`` in the settings.
 
-        Called before a run, and in each worker. Raises ``OSError`` or :class:`UserError` if the measure cannot work.
+        This is called before a run, and again in each worker. An override should raise ``OSError`` or
+        :class:`UserError` if the measure cannot work.
         """
-        return [*map(sha256_of, self.models), *map(file_sha256, _files(self))]
+        return [*map(sha256_of, self.models), *map(file_sha256, _iter_setting_files(self))]
 
     @property
     def loaded(self) -> Any:
-        """What :meth:`load` returned."""
+        """The return value of :meth:`load`, or None if the measure has not been loaded."""
         return vars(self).get("_loaded")
 
     def using(self, loaded: Any) -> Self:
-        """A copy that is ready to be called, with this result of :meth:`load`."""
-        ready = self.model_copy()
-        vars(ready)["_loaded"] = loaded
-        return ready
+        """Return a copy of the measure that is ready to be called.
+
+        Args:
+            loaded: The return value of :meth:`load`.
+        """
+        loaded_measure = self.model_copy()
+        vars(loaded_measure)["_loaded"] = loaded
+        return loaded_measure
 
     @property
     def _own_versions(self) -> WeightsConfig:
-        """Which of Faceloom's own weights it loads. They are settings of the run, because measures share them."""
+        """The versions of Faceloom's own weights to load. They are settings of the run, because several measures share
+        them.
+        """
         return vars(self).get("_chosen_versions") or WeightsConfig()
 
     def _with_versions(self, versions: WeightsConfig) -> Self:
+        """Return a copy that loads these versions of Faceloom's own weights, or the measure itself if it already does."""
         if versions == self._own_versions:
             return self
-        chosen = self.model_copy()
-        vars(chosen)["_chosen_versions"] = versions
-        return chosen
+        updated_measure = self.model_copy()
+        vars(updated_measure)["_chosen_versions"] = versions
+        return updated_measure
 
     def __setattr__(self, name: str, value: Any) -> None:
         if not name.startswith("_"):
@@ -128,12 +163,12 @@ class Measure(Section):
         super().__setattr__(name, value)
 
 
-def _files(value: object) -> Iterator[Path]:
-    """The files that a setting names, also in lists, mappings and folders."""
+def _iter_setting_files(value: object) -> Iterator[Path]:
+    """Yield the files that the value of a setting names, searching collections, nested settings and folders recursively."""
     if isinstance(value, Path):
         yield from sorted(filter(Path.is_file, value.rglob("*"))) if value.is_dir() else [value]
     elif isinstance(value, BaseModel | Mapping):
-        yield from _files(list(dict(value).values()))
+        yield from _iter_setting_files(list(dict(value).values()))
     elif isinstance(value, list | tuple | set | frozenset):
-        for each in value if isinstance(value, list | tuple) else sorted(value, key=repr):
-            yield from _files(each)
+        for item in value if isinstance(value, list | tuple) else sorted(value, key=repr):
+            yield from _iter_setting_files(item)

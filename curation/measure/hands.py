@@ -1,4 +1,9 @@
-"""Finds hands in front of a face by their shape. :mod:`faceloom.curation.measure.occlusion` misses those that stay there."""
+"""A measure that finds hands in front of a face, with a palm detector and a hand landmark model.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+This one complements :mod:`faceloom.curation.measure.occlusion`, which watches for changes of colour and so misses a
+hand that stays in place.
+"""
 
 from collections.abc import Iterable
 
@@ -12,25 +17,34 @@ from faceloom.landmarks.landmarker import landmark_box
 from faceloom.weights.models import model_path
 
 HAND_FILES = ("palm_detection", "hand_landmark")
-"""The networks, by their names in ``faceloom/weights/models.toml``."""
+"""The names of the two models in ``faceloom/weights/models.toml``."""
 HANDS_KEY = "occlusion.hands"
-"""The config key that asks for them."""
+"""The config key that enables the search for hands."""
 LOOKS_PER_S = 2.0
-"""How often a window is looked at. A look takes 30 to 65 ms of CPU."""
+"""How many frames per second are searched. One frame takes 30 to 65 ms of CPU time."""
 
-_AROUND = 2.2  # side of the square that is searched, as a multiple of the face's box
-# A hand that covers a face shows only a part of itself, so the detector is unsure. The landmarks then decide.
-_MIN_SCORE = 0.05
+_SEARCH_SCALE = 2.2
+"""The side of the square that is searched, as a multiple of the longer side of the face's box."""
+_MIN_PALM_SCORE = 0.05
+"""The palm detector's threshold. It is low, because a hand that covers a face is only partly visible. The landmark
+model then decides.
+"""
 _MIN_PRESENCE = 0.7
-_MOST = 3
-_LEAST_INSIDE, _MOST_INSIDE = 3, 19  # of the 21 landmarks. All of them are inside where a grimace is taken for a hand.
-# Least size of a hand, as a share of the face's. An ear or a shining forehead that is taken for a hand stays below it, and so
-# does a true hand in one look of 13.
-_LEAST_SIZE = 0.58
+"""The probability with which the landmark model must confirm a hand."""
+_MAX_PALMS = 3
+"""How many detected palms are examined per frame."""
+_MIN_LANDMARKS_INSIDE = 3
+"""How many of a hand's 21 landmarks must lie inside the face's box."""
+_MAX_LANDMARKS_INSIDE = 19
+"""How many of a hand's 21 landmarks may lie inside the face's box. All of them do if a grimace is taken for a hand."""
+_MIN_HAND_SIZE = 0.58
+"""The minimum diagonal of a hand's box, as a fraction of that of the face's box. An ear or a shiny forehead that is
+mistaken for a hand stays below it, and so does a real hand in one frame out of 13.
+"""
 
 
 class Hands(Measure):
-    """Hands in front of the face. Its settings are part of the section ``occlusion``."""
+    """A measure of how often a hand is in front of the face. Its settings are part of the section ``occlusion``."""
 
     hands: bool = Field(True, exclude_if=lambda hands: not hands)
     """Whether networks look for hands in front of the face, twice a second. They also find hands that stay there, which the
@@ -60,54 +74,74 @@ class Hands(Measure):
 
     @property
     def wanted_by(self) -> str | None:
-        """The config key that asks for this measure; None if it is off."""
+        """The config key that enables this measure, or None if it is off."""
         return HANDS_KEY if self.hands else None
 
     def load(self, device: str) -> HandFinder:
-        """The networks."""
+        """Load the palm detector and the hand landmark model."""
         return HandFinder(*(model_path(name, HANDS_KEY) for name in HAND_FILES))
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """Searches the source's frames, because a hand may reach beyond the crop."""
+        """Return the fraction of the sampled frames with a hand in front of the face, as the statistic ``hand_share``.
+
+        The uncropped frames are searched, because a hand may reach beyond the crop.
+        """
         assert isinstance(window, SourceWindow)
-        looks = _sample_frame_indices(0, window.length, window.fps)
+        sampled_positions = _sample_frame_indices(0, window.length, window.fps)
 
-        def hands(at: np.ndarray) -> int:
-            return _with_hand(window.source_frames(at), window.record.points[at], self.loaded)
+        def count_frames_with_hand(positions: np.ndarray) -> int:
+            return _count_frames_with_hand(
+                window.source_frames(positions), window.record.points[positions], self.loaded
+            )
 
-        if not self.skim or len(looks) < 2:
-            return {"hand_share": hands(looks) / len(looks)}
-        found = hands(looks[1::2])
-        return {"hand_share": (found and found + hands(looks[::2])) / len(looks)}
+        if not self.skim or len(sampled_positions) < 2:
+            return {"hand_share": count_frames_with_hand(sampled_positions) / len(sampled_positions)}
+
+        # Search every second sampled frame first, and the others only if that finds a hand.
+        num_skimmed_hits = count_frames_with_hand(sampled_positions[1::2])
+        return {
+            "hand_share": (num_skimmed_hits and num_skimmed_hits + count_frames_with_hand(sampled_positions[::2]))
+            / len(sampled_positions)
+        }
 
 
 def _sample_frame_indices(start: int, stop: int, fps: float) -> np.ndarray:
-    """The frames of ``[start, stop)`` that are searched. The audit shows the same ones."""
+    """Return the indices of the frames in ``[start, stop)`` that are searched for hands. The audit shows the same frames."""
     return np.arange(start, stop, round(fps / LOOKS_PER_S))
 
 
 def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFinder) -> float:
-    """The share of ``frames`` (T times uint8 RGB ``[H, W, 3]``) with a hand in front of the face at ``points``.
+    """Return the fraction of ``frames`` that show a hand in front of the face.
 
-    ``points[T, 478, 3]`` are normalised to the frame.
+    Args:
+        frames: T images, each uint8 RGB ``[H, W, 3]``.
+        points: The face's landmarks, ``[T, 478, 3]``, normalised to the frame.
     """
-    return _with_hand(frames, points, finder) / len(points)
+    return _count_frames_with_hand(frames, points, finder) / len(points)
 
 
-def _with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFinder) -> int:
-    return sum(hand_before(frame, face, finder) for frame, face in zip(frames, points, strict=True))
+def _count_frames_with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFinder) -> int:
+    """Count the frames that show a hand in front of the face, whose normalised landmarks are ``points[T, 478, 3]``."""
+    return sum(hand_before(frame, face_points, finder) for frame, face_points in zip(frames, points, strict=True))
 
 
 def hand_before(frame: np.ndarray, points: np.ndarray, finder: HandFinder) -> bool:
-    """Whether a hand is in front of the face with the landmarks ``points[478, 3]``, normalised to ``frame``."""
+    """Return whether a hand is in front of the face.
+
+    Args:
+        frame: uint8 RGB ``[H, W, 3]``.
+        points: The face's landmarks, ``[478, 3]``, normalised to the frame.
+    """
     box = landmark_box(points, frame.shape[1], frame.shape[0])
-    size = _AROUND * max(box.width, box.height)
-    corner = np.array(box.centre) - size / 2
-    low = np.array([box.x0, box.y0])
-    high = np.array([box.x1, box.y1])
-    least_px = _LEAST_SIZE * float(np.hypot(box.width, box.height))
+    search_side = _SEARCH_SCALE * max(box.width, box.height)
+    search_corner = np.array(box.centre) - search_side / 2
+    box_min = np.array([box.x0, box.y0])
+    box_max = np.array([box.x1, box.y1])
+    min_diagonal_px = _MIN_HAND_SIZE * float(np.hypot(box.width, box.height))
     return any(
-        _LEAST_INSIDE <= ((low < hand) & (hand < high)).all(axis=1).sum() <= _MOST_INSIDE
-        and np.hypot(*np.ptp(hand, axis=0)) >= least_px
-        for hand in finder.hands(frame, corner, size, _MIN_SCORE, _MIN_PRESENCE, _MOST, least_px)
+        _MIN_LANDMARKS_INSIDE <= ((box_min < hand) & (hand < box_max)).all(axis=1).sum() <= _MAX_LANDMARKS_INSIDE
+        and np.hypot(*np.ptp(hand, axis=0)) >= min_diagonal_px
+        for hand in finder.hands(
+            frame, search_corner, search_side, _MIN_PALM_SCORE, _MIN_PRESENCE, _MAX_PALMS, min_diagonal_px
+        )
     )

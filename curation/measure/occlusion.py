@@ -1,6 +1,8 @@
-"""Finds hands and microphones in front of a face, by the colours of the skin.
+"""Detect hands and microphones in front of a face by changes in the skin colours.
 
-The landmarker does not notice them: it guesses the landmarks behind them.
+The face landmark model does not notice such occlusions, because it guesses the landmarks behind them. So this module
+reads the colours at landmarks on the skin, and compares them with their median over a *window*, the few seconds that
+may become a training sample. The forehead serves as a reference for changes of lighting.
 """
 
 import cv2
@@ -15,8 +17,8 @@ from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Face
 
 
-class _SkinColours(Section):
-    """When the colours of the skin show that something covers it."""
+class _SkinColourSettings(Section):
+    """The thresholds for detecting an occlusion from the skin colours."""
 
     max_point_change: float = Field(20.0, gt=0)
     """A point on nose, cheeks or chin counts as covered if it differs from its median over the window by more than this many
@@ -31,61 +33,84 @@ class _SkinColours(Section):
     """Largest share of a window's frames that may be occluded."""
 
 
-class OcclusionConfig(Hands, _SkinColours):
-    """When something covers a face."""
+class OcclusionConfig(Hands, _SkinColourSettings):
+    """The settings for detecting that something covers a face, by the skin colours and by a search for hands."""
 
 
-_SIDE = 112  # px of the face's box when colours are read; pores and grain then do not count
-_MARGIN = 0.1
-_BLUR_PX = 2.0
+_FACE_SIDE_PX = 112
+"""The longer side to which the face's box is scaled before colours are read, so that pores and grain do not count."""
+_BOX_MARGIN = 0.1
+"""The margin around the face's box, as a fraction of its size."""
+_BLUR_SIGMA_PX = 2.0
+"""The standard deviation of the Gaussian blur that is applied to the scaled face."""
 
 
 def skin_points(canonical: CanonicalFace) -> tuple[np.ndarray, np.ndarray]:
-    """Indices of the mesh points on nose, cheeks and chin, and of those on the forehead.
+    """Return the indices of the mesh points on nose, cheeks and chin, and the indices of those on the forehead.
 
-    Eyes and lips are left out because they move. So is the rim of the face, where a turn of the head shows what is behind it.
+    Eyes and lips are left out because they move. So is the rim of the face, where a turn of the head reveals the
+    background.
     """
     x, y, z = canonical.vertices[:MESH_POINTS].T
-    front = (np.abs(x) < 5.0) & (y > -7.0) & (y < 1.0) & (z > 1.0)
-    lips = (np.abs(x) < 2.6) & (y > -4.6) & (y < -2.6) & (z > 4.0)
-    forehead = (np.abs(x) < 4.5) & (y > 1.8) & (y < 6.0)
-    return np.flatnonzero(front & ~lips), np.flatnonzero(forehead)
+    is_front = (np.abs(x) < 5.0) & (y > -7.0) & (y < 1.0) & (z > 1.0)
+    is_lips = (np.abs(x) < 2.6) & (y > -4.6) & (y < -2.6) & (z > 4.0)
+    is_forehead = (np.abs(x) < 4.5) & (y > 1.8) & (y < 6.0)
+    return np.flatnonzero(is_front & ~is_lips), np.flatnonzero(is_forehead)
 
 
 def skin_colours(frame: np.ndarray, face: Face, points: np.ndarray) -> np.ndarray:
-    """The colours of ``frame`` (uint8 RGB ``[H, W, 3]``) at the ``points[P]`` of ``face``: float32 ``[P, 3]``."""
+    """Return the blurred colours at some of a face's landmarks, as float32 ``[P, 3]``.
+
+    Args:
+        frame: uint8 RGB ``[H, W, 3]``.
+        points: The indices of the landmarks, ``[P]``.
+    """
     height, width = frame.shape[:2]
-    scale = _SIDE / max(face.box.width, face.box.height)
-    corner = np.array([face.box.x0 - _MARGIN * face.box.width, face.box.y0 - _MARGIN * face.box.height])
-    side = round(_SIDE * (1 + 2 * _MARGIN))
-    placed = np.column_stack([scale * np.eye(2), -scale * corner])
-    small = cv2.warpAffine(frame, placed, (side, side), flags=cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
-    small = cv2.GaussianBlur(small, (0, 0), _BLUR_PX)
-    at = np.clip(((face.points[points, :2] * [width, height] - corner) * scale).round().astype(int), 0, side - 1)
-    return np.asarray(small[at[:, 1], at[:, 0]], np.float32)
+    scale = _FACE_SIDE_PX / max(face.box.width, face.box.height)
+    corner = np.array([face.box.x0 - _BOX_MARGIN * face.box.width, face.box.y0 - _BOX_MARGIN * face.box.height])
+    side = round(_FACE_SIDE_PX * (1 + 2 * _BOX_MARGIN))
+    transform = np.column_stack([scale * np.eye(2), -scale * corner])
+    patch = cv2.warpAffine(frame, transform, (side, side), flags=cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
+    patch = cv2.GaussianBlur(patch, (0, 0), _BLUR_SIGMA_PX)
+    patch_points = np.clip(
+        ((face.points[points, :2] * [width, height] - corner) * scale).round().astype(int), 0, side - 1
+    )
+    return np.asarray(patch[patch_points[:, 1], patch_points[:, 0]], np.float32)
 
 
 def occluded(
     skin: np.ndarray, forehead: np.ndarray, config: OcclusionConfig, pose: np.ndarray | None = None
 ) -> np.ndarray:
-    """Which frames have something in front of the face; bool ``[T]``.
+    """Return whether something is in front of the face in each frame, as bool ``[T]``.
 
-    ``skin[T, P, 3]`` and ``forehead[T, Q, 3]`` are colours, NaN without a face. The median over the frames is taken for the
-    face. So in a window that is mostly covered, the uncovered frames are reported. Without ``pose[T, 4, 4]``, the head counts
-    as still.
+    The median colours over the frames are assumed to be those of the uncovered face. So if the face is covered most of
+    the time, the uncovered frames are reported instead.
+
+    Args:
+        skin: The colours on nose, cheeks and chin, ``[T, P, 3]``; NaN without a face.
+        forehead: The colours on the forehead, ``[T, Q, 3]``; NaN without a face.
+        pose: The head pose, ``[T, 4, 4]``. Without it, the head is assumed to be still.
     """
-    skin, forehead = skin.astype(np.float32), forehead.astype(np.float32)
-    found = np.isfinite(skin).all(axis=(1, 2))
-    result = np.zeros(len(skin), bool)
-    if found.any():
-        change, light = (colours - column_medians(colours) for colours in (skin[found], forehead[found]))
-        # A change of light also changes the forehead, which is seldom covered. With the skin's own median, a hand would pass
-        # for light.
-        changed = np.abs(change - column_medians(light.swapaxes(0, 1))[:, None]) > config.max_point_change
-        result[found] = (changed[..., 0] | changed[..., 1] | changed[..., 2]).mean(axis=1) > config.max_point_share
-        if pose is not None and result.any() and (free := found & ~result).any():
-            angles = angles_to_mean_deg(pose)
-            # If the head is still in the other frames, it only seems to turn behind what covers it.
-            if percentile(angles[free], 90) > config.max_turn_deg:
-                result &= angles <= config.max_turn_deg
-    return result
+    skin = skin.astype(np.float32)
+    forehead = forehead.astype(np.float32)
+    has_face = np.isfinite(skin).all(axis=(1, 2))
+    is_occluded = np.zeros(len(skin), bool)
+    if has_face.any():
+        skin_change, forehead_change = (
+            colours - column_medians(colours) for colours in (skin[has_face], forehead[has_face])
+        )
+        # Subtract the change of the forehead, which follows the lighting and is seldom covered. If the median change of
+        # the skin were subtracted instead, a hand would be mistaken for a change of lighting.
+        is_changed = (
+            np.abs(skin_change - column_medians(forehead_change.swapaxes(0, 1))[:, None]) > config.max_point_change
+        )
+        is_occluded[has_face] = (is_changed[..., 0] | is_changed[..., 1] | is_changed[..., 2]).mean(
+            axis=1
+        ) > config.max_point_share
+        if pose is not None and is_occluded.any() and (is_clear := has_face & ~is_occluded).any():
+            angles_deg = angles_to_mean_deg(pose)
+            # Turning the head also changes the colours. Excuse the turned frames only if the head turns in the clear
+            # frames too. Otherwise it merely seems to turn behind whatever covers it.
+            if percentile(angles_deg[is_clear], 90) > config.max_turn_deg:
+                is_occluded &= angles_deg <= config.max_turn_deg
+    return is_occluded

@@ -1,6 +1,11 @@
-"""Measures the audio around a window: speech, and whether the lips match it.
+"""The measure ``sound``, which detects speech and checks whether the lips match it.
 
-The statistics are about the shot, because a sample is too short to tell.
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample. A
+window is too short for this check, so the statistics describe the *shot* around it, the run of frames without a cut.
+With ``own_turns``, they describe the person's *turn* instead, the part of the shot in which no other voice is heard.
+
+Lips and audio are compared by a small linear model (:class:`LipSync`), or optionally by SyncNet. Both estimate the
+offset between them, and a score called *gain* for how well they match.
 """
 
 from collections.abc import Iterator
@@ -28,20 +33,32 @@ if TYPE_CHECKING:
     from faceloom.curation._audio.syncnet import SyncNet
 
 SPEECH_KEY = "sound.measure"
-"""The config key that asks for the network that hears speech."""
+"""The config key that enables this measure, and with it the speech detector."""
 SYNCNET_FILE = "syncnet"
-"""The network that may compare lips and sound, by its name in ``faceloom/weights/models.toml``."""
+"""The name in ``faceloom/weights/models.toml`` of SyncNet, an optional model that compares lips and audio."""
 SYNCNET_KEY = "sound.syncnet"
-"""The config key that asks for it."""
+"""The config key that enables SyncNet."""
 
-_COMPARED_S = 16.0  # of a shot's lips and sound; more takes longer and is hardly surer
-_LEAST_SPEECH, _LEAST_FOUND = 0.5, 0.9  # shares of that time without which lips and sound are not compared
-_LEAST_SPEECH_OF_TURN = 0.3  # a turn includes the pauses around it
-_STILL_CM = 0.2  # by which the gap between still lips changes within a second; 2 % of talkers' speech stays below it
+_MAX_COMPARED_S = 16.0
+"""The longest span over which lips and audio are compared. A longer one is slower and hardly more reliable."""
+_MIN_SPEECH_FRACTION = 0.5
+"""The fraction of a span that must have speech for lips and audio to be compared."""
+_MIN_FACE_FRACTION = 0.9
+"""The fraction of a span's frames in which the face must have been found for lips and audio to be compared."""
+_MIN_TURN_SPEECH_FRACTION = 0.3
+"""The fraction of speech that is required in a turn. It is lower than for a shot, because a turn includes the pauses
+around it.
+"""
+_MAX_STILL_RANGE_CM = 0.2
+"""Lips count as still if the gap between them varies by less than this within a second. 2 % of real speech stays below
+it.
+"""
 
 
 class SoundConfig(Measure):
-    """What is measured of a clip's audio, and the limits for it. Clips without audio pass them, unless it is ``required``."""
+    """The measure of speech and lip sync, with its settings. Clips without audio pass its limits, unless ``required``
+    is set.
+    """
 
     measure: bool = False
     """Whether speech is detected, and the lips are compared with the audio. The other settings of this section need it."""
@@ -129,81 +146,97 @@ class SoundConfig(Measure):
 
     @property
     def wanted_by(self) -> str | None:
-        """The config key that asks for this measure; None if it is off."""
+        """The config key that enables this measure, or None if it is off."""
         return SPEECH_KEY if self.measure else None
 
     def weight_hashes(self) -> list[str]:
-        """The hashes of the speech detector, and of what compares lips and audio."""
-        turns = [f"turns {TURNS_REVISION}"] if self.own_turns or self.allow_silent else []
+        """Return the hashes of the speech detector and the lip-sync model, and the revision of the speaker turns if
+        they are used.
+        """
+        turns_revision = [f"turns {TURNS_REVISION}"] if self.own_turns or self.allow_silent else []
         if not self.syncnet:
-            return [*super().weight_hashes(), self._read_fit().fingerprint, *turns]
+            return [*super().weight_hashes(), self._read_fit().fingerprint, *turns_revision]
         from faceloom.curation._audio.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
-        SyncNet(file)  # else a wrong file would stop only the workers
-        return [*super().weight_hashes(), file_sha256(file), *turns]
+        SyncNet(file)  # Validate the file now, or a wrong one would fail only in the workers.
+        return [*super().weight_hashes(), file_sha256(file), *turns_revision]
 
     def load(self, device: str) -> "SoundTools":
-        """The networks."""
+        """Load the speech detector and the models that compare lips and audio."""
         return SoundTools.load(self)
 
     def __call__(self, window: Window) -> dict[str, float | None]:
-        """A shot is decoded when its first window is measured."""
+        """Return the speech and sync statistics of the audio around ``window``, with None for those that cannot be
+        judged.
+
+        Speech is detected in the whole shot when its first window is measured.
+        """
         assert isinstance(window, SourceWindow)
-        unknown: dict[str, float | None] = dict.fromkeys(self.statistics)
+        defaults: dict[str, float | None] = dict.fromkeys(self.statistics)
         if self.required:
-            unknown["speech_share"] = 0.0
+            defaults["speech_share"] = 0.0
         if not window.shot.probed.has_audio:
-            return unknown
+            return defaults
         if self.allow_silent and self._is_silent(window):
             return dict.fromkeys(self.statistics)
         if self.own_turns:
-            return unknown | _turn_statistics(window, self.loaded, self._own_versions.lip_sync)
-        return unknown | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
+            return defaults | _measure_turn(window, self.loaded, self._own_versions.lip_sync)
+        return defaults | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
 
     def _is_silent(self, window: SourceWindow) -> bool:
-        """A muted track does not tell whether the person speaks."""
-        found = measure_speaker_role(window, self.loaded.speech, self._own_versions.lip_sync)
-        audio = window.audio() if is_silent_or_listening(found["role"], found["speaking_s"]) else None
+        """Return whether the person is silent or only listens.
+
+        The result is False for muted audio, which does not show whether the person speaks.
+        """
+        speaker_results = measure_speaker_role(window, self.loaded.speech, self._own_versions.lip_sync)
+        audio = (
+            window.audio() if is_silent_or_listening(speaker_results["role"], speaker_results["speaking_s"]) else None
+        )
         return audio is not None and peak_amplitude(audio) > SILENCE_AMPLITUDE
 
     def _read_fit(self) -> LipSync:
+        """Load the lip-sync model from ``sync_fit``, or else Faceloom's own."""
         return LipSync.read(self.sync_fit, self._own_versions.lip_sync)
 
     @model_validator(mode="before")
     @classmethod
-    def _measure_for_others(cls, data: Any) -> Any:
-        """Measuring is on if another setting needs it, unless it is set."""
+    def _enable_if_needed(cls, data: Any) -> Any:
+        """Turn ``measure`` on if another setting needs it, unless the user has set it explicitly."""
         if isinstance(data, dict) and "measure" not in data:
             return {**data, "measure": any(map(_is_set, data.values()))}
         return data
 
     @model_validator(mode="after")
-    def _needs_measuring(self) -> "SoundConfig":
-        needing = [name for name, value in self if name != "measure" and _is_set(value)]
-        if needing and not self.measure:
-            raise ValueError(f"sound.{needing[0]} needs sound.measure=true")
+    def _check_settings(self) -> "SoundConfig":
+        """Reject settings that would have no effect: any without ``measure``, and ``sync_fit`` together with ``syncnet``."""
+        dependent_settings = [name for name, value in self if name != "measure" and _is_set(value)]
+        if dependent_settings and not self.measure:
+            raise ValueError(f"sound.{dependent_settings[0]} needs sound.measure=true")
         if self.syncnet and self.sync_fit is not None:
             raise ValueError("sound.sync_fit has no effect with sound.syncnet=true; leave one of them out")
         return self
 
 
 def _is_set(value: Any) -> bool:
+    """Return whether the value of a setting is neither None nor False."""
     return value is not None and value is not False
 
 
 @dataclass(frozen=True)
 class SoundTools:
-    """What a worker keeps loaded to judge sound."""
+    """The models that a worker keeps loaded to measure speech and lip sync."""
 
     speech: SpeechFinder
     sync: LipSync
     syncnet: "SyncNet | None" = None
-    """Compares lips and sound instead of ``sync``."""
+    """If present, SyncNet compares lips and audio in place of ``sync``."""
 
     @classmethod
     def load(cls, config: SoundConfig) -> "SoundTools":
-        """Raises :class:`faceloom.errors.UserError` if a file is missing or wrong."""
+        """Load the models that ``config`` selects. Raises :class:`faceloom.errors.UserError` if a file is missing or
+        invalid.
+        """
         syncnet = None
         if config.syncnet:
             from faceloom.curation._audio.syncnet import SyncNet
@@ -213,43 +246,56 @@ class SoundTools:
 
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
-    """The statistics of the audio around the frames ``[start, stop)`` of ``shot``. Those that are unknown are missing."""
-    heard = _heard(shot, tools)
-    if heard is None:
+    """Return the statistics of the audio around the frames ``[start, stop)`` of ``shot``. Unknown statistics are omitted.
+
+    The fractions of speech and of speech with still lips cover the whole shot. The sync is measured on up to 16 s of it.
+    """
+    activity = _get_shot_activity(shot, tools)
+    if activity is None:
         return {}
     return {
-        "speech_share": float(heard.speech.mean()),
-        "still_lips_share": float((heard.speech & heard.still).mean()),
-        **_sync(shot, heard, _times(shot, start, stop), _times(shot, 0, len(shot.times_s)), tools),
+        "speech_share": float(activity.speech.mean()),
+        "still_lips_share": float((activity.speech & activity.still).mean()),
+        **_sync(shot, activity, _get_span_s(shot, start, stop), _get_span_s(shot, 0, len(shot.times_s)), tools),
     }
 
 
-def _turn_statistics(window: SourceWindow, tools: SoundTools, version: int) -> dict[str, float]:
-    """The same for the person's turn around ``window``, which this ``version`` of the weights ``lip_sync`` finds.
+def _measure_turn(window: SourceWindow, tools: SoundTools, version: int) -> dict[str, float]:
+    """Return the speech and sync statistics of the person's turn around ``window``. Unknown statistics are omitted.
 
-    Only a voice over resting lips, or that of another person in the picture, ends a turn. So dubbing is judged as a whole,
-    and not by the stretches that happen to match.
+    A turn ends only at a voice that is heard over resting lips, or that belongs to another person in the frame. So
+    dubbed footage is judged as a whole, and not by the parts that happen to match. If the window itself has another
+    voice, only its ``speech_share`` is returned.
+
+    Args:
+        version: The version of the ``lip_sync`` weights with which turns are found.
     """
     shot = window.shot
     turns = find_shot_turns(window, tools.speech, version)
-    heard = _heard(shot, tools)
-    window_s = _times(shot, window.start, window.start + window.length)
-    if heard is None:
+    activity = _get_shot_activity(shot, tools)
+    window_s = _get_span_s(shot, window.start, window.start + window.length)
+    if activity is None:
         return {}
-    shared = turns.has_other_voice(*window_s)
-    turn_s = window_s if shared else turns.extend_within_turn(*window_s, _COMPARED_S)
-    frames = slice(*(round((time_s - shot.times_s[0]) / FRAME_S) for time_s in turn_s))
-    speech = {"speech_share": float(heard.speech[frames].mean())}
-    if shared:
-        return speech
-    still = {"still_lips_share": float((heard.speech & heard.still)[frames].mean())}
-    return speech | still | _sync(shot, heard, window_s, turn_s, tools, _LEAST_SPEECH_OF_TURN)
+    has_other_voice = turns.has_other_voice(*window_s)
+    turn_s = window_s if has_other_voice else turns.extend_within_turn(*window_s, _MAX_COMPARED_S)
+    audio_frames = slice(*(round((time_s - shot.times_s[0]) / FRAME_S) for time_s in turn_s))
+    speech_statistics = {"speech_share": float(activity.speech[audio_frames].mean())}
+    if has_other_voice:
+        return speech_statistics
+    still_statistics = {"still_lips_share": float((activity.speech & activity.still)[audio_frames].mean())}
+    return (
+        speech_statistics | still_statistics | _sync(shot, activity, window_s, turn_s, tools, _MIN_TURN_SPEECH_FRACTION)
+    )
 
 
 @dataclass(frozen=True, eq=False)
-class _Heard:
-    """Of a shot with audio: the lips ``[T, 3]`` in each analysed frame, and the frames of audio with speech and with still
-    lips, ``[N]``.
+class _ShotActivity:
+    """The lip motion and the speech in a shot that has audio.
+
+    Attributes:
+        lips: The lip shape in each analysed frame, ``[T, 3]``; NaN where the face was lost.
+        speech: Whether each audio frame of 32 ms has speech, bool ``[N]``.
+        still: Whether the lips are still during each audio frame, bool ``[N]``.
     """
 
     lips: np.ndarray
@@ -257,90 +303,114 @@ class _Heard:
     still: np.ndarray
 
 
-def _heard(shot: Shot, tools: SoundTools) -> _Heard | None:
+def _get_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None:
+    """Return the result of :func:`_detect_shot_activity`, which is computed once per shot."""
     if SoundConfig.name not in shot.memo:
-        shot.memo[SoundConfig.name] = _hear(shot, tools)
-    heard: _Heard | None = shot.memo[SoundConfig.name]
-    return heard
+        shot.memo[SoundConfig.name] = _detect_shot_activity(shot, tools)
+    activity: _ShotActivity | None = shot.memo[SoundConfig.name]
+    return activity
 
 
-def _hear(shot: Shot, tools: SoundTools) -> _Heard | None:
+def _detect_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None:
+    """Detect speech and still lips in the whole shot. Return None if it has no audio that can be decoded."""
     probed = shot.probed
-    start_s, stop_s = _times(shot, 0, len(shot.times_s))
+    start_s, stop_s = _get_span_s(shot, 0, len(shot.times_s))
     try:
         blocks = hearing.iter_voice_blocks(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
-        speech = tools.speech.probabilities(blocks) >= SPEECH
-    except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
+        is_speech = tools.speech.probabilities(blocks) >= SPEECH
+    except (av.FFmpegError, ValueError):  # Audio that cannot be decoded counts as missing, as it does for the sample.
         return None
-    if not len(speech):
+    if not len(is_speech):
         return None
     lips = measure_shot_lips(shot).shape
-    return _Heard(lips, speech, _still(shot, lips[:, 0], len(speech)))
+    return _ShotActivity(lips, is_speech, _find_still_lips(shot, lips[:, 0], len(is_speech)))
 
 
-def _still(shot: Shot, gap: np.ndarray, frames: int) -> np.ndarray:
-    """Whether lips with the ``gap[T]`` are still during each of so many ``frames`` of audio; bool ``[N]``."""
+def _find_still_lips(shot: Shot, gap_cm: np.ndarray, num_audio_frames: int) -> np.ndarray:
+    """Return whether the lips are still during each audio frame, as bool ``[num_audio_frames]``.
+
+    Args:
+        gap_cm: The gap between the lips in each analysed frame, ``[T]``; NaN where the face was lost.
+    """
     times_s = shot.times_s
-    seen = np.isfinite(gap)
-    gap = np.interp(times_s, times_s[seen], gap[seen])
-    second = round(shot.fps / 2) * 2 + 1
-    around = np.lib.stride_tricks.sliding_window_view(np.pad(gap, second // 2, mode="edge"), second)
-    low, high = np.percentile(around, [5, 95], axis=1)
-    heard_s = times_s[0] + (np.arange(frames) + 0.5) * FRAME_S
-    return np.asarray((high - low < _STILL_CM)[np.searchsorted(times_s[1:], heard_s)])
+    has_face = np.isfinite(gap_cm)
+    gap_cm = np.interp(times_s, times_s[has_face], gap_cm[has_face])
+    frames_per_second = round(shot.fps / 2) * 2 + 1
+    neighbourhoods = np.lib.stride_tricks.sliding_window_view(
+        np.pad(gap_cm, frames_per_second // 2, mode="edge"), frames_per_second
+    )
+    low, high = np.percentile(neighbourhoods, [5, 95], axis=1)
+    audio_times_s = times_s[0] + (np.arange(num_audio_frames) + 0.5) * FRAME_S
+    return np.asarray((high - low < _MAX_STILL_RANGE_CM)[np.searchsorted(times_s[1:], audio_times_s)])
 
 
 def _sync(
     shot: Shot,
-    heard: _Heard,
+    activity: _ShotActivity,
     window_s: tuple[float, float],
-    within_s: tuple[float, float],
+    bounds_s: tuple[float, float],
     tools: SoundTools,
-    least_speech: float = _LEAST_SPEECH,
+    min_speech_fraction: float = _MIN_SPEECH_FRACTION,
 ) -> dict[str, float]:
-    """The delay between lips and audio in up to :data:`_COMPARED_S` of the times ``within_s``, around ``window_s``."""
+    """Compare lips and audio over up to :data:`_MAX_COMPARED_S` seconds around a window.
+
+    Args:
+        window_s: The start and end of the window.
+        bounds_s: The start and end of the shot or turn, within which the compared span must lie.
+
+    Returns:
+        ``sync_gain``, and ``sync_offset_ms`` if the gain is high enough for the offset to mean anything. The result is
+        empty if there is no audio, too little speech, or too few frames with the face.
+    """
     times_s = shot.times_s
     probed = shot.probed
-    first_s, last_s = within_s
-    start_s = max(first_s, min((window_s[0] + window_s[1] - _COMPARED_S) / 2, last_s - _COMPARED_S))
-    stop_s = min(last_s, start_s + _COMPARED_S)
-    speech = heard.speech[round((start_s - times_s[0]) / FRAME_S) : round((stop_s - times_s[0]) / FRAME_S)]
-    compared = (start_s <= times_s) & (times_s < stop_s)
-    found = np.isfinite(heard.lips[compared]).all(axis=1)
-    if speech.mean() < least_speech or found.mean() < _LEAST_FOUND:
+    first_s, last_s = bounds_s
+
+    # Centre the span on the window, as far as the bounds allow.
+    start_s = max(first_s, min((window_s[0] + window_s[1] - _MAX_COMPARED_S) / 2, last_s - _MAX_COMPARED_S))
+    stop_s = min(last_s, start_s + _MAX_COMPARED_S)
+    is_speech = activity.speech[round((start_s - times_s[0]) / FRAME_S) : round((stop_s - times_s[0]) / FRAME_S)]
+    is_compared = (start_s <= times_s) & (times_s < stop_s)
+    has_face = np.isfinite(activity.lips[is_compared]).all(axis=1)
+    if is_speech.mean() < min_speech_fraction or has_face.mean() < _MIN_FACE_FRACTION:
         return {}
-    sound = hearing.read_voice_audio(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
-    if sound is None:
+
+    audio = hearing.read_voice_audio(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+    if audio is None:
         return {}
     if tools.syncnet is None:
-        features = sound_features(sound[0])
-        seen = lip_features(heard.lips[compared], times_s[compared], start_s, len(features))
-        delay = tools.sync.delay(seen, features)
-        least = LEAST_GAIN
+        audio_features = sound_features(audio[0])
+        lip_motion = lip_features(activity.lips[is_compared], times_s[is_compared], start_s, len(audio_features))
+        delay = tools.sync.delay(lip_motion, audio_features)
+        min_gain = LEAST_GAIN
     else:
         from faceloom.curation._audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
 
-        at_s = start_s + np.arange(sound.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
-        faces = _faces(shot, np.flatnonzero(compared)[found], at_s)
-        delay = tools.syncnet.delay(faces, sound[0])
-        least = LEAST_CONFIDENCE
-    offset = {"sync_offset_ms": delay.offset_ms} if delay.gain >= least else {}
+        face_times_s = start_s + np.arange(audio.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
+        faces = _crop_syncnet_faces(shot, np.flatnonzero(is_compared)[has_face], face_times_s)
+        delay = tools.syncnet.delay(faces, audio[0])
+        min_gain = LEAST_CONFIDENCE
+    offset = {"sync_offset_ms": delay.offset_ms} if delay.gain >= min_gain else {}
     return {"sync_gain": delay.gain, **offset}
 
 
-def _faces(shot: Shot, seen: np.ndarray, at_s: np.ndarray) -> Iterator[np.ndarray]:
-    """The face at the times ``at_s[T]``, for SyncNet. It was found in the frames ``seen`` of the shot."""
+def _crop_syncnet_faces(shot: Shot, face_frames: np.ndarray, times_s: np.ndarray) -> Iterator[np.ndarray]:
+    """Return an iterator over SyncNet's input images, one for each of ``times_s``.
+
+    Args:
+        face_frames: The indices of the shot's frames in which the face was found. Its box is interpolated between them.
+    """
     from faceloom.curation._audio.syncnet_input import face_picture, face_places  # imports SciPy
 
     record = shot.record
-    points = record.points[seen, :, :2] * [record.width, record.height]
+    points = record.points[face_frames, :, :2] * [record.width, record.height]
     corners = np.concatenate([points.min(axis=1), points.max(axis=1)], axis=1)
-    boxes = np.stack([np.interp(at_s, shot.times_s[seen], column) for column in corners.T], axis=1)
-    shown = np.searchsorted(shot.probed.pts_s, at_s + 1e-4, side="right") - 1
-    frames = FrameReader(shot.probed).frames(shown)
-    return (face_picture(frame, *place) for frame, place in zip(frames, face_places(boxes), strict=True))
+    boxes = np.stack([np.interp(times_s, shot.times_s[face_frames], column) for column in corners.T], axis=1)
+    source_indices = np.searchsorted(shot.probed.pts_s, times_s + 1e-4, side="right") - 1
+    frames = FrameReader(shot.probed).frames(source_indices)
+    return (face_picture(frame, *square) for frame, square in zip(frames, face_places(boxes), strict=True))
 
 
-def _times(shot: Shot, start: int, stop: int) -> tuple[float, float]:
-    """When the frames ``[start, stop)`` of the shot begin and end, in seconds."""
+def _get_span_s(shot: Shot, start: int, stop: int) -> tuple[float, float]:
+    """Return the times in seconds at which the frames ``[start, stop)`` of ``shot`` begin and end."""
     return float(shot.times_s[start]), float(shot.times_s[stop - 1]) + 1 / shot.fps

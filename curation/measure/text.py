@@ -1,4 +1,13 @@
-"""How much of a crop and of its face is covered by text: captions, logos and watermarks, but also signs and shirts."""
+"""A measure of how much of a crop and of its face is covered by text: captions, logos and watermarks, but also signs
+and shirts.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample. A
+*look* is one sampled frame.
+
+The text detector also mistakes eyes, teeth and patterns for text, so a detected line counts only if the recogniser can
+read it. That would miss monograms and unknown scripts or fonts. So an unreadable line also counts if the detector is
+certain of it, and another sampled frame has a line in the same place.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -16,13 +25,13 @@ from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import model_path
 
 TEXT_FILES = ("text_detection", "text_recognition")
-"""The networks, by their names in ``faceloom/weights/models.toml``."""
+"""The names of the text detector and the text recogniser in ``faceloom/weights/models.toml``."""
 TEXT_LOOKS_PER_S = 1.0
-"""How often a window is looked at. A look takes 0.4 to 0.8 CPU seconds."""
+"""How many frames per second are searched. One frame takes 0.4 to 0.8 s of CPU time."""
 
 
 class TextConfig(Measure):
-    """Text in the picture. It is searched for only if one of these settings is given."""
+    """The measure of text in the image, with its settings. It runs only if one of these settings is given."""
 
     look: bool = False
     """Whether networks look for text once a second, in windows that pass every other rule. A limit switches that on, too."""
@@ -52,7 +61,7 @@ class TextConfig(Measure):
 
     @property
     def wanted_by(self) -> str | None:
-        """The config key that asks for the networks; None if none does."""
+        """The first config key that enables this measure, or None if it is off."""
         for name, value in (
             ("look", self.look or None),
             ("max_share", self.max_share),
@@ -63,47 +72,62 @@ class TextConfig(Measure):
         return None
 
     def weight_hashes(self) -> list[str]:
-        """Raises :class:`UserError` if OpenCV is too old for the networks."""
+        """Return the hashes of the two models. Raises :class:`UserError` if OpenCV is too old to run them."""
         refuse_old_opencv(self.wanted_by or self.name)
         return super().weight_hashes()
 
     def load(self, device: str) -> TextFinder:
-        """The networks."""
+        """Load the text detector and the text recogniser."""
         key = self.wanted_by or self.name
-        lines, characters = (model_path(name, key) for name in TEXT_FILES)
-        return TextFinder(lines, characters, key)
+        detector_file, recogniser_file = (model_path(name, key) for name in TEXT_FILES)
+        return TextFinder(detector_file, recogniser_file, key)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """Also notes in ``window`` where the text is."""
+        """Return the fractions of the crop and of the face that text covers, and record its position in
+        ``window.text_boxes``.
+        """
         assert isinstance(window, SourceWindow)
-        looks = window.positions(TEXT_LOOKS_PER_S)
-        text = find_text(window.source_frames(looks), window.record.points[looks], window.crop, self.loaded)
+        positions = window.positions(TEXT_LOOKS_PER_S)
+        text = find_text(window.source_frames(positions), window.record.points[positions], window.crop, self.loaded)
         window.text_boxes = text.boxes
         return {"text_share": text.share, "face_text_share": text.face_share}
 
 
-# The detector takes eyes, teeth and patterns for text, too. What is text can also be read, unless it is a monogram, or the
-# reader does not know its script or font. Then the detector is certain of it, and is so again a second later.
-_MIN_SCORE = 0.5
-_CERTAIN = 0.8
-"""Score from which a line counts unread, if another look finds one in its place that is as certain."""
-_SAME_PLACE = 0.4
-"""Intersection over union of such a pair."""
-_CHANCE, _MIN_EVIDENCE = 0.4, 0.6
-"""A line is read if its characters, times their confidence above chance, come to this: two at 0.7 do, or six at 0.5."""
-_FACE_EVIDENCE = 1.2
-"""The same for a line in the face, where teeth read like a few letters: three at 0.8 do."""
-_HIGHEST_PX = 120.0
-"""Height of the highest line, in px of the crop. Only parts of faces and stripes are higher."""
-_MOST = 16
-"""Most lines that are read in a frame, the largest first, because reading one takes a quarter of the time of finding all."""
+_MIN_DETECTOR_SCORE = 0.5
+"""The detector score from which a line is considered at all."""
+_MIN_CERTAIN_SCORE = 0.8
+"""The detector score from which an unreadable line counts, if another sampled frame has a readable or equally certain
+line in its place.
+"""
+_MIN_SAME_PLACE_IOU = 0.4
+"""The intersection over union from which two lines count as being in the same place."""
+_CHANCE = 0.4
+"""The confidence that the recogniser reaches by chance."""
+_MIN_EVIDENCE = 0.6
+"""A line is readable if its number of characters, times their confidence above chance, reaches this value.
+
+Two characters at 0.7 are enough, and so are six at 0.5.
+"""
+_MIN_FACE_EVIDENCE = 1.2
+"""Replaces :data:`_MIN_EVIDENCE` inside the face, where teeth read like a few letters. Three characters at 0.8 are
+enough.
+"""
+_MAX_LINE_HEIGHT_PX = 120.0
+"""The maximum height of a line, in px of the crop. Taller detections are parts of faces, or stripes."""
+_MAX_LINES_READ = 16
+"""How many lines are read per frame, the largest first. Reading one takes a quarter of the time of detecting all of them.
+"""
 
 
 @dataclass(frozen=True)
 class Text:
-    """The text that some frames of a crop show: its largest share of the crop, and of the face's box.
+    """The text in some frames of a crop.
 
-    ``boxes`` are those of the frame that shows most: x0, y0, x1 and y1 of each line, as shares of the whole frame.
+    Attributes:
+        share: The largest fraction of the crop that text covers in one frame.
+        face_share: The largest fraction of the face's box that text covers in one frame.
+        boxes: x0, y0, x1 and y1 of each line in the frame with the most text, as fractions of the uncropped frame, in a
+            flat list.
     """
 
     share: float
@@ -113,85 +137,109 @@ class Text:
 
 @dataclass(frozen=True)
 class Look:
-    """The lines of a frame that can be read, and those that are certain though they cannot: ``[N, 4, 2]`` each, in px."""
+    """The lines of text in one frame. Each attribute holds their corners in px, ``[N, 4, 2]``.
+
+    Attributes:
+        read: The lines that the recogniser can read.
+        certain: The unreadable lines outside the face of which the detector is certain.
+    """
 
     read: np.ndarray
     certain: np.ndarray
 
 
 def find_text(frames: Iterable[np.ndarray], points: np.ndarray, crop: CropWindow, finder: TextFinder) -> Text:
-    """The text in ``crop`` of ``frames`` (T times uint8 RGB ``[H, W, 3]``), which show a face with landmarks ``points``.
+    """Find the text inside a crop of several frames, and return how much it covers.
 
-    ``points[T, 478, 3]`` are normalised to the frame.
+    Args:
+        frames: T uncropped images, each uint8 RGB ``[H, W, 3]``.
+        points: The face's landmarks, ``[T, 478, 3]``, normalised to the frame.
     """
-    # Cost and limits of the networks are made for the shorter side of a sample.
+    # Scale the crop to the shorter side of a sample, for which the models' cost and thresholds were chosen.
     width, height = (round(side * HEIGHT / min(crop.size)) for side in crop.size)
     crop = replace(crop, size=(width, height))
     looks = []
-    faces = []
-    size = (1, 1)
-    for frame, face in zip(frames, points, strict=True):
-        size = (frame.shape[1], frame.shape[0])
-        of_face = to_crop(face, size, (crop.x, crop.y, crop.w, crop.h), crop.size)
-        faces.append(np.clip([of_face.min(axis=0), of_face.max(axis=0)], 0, crop.size).round().astype(int))
-        looks.append(look_at(render_window(frame, crop), faces[-1], finder))
+    face_boxes = []
+    frame_size = (1, 1)
+    for frame, face_points in zip(frames, points, strict=True):
+        frame_size = (frame.shape[1], frame.shape[0])
+        crop_points = to_crop(face_points, frame_size, (crop.x, crop.y, crop.w, crop.h), crop.size)
+        face_boxes.append(np.clip([crop_points.min(axis=0), crop_points.max(axis=0)], 0, crop.size).round().astype(int))
+        looks.append(look_at(render_window(frame, crop), face_boxes[-1], finder))
 
-    share = 0.0
-    face_share = 0.0
+    # Draw the lines that count in each frame, and keep the largest coverage.
+    max_fraction = 0.0
+    max_face_fraction = 0.0
     boxes = np.empty((0, 2, 2))
-    for at, (look, ((x0, y0), (x1, y1))) in enumerate(zip(looks, faces, strict=True)):
-        others = [lines for other in looks[:at] + looks[at + 1 :] for lines in (other.read, other.certain)]
-        lines = np.concatenate([look.read, look.certain[_found_again(look.certain, others)]])
-        covered = np.zeros((height, width), np.uint8)
+    for index, (look, ((x0, y0), (x1, y1))) in enumerate(zip(looks, face_boxes, strict=True)):
+        other_frames_lines = [
+            lines
+            for other_look in looks[:index] + looks[index + 1 :]
+            for lines in (other_look.read, other_look.certain)
+        ]
+        lines = np.concatenate([look.read, look.certain[_match_lines(look.certain, other_frames_lines)]])
+        text_mask = np.zeros((height, width), np.uint8)
         for line in lines:
-            cv2.fillConvexPoly(covered, line.round().astype(np.int32), 1)
-        if covered.mean() > share:
-            share = float(covered.mean())
-            boxes = (_boxes(lines) * [crop.w / width, crop.h / height] + [crop.x, crop.y]) / size
-        if on_face := covered[y0:y1, x0:x1].sum():
-            face_share = max(face_share, float(on_face / ((x1 - x0) * (y1 - y0))))
-    return Text(share, face_share, boxes.ravel().round(4).tolist())
+            cv2.fillConvexPoly(text_mask, line.round().astype(np.int32), 1)
+        if text_mask.mean() > max_fraction:
+            max_fraction = float(text_mask.mean())
+            boxes = (_get_bounding_boxes(lines) * [crop.w / width, crop.h / height] + [crop.x, crop.y]) / frame_size
+        if face_text_px := text_mask[y0:y1, x0:x1].sum():
+            max_face_fraction = max(max_face_fraction, float(face_text_px / ((x1 - x0) * (y1 - y0))))
+    return Text(max_fraction, max_face_fraction, boxes.ravel().round(4).tolist())
 
 
 def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
-    """The text in ``picture`` (uint8 RGB ``[H, W, 3]``). ``face[2, 2]`` holds two corners of the face's box in px."""
-    likely = [line for line in finder.lines(picture, _MIN_SCORE) if _height(line.corners) <= _HIGHEST_PX]
-    likely.sort(key=lambda line: cv2.contourArea(line.corners), reverse=True)
-    read = []
-    certain = []
-    for line in likely[:_MOST]:
+    """Detect the lines of text in one image, and return the readable ones and the unreadable but certain ones.
+
+    Args:
+        picture: uint8 RGB ``[H, W, 3]``.
+        face: The top left and bottom right corners of the face's box in px, ``[2, 2]``.
+    """
+    candidates = [
+        line
+        for line in finder.lines(picture, _MIN_DETECTOR_SCORE)
+        if _measure_line_height(line.corners) <= _MAX_LINE_HEIGHT_PX
+    ]
+    candidates.sort(key=lambda line: cv2.contourArea(line.corners), reverse=True)
+    readable_lines = []
+    certain_lines = []
+    for line in candidates[:_MAX_LINES_READ]:
         reading = finder.read(picture, line.corners)
-        in_face = _within(face, line.corners.mean(axis=0))
-        if reading.characters * (reading.confidence - _CHANCE) >= (_FACE_EVIDENCE if in_face else _MIN_EVIDENCE):
-            read.append(line.corners)
-        elif line.score >= _CERTAIN and not in_face:
-            certain.append(line.corners)
-    return Look(_stacked(read), _stacked(certain))
+        is_in_face = _is_inside_box(face, line.corners.mean(axis=0))
+        if reading.characters * (reading.confidence - _CHANCE) >= (_MIN_FACE_EVIDENCE if is_in_face else _MIN_EVIDENCE):
+            readable_lines.append(line.corners)
+        elif line.score >= _MIN_CERTAIN_SCORE and not is_in_face:
+            certain_lines.append(line.corners)
+    return Look(_stack_lines(readable_lines), _stack_lines(certain_lines))
 
 
-def _found_again(lines: np.ndarray, others: list[np.ndarray]) -> np.ndarray:
-    """Which of ``lines[N, 4, 2]`` have a counterpart in one of the ``others``: bool ``[N]``."""
-    mine = _boxes(lines)[:, None]
-    theirs = _boxes(np.concatenate([_stacked([]), *others]))[None]
-    low = np.maximum(mine[..., 0, :], theirs[..., 0, :])
-    high = np.minimum(mine[..., 1, :], theirs[..., 1, :])
-    shared = np.clip(high - low, 0, None).prod(axis=-1)
-    areas = [(boxes[..., 1, :] - boxes[..., 0, :]).prod(axis=-1) for boxes in (mine, theirs)]
-    return np.asarray((shared >= _SAME_PLACE * (areas[0] + areas[1] - shared)).any(axis=1))
+def _match_lines(lines: np.ndarray, other_lines: list[np.ndarray]) -> np.ndarray:
+    """Return whether each of ``lines[N, 4, 2]`` is in the same place as a line in ``other_lines``, as bool ``[N]``."""
+    line_boxes = _get_bounding_boxes(lines)[:, None]
+    other_boxes = _get_bounding_boxes(np.concatenate([_stack_lines([]), *other_lines]))[None]
+    overlap_min = np.maximum(line_boxes[..., 0, :], other_boxes[..., 0, :])
+    overlap_max = np.minimum(line_boxes[..., 1, :], other_boxes[..., 1, :])
+    intersections = np.clip(overlap_max - overlap_min, 0, None).prod(axis=-1)
+    areas = [(boxes[..., 1, :] - boxes[..., 0, :]).prod(axis=-1) for boxes in (line_boxes, other_boxes)]
+    return np.asarray((intersections >= _MIN_SAME_PLACE_IOU * (areas[0] + areas[1] - intersections)).any(axis=1))
 
 
-def _boxes(lines: np.ndarray) -> np.ndarray:
-    """The upright boxes around ``lines[N, 4, 2]``, as their corners ``[N, 2, 2]``."""
+def _get_bounding_boxes(lines: np.ndarray) -> np.ndarray:
+    """Return the axis-aligned boxes around ``lines[N, 4, 2]``, as top left and bottom right corners ``[N, 2, 2]``."""
     return np.stack([lines.min(axis=1), lines.max(axis=1)], axis=1)
 
 
-def _stacked(lines: list[np.ndarray]) -> np.ndarray:
+def _stack_lines(lines: list[np.ndarray]) -> np.ndarray:
+    """Stack the corners of lines into float32 ``[N, 4, 2]``, even if there are none."""
     return np.array(lines, np.float32).reshape(-1, 4, 2)
 
 
-def _within(box: np.ndarray, point: np.ndarray) -> bool:
+def _is_inside_box(box: np.ndarray, point: np.ndarray) -> bool:
+    """Return whether ``point`` lies in the box with the corners ``box[2, 2]``, including its edges."""
     return bool((box[0] <= point).all() and (point <= box[1]).all())
 
 
-def _height(line: np.ndarray) -> float:
+def _measure_line_height(line: np.ndarray) -> float:
+    """Return the shorter side of the rotated rectangle with the corners ``line[4, 2]``."""
     return float(min(np.linalg.norm(line[1] - line[0]), np.linalg.norm(line[3] - line[0])))

@@ -1,4 +1,9 @@
-"""What a measure sees of a window: frames, landmarks and audio."""
+"""The objects through which a measure reads frames, landmarks and audio.
+
+A *measure* is a plug-in that scores windows. A *window* is a few seconds of one face, which may become a training
+sample or is already stored as one. During curation, it is part of a *shot*, a run of analysed frames without a cut.
+Measures' results go into the *ledger*, the dataset's table of per-clip results.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -20,64 +25,85 @@ from faceloom.landmarks.record import LandmarkRecord, to_crop
 
 
 class Window(ABC):
-    """A few seconds of one person, cropped as a sample shows them. Nothing is decoded until it is asked for.
+    """A few seconds of one person, cropped as in a training sample. Nothing is decoded until it is requested.
 
-    ``per_s`` is the number of frames per second to take, spread evenly; None takes all. It always gives at least one frame.
+    Several methods take ``per_s``, the number of evenly spaced frames to return per second. None returns all frames. At
+    least one frame is always returned, and equal values of ``per_s`` select the same frames.
     """
 
     fps: float
     length: int
     """The number of frames."""
     _statistics: Mapping[str, float] = MappingProxyType({})
+    """The numeric results that are already known for this window, by ledger column."""
 
     def frames(self, per_s: float | None = 1.0) -> np.ndarray:
-        """uint8 RGB ``[T, 480, 720, 3]``. Where the source is too narrow, the sides are black.
+        """Return ``per_s`` cropped frames per second, as uint8 RGB ``[T, 480, 720, 3]``.
 
-        During curation with ``export.sizes``, they have the size of the exported clip instead.
+        Where the source is too narrow, the sides are black. During curation with ``export.sizes``, the frames have the
+        size of the exported clip instead.
         """
         return np.stack([*self._frames(self.positions(per_s))])
 
     def landmarks(self, per_s: float | None = 1.0) -> np.ndarray:
-        """MediaPipe's face landmarks in the same frames: float32 ``[T, 478, 2]``, x and y in px."""
+        """Return MediaPipe's face landmarks in ``per_s`` frames per second, as float32 ``[T, 478, 2]``, x and y in px
+        of the crop.
+        """
         return self._landmarks(self.positions(per_s))
 
     def faces(self, per_s: float | None = 1.0) -> np.ndarray:
-        """The face in the same frames, aligned as in FFHQ: uint8 RGB ``[T, 512, 512, 3]``."""
+        """Return the face in ``per_s`` frames per second, aligned as in FFHQ, as uint8 RGB ``[T, 512, 512, 3]``."""
         return np.stack([*map(align_face, self.frames(per_s), self.landmarks(per_s))])
 
     @abstractmethod
     def audio(self) -> np.ndarray | None:
-        """float32 ``[N]``, mono at 16 kHz; None if there is no audio that can be decoded. Samples store no silence."""
+        """Return the audio as float32 ``[N]``, mono at 16 kHz, or None if there is none that can be decoded.
+
+        A stored sample has no audio if its source was silent.
+        """
 
     def face_tokens(self, fingerprint: str) -> np.ndarray | None:
-        """The stored tokens float16 ``[729, 1152]``, if this is a sample that has those of the encoder ``fingerprint``."""
+        """Return the stored face tokens, float16 ``[729, 1152]``, or None unless this is a sample with tokens of that
+        encoder.
+
+        Args:
+            fingerprint: The fingerprint of the image encoder.
+        """
         return None
 
     def positions(self, per_s: float | None = 1.0) -> np.ndarray:
-        """Which frames of the window ``per_s`` takes: int ``[T]``."""
+        """Return the indices, within the window, of ``per_s`` evenly spaced frames per second, as int ``[T]``."""
         if per_s is not None and not per_s > 0:
             raise ValueError(f"per_s must be above 0, or None for all frames, not {per_s}")
         step = 1 if per_s is None else max(1, min(round(self.fps / per_s), self.length))
         return np.arange(step // 2, self.length, step)
 
     def _audio_start_s(self) -> float:
-        """The time in the source, on the clock of ``pts_s``, at which the audio of the sample begins."""
+        """Return the time in the source at which the sample's audio begins, on the time axis of the frame timestamps
+        ``pts_s``.
+        """
         return 0.0
 
     @abstractmethod
     def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
-        """The frames at the ascending positions ``at``."""
+        """Return the cropped frames at the ascending indices ``at`` within the window."""
 
     @abstractmethod
     def _landmarks(self, at: np.ndarray) -> np.ndarray:
-        """The landmarks at the positions ``at``."""
+        """Return the landmarks ``[T, 478, 2]``, in px of the crop, at the indices ``at`` within the window."""
 
 
 @dataclass(frozen=True, eq=False)
 class Shot:
-    """T analysed frames of the file ``probed`` that show one face without a cut: their ``times_s[T]`` and landmarks.
+    """T consecutive analysed frames that show one face without a cut.
 
-    Measures keep in ``memo``, under their name, what they need for several windows of the shot.
+    Attributes:
+        probed: The metadata of the source file.
+        times_s: The time of each frame in the source, ``[T]``.
+        fps: The rate of the analysed frames.
+        record: The face's landmarks in each frame.
+        canonical: The canonical 3D face model.
+        memo: A cache in which measures keep, under their name, what they need for several windows of the shot.
     """
 
     probed: Probe
@@ -87,19 +113,23 @@ class Shot:
     canonical: CanonicalFace
     memo: dict[str, Any] = field(default_factory=dict)
     _hearing: VoiceSource = field(default_factory=VoiceSource)
+    """The file, audio track and channel that have the voice, and the gain to apply."""
     _skin: np.ndarray | None = None
-    """The colours of nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
+    """The skin colours at P points on nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
     _panel: Region | None = None
-    """The part of the source outside which nothing counts, in px."""
+    """The split-screen panel that holds the face, in px of the source. Everything outside it is ignored."""
     _is_alone: bool = False
-    """Whether there is such a panel, and no other face in it."""
+    """Whether the face is in a panel that shows no other face."""
 
 
 @dataclass(eq=False)
 class SourceWindow(Window):
-    """A window during curation, which begins at frame ``start`` of ``shot``.
+    """A window during curation, whose frames and audio are read from the source video.
 
-    ``indices[T]`` are its frames in the source, and ``record`` has their landmarks with gaps filled.
+    Attributes:
+        start: The index of the window's first frame in ``shot``.
+        indices: The indices of the window's frames in the source, ``[T]``.
+        record: The landmarks of these frames, with gaps filled.
     """
 
     shot: Shot
@@ -109,47 +139,55 @@ class SourceWindow(Window):
     record: LandmarkRecord
     crop: CropWindow
     text_boxes: list[float] | None = None
-    """Where text was found, for the ledger."""
+    """Where text was found, for the ledger: x0, y0, x1 and y1 of each line, as fractions of the source frame."""
     texts: dict[str, str] = field(default_factory=dict)
-    """What measures have returned as text, by ledger column."""
+    """The text results of the measures, by ledger column."""
     others: Sequence[Shot] = ()
-    """The other people in the picture who were followed. Their landmarks are NaN where the face was lost."""
+    """The other tracked people in the frame. Their landmarks are NaN where the face was lost."""
     clip_s: float = 0.0
-    """How long the clip lasts that is exported from the start of the window; 0 if that is not known."""
+    """The duration of the clip that is exported from the start of the window; 0 if it is not known."""
     longer_s: float = 0.0
-    """The setting ``window.longer_s``."""
+    """The setting ``window.longer_s``: the duration of a longer window that is sought around this one, or 0."""
     audio_moved_s: float = 0.0
-    """How much later the sample will have its audio than the source, by ``sound.fix_sync``."""
+    """By how much ``sound.fix_sync`` will delay the sample's audio, relative to the source."""
     _statistics: dict[str, float] = field(default_factory=dict, init=False)
-    """What earlier measures have returned as numbers, by ledger column."""
+    """The numeric results of the measures that have already run, by ledger column."""
 
     def __post_init__(self) -> None:
-        self.fps, self.length = self.shot.fps, len(self.indices)
+        self.fps = self.shot.fps
+        self.length = len(self.indices)
 
     def source_frames(self, at: np.ndarray) -> Iterator[np.ndarray]:
-        """The uncropped frames at the ascending positions ``at``: uint8 RGB ``[H, W, 3]`` each."""
-        # If the window becomes a sample, all of its frames are needed.
+        """Return an iterator over uncropped frames, each uint8 RGB ``[H, W, 3]``.
+
+        Args:
+            at: Ascending frame indices within the window.
+        """
+        # Ask the reader to keep all frames of the window, because they are needed if it becomes a sample.
         return self.reader.frames(self.indices[at], keep=self.indices)
 
     def audio(self) -> np.ndarray | None:
-        """See :meth:`Window.audio`."""
+        """Decode the window's audio to float32 ``[N]``, mono at 16 kHz. Return None if there is none that can be decoded."""
         probed = self.shot.probed
         start_s = float(self.shot.times_s[self.start])
         if not probed.has_audio:
             return None
         try:
-            sound = read_voice_audio(probed, self.shot._hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
+            samples = read_voice_audio(probed, self.shot._hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
         except (av.FFmpegError, ValueError):  # the sample will have no audio either
             return None
-        return None if sound is None else np.asarray(sound[0], np.float32)
+        return None if samples is None else np.asarray(samples[0], np.float32)
 
     def _audio_start_s(self) -> float:
+        """Return the time in the source at which the sample's audio begins, after any correction of the lip sync."""
         return float(self.shot.times_s[self.start]) - self.audio_moved_s
 
     def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
+        """Decode and crop the frames at the ascending indices ``at`` within the window."""
         return (render_window(frame, self.crop) for frame in self.source_frames(at))
 
     def _landmarks(self, at: np.ndarray) -> np.ndarray:
+        """Return the landmarks at the indices ``at`` within the window, converted to px of the crop."""
         record = self.record
         crop = self.crop
         return to_crop(record.points[at], (record.width, record.height), (crop.x, crop.y, crop.w, crop.h), crop.size)

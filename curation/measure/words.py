@@ -1,4 +1,8 @@
-"""Filters in words: SigLIP scores the face or the whole frame against phrases."""
+"""The measure ``words``, which filters footage by descriptions: SigLIP scores the face or the whole frame against
+phrases.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,20 +17,23 @@ from faceloom.curation.measure._siglip import TextTower, VisionTower, fetch_mode
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Window
 
-_KEY = "measures.words.model"
-_Texts = Annotated[
+_MODEL_KEY = "measures.words.model"
+_Captions = Annotated[
     tuple[Annotated[str, StringConstraints(strip_whitespace=True, min_length=1)], ...],
     BeforeValidator(lambda given: [given] if isinstance(given, str) else given),
     Field(min_length=1),
 ]
+"""One or more non-empty captions. A single string is accepted too."""
 
 
 class Phrase(Section):
-    """A question to SigLIP. The score is the probability that ``text`` fits the image better than ``against``."""
+    """A question to SigLIP. Its score is the probability that the captions in ``text`` fit the image better than those
+    in ``against``.
+    """
 
-    text: _Texts
+    text: _Captions
     """A caption in English, or a list of them: ``a photo of a person wearing sunglasses``."""
-    against: _Texts = ("a photo of a person",)
+    against: _Captions = ("a photo of a person",)
     """The captions of the images that you do not mean."""
     of: Literal["face", "frame"] = "face"
     """The aligned face, or the whole cropped frame."""
@@ -46,10 +53,13 @@ _DRAWN_FACE_PHRASE = Phrase(
         *("a video still of a real person", "a blurry webcam photo of a person"),
     ),
 )
+"""The built-in phrase behind the statistic ``drawn``, which tells drawings and computer graphics from photographs."""
 
 
 class Words(Measure):
-    """Scores one frame of each window against phrases, and always against "a drawing or computer graphics"."""
+    """A measure that scores one frame of each window against the user's phrases, and always for being a drawing or
+    computer graphics.
+    """
 
     max_drawn: float | None = Field(None, ge=0, le=1)
     """Highest score for "a drawing or computer graphics, not a photograph" that is kept. Try 0.25."""
@@ -64,74 +74,97 @@ class Words(Measure):
 
     @field_validator("phrases", mode="before")
     @classmethod
-    def _short_form(cls, given: Any) -> Any:
+    def _expand_phrases(cls, given: Any) -> Any:
+        """Expand each phrase that is only a text or a list into its full form, and reject the reserved name ``drawn``."""
         if not isinstance(given, Mapping):
             return given
         if "drawn" in given:
             raise ValueError("the name drawn is taken; set max_drawn, or choose another name")
-        by_name = sorted(given.items(), key=lambda item: str(item[0]))  # as a dataset records them, so that it resumes
-        return {name: {"text": each} if isinstance(each, str | list) else each for name, each in by_name}
+        # A dataset records the phrases sorted by name. The same order is needed here so that its run can be resumed.
+        sorted_phrases = sorted(given.items(), key=lambda item: str(item[0]))
+        return {name: {"text": phrase} if isinstance(phrase, str | list) else phrase for name, phrase in sorted_phrases}
 
     @property
     def statistics(self) -> dict[str, tuple[str, str]]:  # type: ignore[override]
-        """One for each phrase."""
-        own = {name: f'the {each.of} fits "{" or ".join(each.text)}"' for name, each in self.phrases.items()}
-        asked = {"drawn": "the face is a drawing or computer graphics, not a photograph", **own}
-        return {name: ("score", f"SigLIP's probability that {meaning}") for name, meaning in asked.items()}
+        """The unit and meaning of ``drawn``, and of one statistic for each phrase."""
+        phrase_meanings = {
+            name: f'the {phrase.of} fits "{" or ".join(phrase.text)}"' for name, phrase in self.phrases.items()
+        }
+        meanings = {"drawn": "the face is a drawing or computer graphics, not a photograph", **phrase_meanings}
+        return {name: ("score", f"SigLIP's probability that {meaning}") for name, meaning in meanings.items()}
 
     @property
     def limits(self) -> list[Limit]:  # type: ignore[override]
-        """An upper and a lower limit for each phrase."""
-        says = "the face looks like a drawing or computer graphics, with a score of {}"
-        limits = [Limit("drawn", "drawn", at_most="max_drawn", says=says)]
+        """An upper limit for ``drawn``, and an upper and a lower limit for each phrase."""
+        reason = "the face looks like a drawing or computer graphics, with a score of {}"
+        limits = [Limit("drawn", "drawn", at_most="max_drawn", says=reason)]
         for name, phrase in self.phrases.items():
-            says = f'the {phrase.of} fits "{phrase.text[0]}" with a score of {{}}'
-            limits.append(Limit(name, name, at_most=f"phrases.{name}.max", says=says))
-            limits.append(Limit(f"not_{name}", name, at_least=f"phrases.{name}.min", says=says))
+            reason = f'the {phrase.of} fits "{phrase.text[0]}" with a score of {{}}'
+            limits.append(Limit(name, name, at_most=f"phrases.{name}.max", says=reason))
+            limits.append(Limit(f"not_{name}", name, at_least=f"phrases.{name}.min", says=reason))
         return limits
 
     def fetch(self) -> None:
-        """SigLIP, 3.5 GB."""
-        fetch_model(self.model, _KEY)
+        """Download SigLIP if necessary. The default model takes 3.5 GB."""
+        fetch_model(self.model, _MODEL_KEY)
 
     def weight_hashes(self) -> list[str]:
-        """A model that Faceloom knows by its revision need not be downloaded for this."""
-        return hash_model(self.model, _KEY)
+        """Return hashes that identify the SigLIP model. One whose revision Faceloom pins needs no download for this."""
+        return hash_model(self.model, _MODEL_KEY)
 
     def load(self, device: str) -> "_PhraseScorer":
-        """Embeds the phrases, and keeps only the vision tower."""
-        stored = describe_encoder(FaceConfig(encoder="siglip", siglip_model=self.model))
-        assert stored is not None
-        texts = [text for each in (_DRAWN_FACE_PHRASE, *self.phrases.values()) for text in (*each.text, *each.against)]
-        return _PhraseScorer(fetch_model(self.model, _KEY), stored.fingerprint, texts, device)
+        """Load SigLIP, embed the phrases, and keep only the vision tower."""
+        encoder_info = describe_encoder(FaceConfig(encoder="siglip", siglip_model=self.model))
+        assert encoder_info is not None
+        texts = [
+            text for phrase in (_DRAWN_FACE_PHRASE, *self.phrases.values()) for text in (*phrase.text, *phrase.against)
+        ]
+        return _PhraseScorer(fetch_model(self.model, _MODEL_KEY), encoder_info.fingerprint, texts, device)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """Takes the middle frame, or for the face a sample's stored tokens, which saves the vision tower's time."""
+        """Return the score of each phrase for the window's middle frame.
+
+        For the face, a sample's stored tokens are used if they come from the same encoder, which saves running the
+        vision tower.
+        """
         siglip: _PhraseScorer = self.loaded
-        once = window.fps / window.length
-        stored = window.face_tokens(siglip.fingerprint)
-        images = {"face": siglip.pool_tokens(siglip.encode_image(window.faces(once)[0]) if stored is None else stored)}
+        one_frame_per_s = window.fps / window.length
+        stored_tokens = window.face_tokens(siglip.fingerprint)
+        embeddings = {
+            "face": siglip.pool_tokens(
+                siglip.encode_image(window.faces(one_frame_per_s)[0]) if stored_tokens is None else stored_tokens
+            )
+        }
         if any(phrase.of == "frame" for phrase in self.phrases.values()):
-            images["frame"] = siglip.pool_tokens(siglip.encode_image(window.frames(once)[0]))
+            embeddings["frame"] = siglip.pool_tokens(siglip.encode_image(window.frames(one_frame_per_s)[0]))
         return {
-            name: siglip.score(images[each.of], each)
-            for name, each in {"drawn": _DRAWN_FACE_PHRASE, **self.phrases}.items()
+            name: siglip.score(embeddings[phrase.of], phrase)
+            for name, phrase in {"drawn": _DRAWN_FACE_PHRASE, **self.phrases}.items()
         }
 
 
 class _PhraseScorer(VisionTower):
-    """The vision tower, and the embeddings of ``texts``."""
+    """SigLIP's vision tower, together with the embeddings of the captions that images are scored against.
+
+    Args:
+        fingerprint: The fingerprint of this image encoder, by which matching stored face tokens are found.
+        texts: All captions that :meth:`score` will need.
+    """
 
     def __init__(self, folder: Path, fingerprint: str, texts: Sequence[str], device: str) -> None:
-        super().__init__(model := load_model(folder, _KEY), device)
+        super().__init__(model := load_model(folder, _MODEL_KEY), device)
         tower = TextTower(model, folder)
         self.fingerprint = fingerprint
         self._scale = tower.scale
-        # One by one, so that no score depends on the other phrases.
+        # Embed the captions one by one, so that no score depends on the other phrases.
         self._texts = {text: tower.embed(text) for text in dict.fromkeys(texts)}
 
-    def score(self, image: np.ndarray, phrase: Phrase) -> float:
-        """The softmax over all captions of ``phrase``, summed over its ``text``."""
-        logits = self._scale * np.array([self._texts[text] @ image for text in (*phrase.text, *phrase.against)])
+    def score(self, image_embedding: np.ndarray, phrase: Phrase) -> float:
+        """Return the softmax probability of the captions in ``phrase.text``, among these and the captions in
+        ``phrase.against``.
+        """
+        logits = self._scale * np.array(
+            [self._texts[text] @ image_embedding for text in (*phrase.text, *phrase.against)]
+        )
         odds = np.exp(logits - logits.max())
         return float(odds[: len(phrase.text)].sum() / odds.sum())
