@@ -1,4 +1,8 @@
-"""The code of a user's measure: how it is found, how a change is noticed, and how it reaches the workers."""
+"""Find the code of a user's measure, hash it to detect changes, and send it to the workers.
+
+A *measure* is a plug-in class that scores short windows of a video. It may be defined in a single file, in an installed
+package, or in a running script or notebook (``__main__``).
+"""
 
 import ast
 import dis
@@ -29,69 +33,93 @@ BUILTIN_MEASURES = {
     "company": "faceloom.curation.measure._company:Company",
     "cover": "faceloom.curation.measure._cover:Cover",
 }
-"""The measures that come with Faceloom and are off unless asked for, by name."""
+"""Maps the name of each optional measure that comes with Faceloom to its ``module:Class``. They are off unless requested.
+"""
 
 
 def find_measure_class(spec: str) -> type[Measure]:
-    """The class that ``--measure`` names: ``file.py:Class``, ``package.module:Class``, or one of :data:`BUILTIN_MEASURES`.
+    """Import and return the measure class that ``--measure`` names. This runs the user's file.
 
-    ``:Class`` may be left out if there is only one. This runs the file. Raises :class:`UserError`.
+    Args:
+        spec: ``file.py:Class``, ``package.module:Class``, or a key of :data:`BUILTIN_MEASURES`. ``:Class`` may be left
+            out if the module defines only one measure.
+
+    Raises:
+        UserError: If the module cannot be loaded, or the class is missing or ambiguous.
     """
-    where, colon, name = BUILTIN_MEASURES.get(spec, spec).rpartition(":")
-    if not colon or not name.isidentifier():
-        where = spec
-        name = ""
-    module = _module(where, spec)
-    found = {
-        key: kind
-        for key, kind in vars(module).items()
-        if isinstance(kind, type) and issubclass(kind, Measure) and kind is not Measure
-        if key == name or kind.__module__ == module.__name__
+    module_or_file, colon, class_name = BUILTIN_MEASURES.get(spec, spec).rpartition(":")
+    if not colon or not class_name.isidentifier():
+        module_or_file = spec
+        class_name = ""
+    module = _import_measure_module(module_or_file, spec)
+    classes = {
+        attribute: candidate
+        for attribute, candidate in vars(module).items()
+        if isinstance(candidate, type) and issubclass(candidate, Measure) and candidate is not Measure
+        if attribute == class_name or candidate.__module__ == module.__name__
     }
-    if name in found or (not name and len(found) == 1):
-        return found[name or next(iter(found))]
-    choice = f"choose one of: {', '.join(f'{where}:{key}' for key in found)}"
-    problem = f"has no measure {name}" if name else "has several measures" if found else "has no measure"
-    raise UserError(f"--measure {spec}: {where} {problem}; {choice if found else 'subclass faceloom.Measure'}")
+    if class_name in classes or (not class_name and len(classes) == 1):
+        return classes[class_name or next(iter(classes))]
+    advice = f"choose one of: {', '.join(f'{module_or_file}:{attribute}' for attribute in classes)}"
+    problem = f"has no measure {class_name}" if class_name else "has several measures" if classes else "has no measure"
+    raise UserError(
+        f"--measure {spec}: {module_or_file} {problem}; {advice if classes else 'subclass faceloom.Measure'}"
+    )
 
 
-def _module(where: str, spec: str) -> ModuleType:
-    path = Path(where).expanduser().absolute()
+def _import_measure_module(module_or_file: str, spec: str) -> ModuleType:
+    """Import a module by its name, or run a file as a module. Raises :class:`UserError` if that fails.
+
+    Args:
+        spec: The whole value of ``--measure``, for error messages.
+    """
+    path = Path(module_or_file).expanduser().absolute()
     is_file = path.suffix.lower() == ".py" or path.is_file()
-    unknown = UserError(
+    not_found_error = UserError(
         f"--measure {spec}: there is no such {'file' if is_file else 'module'}; give FILE.py:CLASS, MODULE:CLASS or one "
         f"of: {', '.join(BUILTIN_MEASURES)}"
     )
-    if not (path.is_file() if is_file else all(word.isidentifier() for word in where.split("."))):
-        raise unknown
+    if not (path.is_file() if is_file else all(word.isidentifier() for word in module_or_file.split("."))):
+        raise not_found_error
     try:
         if not is_file:
-            return import_module(where)
-        text = path.read_bytes()
-        # Not under its own name, which may be that of an installed module.
-        return _Source(f"_faceloom_measure_{hashlib.sha256(text).hexdigest()[:16]}", str(path), text).run()
+            return import_module(module_or_file)
+        source_code = path.read_bytes()
+        # Name the module after its hash, because the file's own name may be that of an installed module.
+        return _ModuleSource(
+            f"_faceloom_measure_{hashlib.sha256(source_code).hexdigest()[:16]}", str(path), source_code
+        ).run()
     except (Exception, SystemExit) as error:
-        if isinstance(error, ModuleNotFoundError) and f"{where}.".startswith(f"{error.name}.") and not is_file:
-            raise unknown from None
-        lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
-        at = f" in line {lines[-1]}" if lines else ""
-        raise UserError(f"--measure {spec}: cannot be loaded: {type(error).__name__}{at}: {error}") from None
+        if isinstance(error, ModuleNotFoundError) and f"{module_or_file}.".startswith(f"{error.name}.") and not is_file:
+            raise not_found_error from None
+        line_numbers = [
+            frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)
+        ]
+        location = f" in line {line_numbers[-1]}" if line_numbers else ""
+        raise UserError(f"--measure {spec}: cannot be loaded: {type(error).__name__}{location}: {error}") from None
 
 
 @dataclass(frozen=True)
-class _Source:
-    """A module that is a single file."""
+class _ModuleSource:
+    """The source code of a single-file module, from which any process can recreate the module.
+
+    Attributes:
+        name: The module's key in ``sys.modules``.
+        text: The contents of the file.
+    """
 
     name: str
     path: str
     text: bytes
 
     def run(self) -> ModuleType:
-        known = sys.modules.get(self.name)
-        if known is not None and getattr(known, "__file__", None) == self.path:
-            return known
+        """Run the code as a module and return it, or return the module that is already loaded under this name and path."""
+        existing_module = sys.modules.get(self.name)
+        if existing_module is not None and getattr(existing_module, "__file__", None) == self.path:
+            return existing_module
         if (folder := str(Path(self.path).parent)) not in sys.path:
-            sys.path.append(folder)  # for the modules beside it; last, so that they hide no others
+            # Make the modules beside the file importable. The folder goes last, so that they hide no other modules.
+            sys.path.append(folder)
         module = sys.modules[self.name] = ModuleType(self.name)
         module.__file__ = self.path
         vars(module)["__faceloom_source__"] = self
@@ -107,18 +135,23 @@ class _Source:
 class SerialisedMeasure:
     """A measure with its settings, in a form that any process can receive.
 
-    Single files travel as text, and classes of a script or notebook as a pickle. Packages must be installed on each node.
+    Single files are sent as source code, and the classes of a script or notebook inside the pickle. Packages must be
+    installed on each node.
+
+    Attributes:
+        sources: The single-file modules that must be run before unpickling.
+        pickled: The pickled measure.
     """
 
-    sources: tuple[_Source, ...]
+    sources: tuple[_ModuleSource, ...]
     pickled: bytes
 
     @classmethod
     def from_measure(cls, measure: Measure) -> "SerialisedMeasure":
-        """Raises :class:`UserError` if it cannot be pickled."""
+        """Serialise ``measure``. Raises :class:`UserError` if it cannot be pickled."""
         from ray import cloudpickle
 
-        sources = [_source(module) for module in _modules(measure) if not module.__package__]
+        sources = [_get_module_source(module) for module in _list_user_modules(measure) if not module.__package__]
         try:
             return cls(tuple(sources), cloudpickle.dumps(measure))  # type: ignore[no-untyped-call,unused-ignore]
         except Exception as error:
@@ -128,7 +161,7 @@ class SerialisedMeasure:
             ) from None
 
     def load_measure(self) -> Measure:
-        """The measure again. Raises whatever its modules raise."""
+        """Run the measure's modules and unpickle it. Errors from the modules propagate."""
         for source in self.sources:
             source.run()
         measure: Measure = pickle.loads(self.pickled)  # noqa: S301 - made by the driver, never stored
@@ -136,43 +169,56 @@ class SerialisedMeasure:
 
 
 def hash_measure_files(measure: Measure) -> list[str]:
-    """A hash of each file that defines the class or a base of it. Comments and layout do not count.
+    """Return a hash of each user file that defines the measure's class or one of its bases. Comments and layout do not
+    count.
 
-    Faceloom's own files are left out: they have a revision, which outlives releases.
+    Faceloom's own files are left out. Its measures have a revision instead, which stays the same across releases.
     """
-    texts = (ast.unparse(ast.parse(_source(module).text)) for module in _modules(measure))
-    return [hashlib.sha256(text.encode()).hexdigest() for text in texts]
+    normalised_sources = (
+        ast.unparse(ast.parse(_get_module_source(module).text)) for module in _list_user_modules(measure)
+    )
+    return [hashlib.sha256(text.encode()).hexdigest() for text in normalised_sources]
 
 
 def hash_script_measure(measure: Measure) -> str | None:
-    """For a class of a script or notebook, whose other lines may change: a hash of its methods and the globals they use."""
-    seen: dict[int, Any] = {}  # holds the objects, so that their ids are not used again
+    """Return a hash of the methods of a measure that is defined in a script or notebook, and of the globals that they
+    use.
 
-    def listed(value: Any) -> Iterator[str]:
+    The whole file is not hashed, because its other lines may change. The result is None if neither the class nor any of
+    its bases is defined in ``__main__``.
+    """
+    visited: dict[int, Any] = {}  # Keeps the objects alive, so that their ids are not reused.
+
+    def describe(value: Any) -> Iterator[str]:
+        """Yield strings that identify ``value`` and, recursively, its parts."""
         value = inspect.unwrap(getattr(value, "fget", None) or getattr(value, "__func__", value))
         if isinstance(value, bool | int | float | str | bytes | None):
             yield repr(value)
-        elif id(value) in seen:
+        elif id(value) in visited:
             return
         elif isinstance(value, set | frozenset):
-            yield from sorted(line for each in value for line in listed(each))
-        elif (parts := _parts(value)) is not None:
-            seen[id(value)] = value
-            yield from (line for part in parts for line in listed(part))
+            yield from sorted(line for item in value for line in describe(item))
+        elif (parts := _get_hashed_parts(value)) is not None:
+            visited[id(value)] = value
+            yield from (line for part in parts for line in describe(part))
         elif inspect.ismodule(value) or inspect.isclass(value) or inspect.isroutine(value):
             yield f"{getattr(value, '__module__', '')}.{getattr(value, '__name__', '')}"
         else:
             try:
                 yield hashlib.sha256(pickle.dumps(value, 5)).hexdigest()
-            except Exception:  # what cannot be pickled does not reach the workers either
+            except Exception:  # A value that cannot be pickled does not reach the workers either.
                 yield type(value).__name__
 
-    lines = [line for kind in type(measure).__mro__ if kind.__module__ == "__main__" for line in listed(kind)]
+    lines = [line for base in type(measure).__mro__ if base.__module__ == "__main__" for line in describe(base)]
     return fingerprint(lines=lines) if lines else None
 
 
-def _parts(value: Any) -> list[Any] | None:
-    """What a container, or a class or function of the script, consists of; None for anything else."""
+def _get_hashed_parts(value: Any) -> list[Any] | None:
+    """Return the values that make up a container, a partial, a code object, or a function, class or instance of the
+    script.
+
+    Returns None for anything else.
+    """
     if isinstance(value, tuple | list):
         return list(value)
     if isinstance(value, dict):
@@ -184,29 +230,36 @@ def _parts(value: Any) -> list[Any] | None:
     if getattr(value, "__module__", None) != "__main__":
         return None
     if inspect.isfunction(value):
-        used = [value.__globals__.get(name) for name in _globals(value.__code__)]
-        enclosed = [cell.cell_contents for cell in value.__closure__ or ()]
-        return [value.__code__, value.__defaults__, value.__kwdefaults__, *enclosed, *used]
+        used_globals = [value.__globals__.get(name) for name in _iter_global_names(value.__code__)]
+        closure_values = [cell.cell_contents for cell in value.__closure__ or ()]
+        return [value.__code__, value.__defaults__, value.__kwdefaults__, *closure_values, *used_globals]
     if not inspect.isclass(value):
         return [type(value), getattr(value, "__dict__", None)]
-    private = [each.default for each in getattr(value, "__private_attributes__", {}).values()]
+    private_defaults = [attribute.default for attribute in getattr(value, "__private_attributes__", {}).values()]
     members = vars(value).items()
-    return [*private, *(each for name, each in members if inspect.isfunction(each) or not name.startswith("__"))]
+    return [
+        *private_defaults,
+        *(member for name, member in members if inspect.isfunction(member) or not name.startswith("__")),
+    ]
 
 
-def _globals(code: CodeType) -> Iterator[str]:
-    for each in dis.get_instructions(code):
-        if isinstance(each.argval, CodeType):
-            yield from _globals(each.argval)
-        elif each.opname == "LOAD_GLOBAL":
-            yield each.argval
+def _iter_global_names(code: CodeType) -> Iterator[str]:
+    """Yield the names of the globals that ``code`` and its nested code objects read."""
+    for instruction in dis.get_instructions(code):
+        if isinstance(instruction.argval, CodeType):
+            yield from _iter_global_names(instruction.argval)
+        elif instruction.opname == "LOAD_GLOBAL":
+            yield instruction.argval
 
 
-def _modules(measure: Measure) -> list[ModuleType]:
-    """The user's modules that define the class and its bases, those of the bases first."""
-    kinds = [kind for kind in reversed(type(measure).__mro__) if issubclass(kind, Measure)]
+def _list_user_modules(measure: Measure) -> list[ModuleType]:
+    """Return the user's ``.py`` modules that define the measure's class and its bases, those of the bases first.
+
+    Faceloom's modules and ``__main__`` are left out.
+    """
+    classes = [base for base in reversed(type(measure).__mro__) if issubclass(base, Measure)]
     names = dict.fromkeys(
-        kind.__module__ for kind in kinds if not kind.__module__.startswith(("faceloom.", "__main__"))
+        base.__module__ for base in classes if not base.__module__.startswith(("faceloom.", "__main__"))
     )
     return [
         sys.modules[name]
@@ -215,6 +268,9 @@ def _modules(measure: Measure) -> list[ModuleType]:
     ]
 
 
-def _source(module: ModuleType) -> _Source:
+def _get_module_source(module: ModuleType) -> _ModuleSource:
+    """Return the source from which ``module`` was run by :meth:`_ModuleSource.run`, or else read it from the module's
+    file.
+    """
     path = str(module.__file__)
-    return vars(module).get("__faceloom_source__") or _Source(module.__name__, path, Path(path).read_bytes())
+    return vars(module).get("__faceloom_source__") or _ModuleSource(module.__name__, path, Path(path).read_bytes())

@@ -1,4 +1,12 @@
-"""The measures that a user adds to a run: what a dataset records of them, and how a worker calls them."""
+"""Configure, record and call the measures that a user adds to a run.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+Its results become columns of the *ledger*, the dataset's table of per-clip results. A measure takes three forms here:
+
+- :class:`MeasureDeclaration` is what a dataset records of it.
+- :class:`DeclaredMeasure` adds its serialised code, which the *driver* (the main process) sends to the workers.
+- :class:`LoadedMeasure` calls it in a worker, and validates its results.
+"""
 
 import math
 import re
@@ -29,35 +37,43 @@ from faceloom.shards.index import DamageError
 from faceloom.weights._own import WeightsConfig
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]*$", max_length=64)]
-_Key = Annotated[str, StringConstraints(pattern=r"^[A-Za-z]\w*(\.[A-Za-z]\w*)*$")]
-_LONGEST_TEXT = 1_000_000
+"""The name of a measure, a statistic or a text column."""
+_SettingPath = Annotated[str, StringConstraints(pattern=r"^[A-Za-z]\w*(\.[A-Za-z]\w*)*$")]
+"""The name of a setting, with dots if it is nested."""
+_MAX_TEXT_LENGTH = 1_000_000
+"""The maximum number of characters in one text result."""
 
 
 class MeasureError(Exception):
-    """A measure raised an exception, or returned something else than it declares."""
+    """A measure raised an exception, or returned results that do not match its declaration."""
 
 
 class MeasureDeclaration(BaseModel):
-    """What a dataset records of a measure. It is enough for the audit, and names no code."""
+    """What a dataset records of a measure. It is enough for the audit, and does not say where the code is."""
 
     model_config = ConfigDict(frozen=True)
 
     name: _Name
     revision: str
     code: tuple[str, ...]
-    """Hashes."""
+    """The hashes of the user's code. Faceloom's own measures have none."""
     weights: tuple[str, ...]
+    """The result of :meth:`Measure.weight_hashes`."""
     statistics: dict[_Name, tuple[str, str]]
     limits: tuple[Limit, ...]
-    thresholds: dict[_Key, dict[str, str | bool | float]]
-    """Kind and bounds of each setting that a limit reads, as :func:`faceloom.config.kind_of` gives them."""
+    thresholds: dict[_SettingPath, dict[str, str | bool | float]]
+    """The kind and bounds of each setting that a limit reads, as :func:`faceloom.config.kind_of` returns them."""
     text_columns: dict[_Name, str] = Field(default_factory=dict, exclude_if=lambda columns: not columns)
     vectors: bool = Field(False, exclude_if=lambda vectors: not vectors)
+    """Whether the measure's only result is a packed vector."""
 
     @model_validator(mode="after")
-    def _limits_fit(self) -> Self:
-        if both := sorted(self.statistics.keys() & self.text_columns.keys()):
-            raise ValueError(f"{both[0]} is both a statistic and a text column; rename one of them")
+    def _check_consistency(self) -> Self:
+        """Check that the measure has results with distinct names, and that each limit has a unique name, a statistic
+        and a numeric setting.
+        """
+        if duplicates := sorted(self.statistics.keys() & self.text_columns.keys()):
+            raise ValueError(f"{duplicates[0]} is both a statistic and a text column; rename one of them")
         if not (self.statistics or self.text_columns or self.vectors):
             raise ValueError('it has no statistics; declare them as: statistics = {"name": ("unit", "meaning")}')
         rules = [limit.rule for limit in self.limits]
@@ -75,60 +91,72 @@ class MeasureDeclaration(BaseModel):
         return self
 
     def column_name(self, name: str) -> str:
-        """What the ledger calls one of its statistics or rules."""
+        """Return the ledger's name for one of the measure's statistics, text columns or rules."""
         return f"{self.name}_{name}"
 
     @property
     def text_column_meanings(self) -> dict[str, str]:
-        """The meaning of each of its text columns, by what the ledger calls it. Sorted, as a dataset records them."""
+        """The meaning of each text column, by its name in the ledger. The names are sorted, as a dataset records them."""
         return {self.column_name(name): meaning for name, meaning in sorted(self.text_columns.items())}
 
     def setting_key(self, setting: str) -> str:
-        """What ``--set`` calls one of its settings."""
+        """Return the key by which ``--set`` addresses one of the measure's settings."""
         return f"measures.{self.name}.{setting}"
 
 
 def get_measure_name(measure: Measure | type[Measure]) -> str:
-    """The name in settings, columns and messages."""
-    kind = measure if isinstance(measure, type) else type(measure)
-    return kind.name or to_snake(kind.__name__).strip("_")
+    """Return the measure's name in settings, columns and messages. It defaults to the class name in snake case."""
+    measure_class = measure if isinstance(measure, type) else type(measure)
+    return measure_class.name or to_snake(measure_class.__name__).strip("_")
 
 
-def configure_measure(given: "str | Measure | type[Measure]", settings: Mapping[str, Mapping[str, Any]]) -> Measure:
-    """The measure that a user has given, with its part of ``settings``. What an instance has set itself wins.
+def configure_measure(spec: "str | Measure | type[Measure]", settings: Mapping[str, Mapping[str, Any]]) -> Measure:
+    """Create the measure that a user has requested, with its settings applied.
 
-    Raises :class:`UserError` if it is no measure, or if a setting is unknown or not valid.
+    Args:
+        spec: A value of ``--measure``, a class, or an instance. The settings that an instance has set itself take
+            precedence.
+        settings: The settings of all measures, by the name of the measure.
+
+    Raises:
+        UserError: If ``spec`` is not a usable measure, or if a setting is unknown or invalid.
     """
-    found = find_measure_class(given) if isinstance(given, str) else given
-    kind = found if isinstance(found, type) else type(found)
-    if not issubclass(kind, Measure):
-        raise UserError(f"{given!r} is not a measure; subclass faceloom.Measure")
-    _refuse_slips(kind)
-    own = {} if isinstance(found, type) else {name: getattr(found, name) for name in found.model_fields_set}
-    name = get_measure_name(kind)
-    return load_tree(kind, {**settings.get(name, {}), **own}, f"measures.{name}")
+    measure = find_measure_class(spec) if isinstance(spec, str) else spec
+    measure_class = measure if isinstance(measure, type) else type(measure)
+    if not issubclass(measure_class, Measure):
+        raise UserError(f"{spec!r} is not a measure; subclass faceloom.Measure")
+    _check_measure_class(measure_class)
+    instance_settings = (
+        {} if isinstance(measure, type) else {name: getattr(measure, name) for name in measure.model_fields_set}
+    )
+    name = get_measure_name(measure_class)
+    return load_tree(measure_class, {**settings.get(name, {}), **instance_settings}, f"measures.{name}")
 
 
-def _refuse_slips(kind: type[Measure]) -> None:
-    """Refuse what would otherwise leave a measure without its limits, or fail only in the workers."""
-    defaults = {name: field.default for name, field in kind.model_fields.items()}
-    for name, value in {**vars(kind), **defaults}.items():
-        holds_limits = any(isinstance(each, Limit) for each in (value if isinstance(value, list | tuple) else [value]))
+def _check_measure_class(measure_class: type[Measure]) -> None:
+    """Raise :class:`UserError` for mistakes that would leave a measure without its limits, or fail only in the workers."""
+    defaults = {name: field.default for name, field in measure_class.model_fields.items()}
+    for name, value in {**vars(measure_class), **defaults}.items():
+        holds_limits = any(isinstance(item, Limit) for item in (value if isinstance(value, list | tuple) else [value]))
         if holds_limits and name != "limits":
             raise UserError(
-                f"{kind.__name__}.{name} holds a Limit; write it without an annotation as: limits = [Limit(…)]"
+                f"{measure_class.__name__}.{name} holds a Limit; write it without an annotation as: limits = [Limit(…)]"
             )
         if name in defaults and hasattr(Measure, name):
             raise UserError(
-                f"{kind.__name__}.{name} cannot be a setting; remove its annotation, or choose another name"
+                f"{measure_class.__name__}.{name} cannot be a setting; remove its annotation, or choose another name"
             )
-    if kind.__call__ is Measure.__call__:
-        raise UserError(f"{kind.__name__} computes nothing; give it a method __call__(self, window)")
+    if measure_class.__call__ is Measure.__call__:
+        raise UserError(f"{measure_class.__name__} computes nothing; give it a method __call__(self, window)")
 
 
 @dataclass(frozen=True)
 class LoadedMeasure:
-    """A measure that is loaded. ``prefix`` goes in front of the names of its statistics."""
+    """A measure that is ready to be called, with validation of its results.
+
+    Attributes:
+        prefix: The text that is put before the name of each result to form its ledger column.
+    """
 
     measure: Measure
     prefix: str = ""
@@ -140,15 +168,18 @@ class LoadedMeasure:
 
     @property
     def has_limits(self) -> bool:
-        """Whether it could reject a window."""
+        """Whether the measure declares any limits, and so could reject a window."""
         return bool(self.measure.limits)
 
     def find_word_spans(self, shot: Shot) -> np.ndarray | None:
-        """When the words of ``shot`` begin and end, ``[N, 2]``; None if the measure does not know."""
+        """Return the start and end times of the words in ``shot``, ``[N, 2]``, or None if the measure does not know them."""
         return self.measure._find_word_spans(shot)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """The statistics of :meth:`compute_results`. A :class:`SourceWindow` gets them too, and the texts."""
+        """Measure ``window``, and return its statistics by ledger column.
+
+        A :class:`SourceWindow` also records these statistics, and the text results.
+        """
         numbers, texts = self.compute_results(window)
         if isinstance(window, SourceWindow):
             window.texts.update(texts)
@@ -156,36 +187,51 @@ class LoadedMeasure:
         return numbers
 
     def compute_results(self, window: Window) -> tuple[dict[str, float], dict[str, str]]:
-        """The statistics that could be judged, and the texts that are not None, by column.
+        """Run the measure on ``window``, and validate its results.
 
-        Raises :class:`MeasureError`, unless footage or machine are to blame.
+        Returns:
+            The statistics that could be judged, and the texts that are not None, each by ledger column.
+
+        Raises:
+            MeasureError: If the measure fails or returns invalid results. Errors that are caused by the footage or the
+                machine propagate unchanged.
         """
         try:
-            found = self.measure(window)
+            results = self.measure(window)
         except (Exception, SystemExit) as error:
-            of_others = isinstance(error, Exception) and machine_is_at_fault(error)
-            if of_others or isinstance(error, VideoError | DamageError | av.FFmpegError):
+            is_machine_fault = isinstance(error, Exception) and machine_is_at_fault(error)
+            if is_machine_fault or isinstance(error, VideoError | DamageError | av.FFmpegError):
                 raise
             raise MeasureError(f"the measure {self.name} raised {type(error).__name__}: {error}") from error
+
         declared = {**self.measure.statistics, **self.measure.text_columns}
-        if not isinstance(found, Mapping) or found.keys() != declared.keys():
-            told = f"the keys {list(found)}" if isinstance(found, Mapping) else f"a {type(found).__name__}"
-            raise MeasureError(f"the measure {self.name} returned {told}, but must return the keys {list(declared)}")
-        numbers = {self.prefix + name: self._number(name, found[name]) for name in self.measure.statistics}
-        known = [name for name in self.measure.text_columns if found[name] is not None]
-        texts = {self.prefix + name: self._validate_text(name, found[name]) for name in known}
+        if not isinstance(results, Mapping) or results.keys() != declared.keys():
+            description = f"the keys {list(results)}" if isinstance(results, Mapping) else f"a {type(results).__name__}"
+            raise MeasureError(
+                f"the measure {self.name} returned {description}, but must return the keys {list(declared)}"
+            )
+        numbers = {self.prefix + name: self._validate_number(name, results[name]) for name in self.measure.statistics}
+        text_names = [name for name in self.measure.text_columns if results[name] is not None]
+        texts = {self.prefix + name: self._validate_text(name, results[name]) for name in text_names}
         return {name: value for name, value in numbers.items() if not math.isnan(value)}, texts
 
     def _validate_text(self, name: str, value: Any) -> str:
+        """Return a text result in a form that can be stored. Raises :class:`MeasureError` if it is not a string, or is
+        too long.
+        """
         if not isinstance(value, str):
             raise MeasureError(f"the measure {self.name} returned a {type(value).__name__} as {name}, not a string")
-        if len(value) > _LONGEST_TEXT:
+        if len(value) > _MAX_TEXT_LENGTH:
             raise MeasureError(
-                f"the measure {self.name} returned {len(value):,} characters as {name}; at most {_LONGEST_TEXT:,} are stored"
+                f"the measure {self.name} returned {len(value):,} characters as {name}; "
+                f"at most {_MAX_TEXT_LENGTH:,} are stored"
             )
         return value.encode(errors="replace").decode()  # Parquet cannot hold a lone surrogate
 
-    def _number(self, name: str, value: Any) -> float:
+    def _validate_number(self, name: str, value: Any) -> float:
+        """Convert a statistic to a float, with NaN for None. Raises :class:`MeasureError` if it is not one number, or
+        is infinite.
+        """
         if value is None:
             return math.nan
         if not hasattr(value, "__float__") or isinstance(value, str) or math.prod(getattr(value, "shape", ())) != 1:
@@ -199,7 +245,11 @@ class LoadedMeasure:
 
 @dataclass(frozen=True)
 class DeclaredMeasure:
-    """A measure of a run. If it was read from a dataset, there is only the declaration."""
+    """A measure of a run, with its code and its resource needs. One that was read from a dataset has only the
+    declaration.
+
+    ``models``, ``memory_gib``, ``window_s`` and ``uses_gpu`` are copied from the :class:`Measure`.
+    """
 
     declaration: MeasureDeclaration
     code: SerialisedMeasure | None = None
@@ -210,86 +260,111 @@ class DeclaredMeasure:
 
     @classmethod
     def from_measure(cls, measure: Measure) -> "DeclaredMeasure":
-        """Raises :class:`UserError` if the class contradicts itself, or if its weights are missing."""
+        """Declare and serialise ``measure``.
+
+        Raises:
+            UserError: If the class contradicts itself, its weights are missing, or it cannot be pickled.
+        """
         name = get_measure_name(measure)
         if not all(isinstance(limit, Limit) for limit in measure.limits):
             raise UserError(f"the measure {name}: limits must be a list of faceloom.Limit")
         try:
-            code = (*hash_measure_files(measure), *filter(None, [hash_script_measure(measure)]))
+            code_hashes = (*hash_measure_files(measure), *filter(None, [hash_script_measure(measure)]))
             declaration = MeasureDeclaration(
                 name=name,
                 revision=str(measure.revision),
-                code=code,
+                code=code_hashes,
                 weights=tuple(measure.weight_hashes()),
                 statistics=measure.statistics,
                 text_columns=measure.text_columns,
                 vectors=measure._gives_vector,
-                # Our own labels would change the fingerprint of a run that has begun.
-                limits=tuple(each if code else replace(each, label="") for each in measure.limits),
-                thresholds={limit.setting: _threshold(measure, limit.setting) for limit in measure.limits},
+                # Drop the labels of Faceloom's own measures, which would change the fingerprint of a run that has
+                # already begun.
+                limits=tuple(limit if code_hashes else replace(limit, label="") for limit in measure.limits),
+                thresholds={limit.setting: _describe_threshold(measure, limit.setting) for limit in measure.limits},
             )
         except OSError as error:
             raise UserError(f"the measure {name} cannot read {error.filename}: {error.strerror}") from None
         except ValidationError as error:
-            raise UserError(f"the measure {name}: {_problem(error)}") from None
-        needs = measure.memory_gib, measure.window_s, measure.uses_gpu
-        return cls(declaration, SerialisedMeasure.from_measure(measure), tuple(measure.models), *needs)
+            raise UserError(f"the measure {name}: {_explain_validation_error(error)}") from None
+        memory_gib = measure.memory_gib
+        window_s = measure.window_s
+        uses_gpu = measure.uses_gpu
+        return cls(
+            declaration, SerialisedMeasure.from_measure(measure), tuple(measure.models), memory_gib, window_s, uses_gpu
+        )
 
     def with_versions(self, versions: WeightsConfig) -> "DeclaredMeasure":
-        """One of Faceloom's measures with these versions of its weights. Any other stays as it is."""
+        """Return one of Faceloom's own measures, declared again with these versions of its weights.
+
+        A user's measure, or one without code, is returned unchanged.
+        """
         if self.code is None or self.declaration.code:
             return self
         return DeclaredMeasure.from_measure(self.code.load_measure()._with_versions(versions))
 
     def fetch(self) -> None:
-        """Let it download here, so that the user sees the progress or the error before Ray starts."""
+        """Download the measure's files in this process, so that the user sees the progress or the error before Ray
+        starts.
+        """
         if self.code is not None:
             self.code.load_measure().fetch()
 
     def open(self, device: str) -> LoadedMeasure:
-        """Load it in a worker. Raises :class:`UserError` if that fails, or if this node has other code or weights."""
+        """Load the measure in a worker.
+
+        Raises:
+            UserError: If loading fails, or if this node's code or weights differ from the driver's.
+        """
         assert self.code is not None
-        declared = self.declaration
-        here = f"the measure {declared.name} on {socket.gethostname()}"
+        declaration = self.declaration
+        measure_label = f"the measure {declaration.name} on {socket.gethostname()}"
         try:
             measure = self.code.load_measure()
-            if not set(hash_measure_files(measure)) <= set(declared.code):
+            if not set(hash_measure_files(measure)) <= set(declaration.code):
                 raise UserError("its code differs from the driver's; install the same version on every node")
             measure.fetch()
-            if tuple(measure.weight_hashes()) != declared.weights:
+            if tuple(measure.weight_hashes()) != declaration.weights:
                 raise UserError("its weights differ from the driver's; copy the same files to every node")
             loaded = measure.load(device)
         except (Exception, SystemExit) as error:
-            told = message_of(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
+            message = message_of(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
             hint = "; install what it imports on every node" if isinstance(error, ImportError) else ""
-            if "'__main__'" in told:  # such as a function with functools.cache, which is pickled by its name
+            if "'__main__'" in message:  # For example, a function with functools.cache is pickled by its name.
                 hint = "; move the class and what it uses into a file of its own"
-            raise UserError(f"{here} cannot be loaded: {told}{hint}") from error
-        return LoadedMeasure(measure.using(loaded), declared.column_name(""))
+            raise UserError(f"{measure_label} cannot be loaded: {message}{hint}") from error
+        return LoadedMeasure(measure.using(loaded), declaration.column_name(""))
 
 
 def worker_device() -> str:
-    """``cuda`` in a Ray worker that has reserved a GPU, else ``cpu``."""
+    """Return ``cuda`` in a Ray worker that has reserved a GPU, and ``cpu`` otherwise."""
     ray = sys.modules.get("ray")
     return "cuda" if ray is not None and ray.is_initialized() and ray.get_gpu_ids() else "cpu"
 
 
-def _threshold(measure: Measure, setting: str) -> dict[str, Any]:
+def _describe_threshold(measure: Measure, setting: str) -> dict[str, Any]:
+    """Return the kind and bounds of a numeric setting, whose name may be dotted. The result is empty if there is no
+    such setting.
+    """
     *parents, name = setting.split(".")
     owner: Any = measure
     for parent in parents:
         owner = owner.get(parent) if isinstance(owner, Mapping) else getattr(owner, parent, None)
     field = type(owner).model_fields.get(name) if isinstance(owner, Section) else None
-    kind = {} if field is None else kind_of(field)
-    return kind if kind.get("kind") in ("number", "whole") else {}
+    description = {} if field is None else kind_of(field)
+    return description if description.get("kind") in ("number", "whole") else {}
 
 
-def _problem(error: ValidationError) -> str:
-    first = error.errors()[0]
-    if not first["loc"]:
-        return first["msg"].removeprefix("Value error, ")
-    if first["type"].startswith("string_") and first["type"] != "string_type":
-        return f"the name {first['input']!r} must be of a-z, 0-9 and _, begin with a letter, and have at most 64 characters"
-    if first["loc"][0] == "text_columns":
+def _explain_validation_error(error: ValidationError) -> str:
+    """Turn the first validation error of a :class:`MeasureDeclaration` into a message for the measure's author."""
+    first_error = error.errors()[0]
+    if not first_error["loc"]:
+        return first_error["msg"].removeprefix("Value error, ")
+    if first_error["type"].startswith("string_") and first_error["type"] != "string_type":
+        return (
+            f"the name {first_error['input']!r} must be of a-z, 0-9 and _, begin with a letter, "
+            "and have at most 64 characters"
+        )
+    if first_error["loc"][0] == "text_columns":
         return 'declare its text columns as: text_columns = {"name": "meaning"}'
     return 'declare its statistics as: statistics = {"name": ("unit", "meaning")}'
