@@ -1,1 +1,1 @@
-"""What the audio holds: speech, voices, sync and words."""
+"""Audio analysis: speech detection, speaker attribution, lip sync, acoustic quality and transcription."""

@@ -1,4 +1,9 @@
-"""Finds the voice of a shot: its track and channel, and the gain that it needs."""
+"""Find the file, audio track and channel that hold the voice in a shot (a part of a video without a cut), and the gain
+it needs.
+
+Speech is detected on both channels of each track. The likeliest track wins, among those that have nearly the most
+speech and are not much quieter than the loudest. An audio *frame* is 32 ms, the speech detector's resolution.
+"""
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -18,24 +23,36 @@ from faceloom.curation.footage.video import Probe
 from faceloom.weights.models import model_path
 
 VOICE_KEY = "voice.find"
+"""The config key that enables this search."""
 QUIET_DB = -40.0
+"""The default level, in dB of full scale, below which speech is amplified."""
 TARGET_SPEECH_DB = -23.0
-"""The RMS of speech in dB of full scale. In 28 talks, vlogs and broadcasts, it was between -32 and -13."""
+"""The RMS level, in dB of full scale, to which quiet speech is amplified. In 28 talks, vlogs and broadcasts, speech was
+between -32 and -13 dB.
+"""
 
-_HIGHEST_DB = -2.0  # for a peak; resampling and AAC overshoot
-_MOST_GAIN_DB = 40.0
-_FRAME = round(FRAME_S * SOUND_RATE)
-_PIECE = 512 * _FRAME  # samples that the detector hears at one level
-_LEAST_SPEECH_S = 0.5  # less may be the detector's mistake
-_LEAST_OWN_S = 0.25  # of speech that only the second channel has: a word
-_CROSSTALK = 10 ** (-12 / 10)  # of the power of the other channel
-_SHARED = 0.25  # of the speech must be on both channels, if they are to stay as they are
-_ALMOST = 0.6  # of the most speech on any track is enough for a likelier one
-_BLEED_DB = 15.0  # below the loudest speech on any track
+_MAX_PEAK_DB = -2.0
+"""The highest peak after amplification. It leaves headroom, because resampling and AAC overshoot."""
+_MAX_GAIN_DB = 40.0
+_FRAME_SAMPLES = round(FRAME_S * SOUND_RATE)
+_CHUNK_SAMPLES = 512 * _FRAME_SAMPLES
+"""The approximate length of the chunks that are amplified by one common gain for the speech detector."""
+_MIN_SPEECH_S = 0.5
+"""Less speech than this may be a mistake of the detector."""
+_MIN_EXCLUSIVE_SPEECH_S = 0.25
+"""How much speech a channel must have alone to count as a separate voice. This is about one word."""
+_CROSSTALK_POWER_RATIO = 10 ** (-12 / 10)
+"""Speech with less than this fraction of the other channel's power is crosstalk from that channel."""
+_MIN_STEREO_FRACTION = 0.25
+"""If at least this fraction of the speech is on both channels, they are ordinary stereo and stay unchanged."""
+_MIN_RELATIVE_SPEECH = 0.6
+"""A track is eligible if it has at least this fraction of the speech of the track that has the most."""
+_BLEED_DB = 15.0
+"""Speech that is more than this far below the loudest eligible track is treated as bleed from another microphone."""
 
 
 class VoiceConfig(Section):
-    """Where the voice is taken from, for measures, samples and exports alike."""
+    """The settings that choose where the voice is read from, for measures, samples and exports alike."""
 
     find: bool = False
     """Whether each shot is heard from the file, track and channel that have speech. Without this, ``audio_path`` of the
@@ -47,102 +64,132 @@ class VoiceConfig(Section):
 
 @dataclass(frozen=True, eq=False)
 class ChannelActivity:
-    """For the left and the right channel in N frames: whether there is speech, and the power; each ``[2, N]``."""
+    """The speech on the left and the right channel of a track, in N audio frames.
+
+    Attributes:
+        spoken: Whether there is speech, bool ``[2, N]``.
+        power: The mean square of the samples, ``[2, N]``.
+    """
 
     spoken: np.ndarray
     power: np.ndarray
 
     @classmethod
     def from_audio(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "ChannelActivity":
-        """Of audio in blocks float32 ``[1 or 2, n]`` at 16 kHz."""
-        spoken = [np.zeros((2, 0), bool)]
-        power = [np.zeros((2, 0))]
-        for piece in _pieces(blocks):
-            power.append(np.square(piece).reshape(2, -1, _FRAME).mean(axis=2))
-            if peak_amplitude(piece) <= SILENCE_AMPLITUDE:
-                spoken.append(np.zeros(power[-1].shape, bool))
+        """Detect the speech on each channel of audio that comes in blocks of float32 ``[1 or 2, n]`` at 16 kHz."""
+        speech_chunks = [np.zeros((2, 0), bool)]
+        power_chunks = [np.zeros((2, 0))]
+        for chunk in _iter_chunks(blocks):
+            power_chunks.append(np.square(chunk).reshape(2, -1, _FRAME_SAMPLES).mean(axis=2))
+            if peak_amplitude(chunk) <= SILENCE_AMPLITUDE:
+                speech_chunks.append(np.zeros(power_chunks[-1].shape, bool))
                 continue
-            # The detector misses quiet speech.
-            gain_db = np.clip(TARGET_SPEECH_DB - _db(power[-1].mean(axis=1).max()), 0, _MOST_GAIN_DB)
-            left, right = (piece * np.float32(10 ** (gain_db / 20))).clip(-1, 1)
-            alike = np.square(left - right).sum() <= 0.01 * np.square(left).sum()
-            found = [finder.probabilities([each[None]]) >= SPEECH for each in ([left] if alike else [left, right])]
-            spoken.append(np.stack([found[0], found[-1]]))
-        return cls(np.concatenate(spoken, axis=1), np.concatenate(power, axis=1))
+            # Amplify the chunk, because the detector misses quiet speech.
+            gain_db = np.clip(TARGET_SPEECH_DB - _power_to_db(power_chunks[-1].mean(axis=1).max()), 0, _MAX_GAIN_DB)
+            left, right = (chunk * np.float32(10 ** (gain_db / 20))).clip(-1, 1)
+            is_mono = np.square(left - right).sum() <= 0.01 * np.square(left).sum()
+            speech_masks = [
+                finder.probabilities([channel[None]]) >= SPEECH for channel in ([left] if is_mono else [left, right])
+            ]
+            speech_chunks.append(np.stack([speech_masks[0], speech_masks[-1]]))
+        return cls(np.concatenate(speech_chunks, axis=1), np.concatenate(power_chunks, axis=1))
 
     @property
     def speech_s(self) -> float:
-        """How long there is speech on any channel; 0 if that is too little to be sure."""
+        """How long there is speech on either channel; 0 if that is too short to be reliable."""
         seconds = float(self.spoken.any(axis=0).sum()) * FRAME_S
-        return seconds if seconds >= _LEAST_SPEECH_S else 0.0
+        return seconds if seconds >= _MIN_SPEECH_S else 0.0
 
     @property
     def level_db(self) -> float:
-        """The RMS of the speech on the louder channel, in dB of full scale. There must be speech."""
-        return _db((self.power * self.spoken).max(axis=0)[self.spoken.any(axis=0)].mean())
+        """The RMS of the speech on the louder channel, in dB of full scale. It is defined only if there is speech."""
+        return _power_to_db((self.power * self.spoken).max(axis=0)[self.spoken.any(axis=0)].mean())
 
     @property
     def channel(self) -> Channel | None:
-        """The one that has the voice alone, or ``both`` if each has its own. None for ordinary stereo."""
-        drowned = self.spoken[::-1] & (self.power < _CROSSTALK * self.power[::-1])
-        left, right = carried = self.spoken & ~drowned
-        if not self.speech_s or (left & right).sum() >= _SHARED * (left | right).sum():
+        """The channel that alone has the voice, or ``both`` if each has a voice of its own. None for ordinary stereo,
+        or without speech.
+        """
+        is_crosstalk = self.spoken[::-1] & (self.power < _CROSSTALK_POWER_RATIO * self.power[::-1])
+        left, right = has_voice = self.spoken & ~is_crosstalk
+        if not self.speech_s or (left & right).sum() >= _MIN_STEREO_FRACTION * (left | right).sum():
             return None
-        own_s = (carried & ~carried[::-1] & (self.power > self.power[::-1])).sum(axis=1) * FRAME_S
-        if own_s.min() >= _LEAST_OWN_S:
+        exclusive_s = (has_voice & ~has_voice[::-1] & (self.power > self.power[::-1])).sum(axis=1) * FRAME_S
+        if exclusive_s.min() >= _MIN_EXCLUSIVE_SPEECH_S:
             return "both"
         return "left" if left.sum() > right.sum() else "right"
 
 
 @cache
 def load_speech_finder(wanted_by: str) -> SpeechFinder:
-    """The detector, loaded once. Raises :class:`UserError` if this machine lacks it."""
+    """Load the speech detector, or return it from a cache. Raises :class:`UserError` if this machine lacks the model.
+
+    Args:
+        wanted_by: The setting that needs the detector, for the error message.
+    """
     return SpeechFinder(model_path(SPEECH_FILE, wanted_by))
 
 
 def find_voice(
     probed: Probe, start_s: float, duration_s: float, config: VoiceConfig, finder: SpeechFinder
 ) -> VoiceSource:
-    """How to hear this time of a source. Without speech, nothing is changed."""
+    """Return the file, track, channel and gain with which to read the voice in a time span of a video.
 
-    def blocks(hearing: VoiceSource, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
-        return iter_voice_blocks(probed, hearing, start_s, duration_s, rate)
+    If no speech is found, the audio of the likeliest file is read unchanged.
+    """
+
+    def read_blocks(source: VoiceSource, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
+        return iter_voice_blocks(probed, source, start_s, duration_s, rate)
 
     tracks = list_voice_sources(probed)
-    found = {}
-    for hearing in tracks:
-        with suppress(av.FFmpegError, ValueError):  # as when the sample's own audio is read
-            if (speech := ChannelActivity.from_audio(blocks(hearing), finder)).speech_s:
-                found[hearing] = speech
-    if not found:
+    activities = {}
+    for source in tracks:
+        with suppress(av.FFmpegError, ValueError):  # Skip a track that cannot be decoded.
+            if (activity := ChannelActivity.from_audio(read_blocks(source), finder)).speech_s:
+                activities[source] = activity
+    if not activities:
         return VoiceSource(from_file=bool(tracks) and tracks[0].from_file)
-    most_s = max(speech.speech_s for speech in found.values())
-    found = {hearing: speech for hearing, speech in found.items() if speech.speech_s >= _ALMOST * most_s}
-    loudest_db = max(speech.level_db for speech in found.values())
-    hearing, speech = next(each for each in found.items() if each[1].level_db >= loudest_db - _BLEED_DB)
-    hearing = replace(hearing, channel=speech.channel)
-    if config.quiet_db is None or speech.level_db >= config.quiet_db:
-        return hearing
-    room_db = _HIGHEST_DB - _db(max(map(peak_amplitude, blocks(hearing, AUDIO_RATE))) ** 2)
-    return replace(hearing, gain_db=round(max(0.0, min(TARGET_SPEECH_DB - speech.level_db, room_db, _MOST_GAIN_DB)), 1))
+
+    # The tracks are ordered by likelihood. Take the first whose speech is long enough and loud enough.
+    max_speech_s = max(activity.speech_s for activity in activities.values())
+    activities = {
+        source: activity
+        for source, activity in activities.items()
+        if activity.speech_s >= _MIN_RELATIVE_SPEECH * max_speech_s
+    }
+    loudest_db = max(activity.level_db for activity in activities.values())
+    source, activity = next(item for item in activities.items() if item[1].level_db >= loudest_db - _BLEED_DB)
+    source = replace(source, channel=activity.channel)
+
+    # Amplify quiet speech, as far as its peaks allow.
+    if config.quiet_db is None or activity.level_db >= config.quiet_db:
+        return source
+    headroom_db = _MAX_PEAK_DB - _power_to_db(max(map(peak_amplitude, read_blocks(source, AUDIO_RATE))) ** 2)
+    return replace(
+        source, gain_db=round(max(0.0, min(TARGET_SPEECH_DB - activity.level_db, headroom_db, _MAX_GAIN_DB)), 1)
+    )
 
 
-def _pieces(blocks: Iterable[np.ndarray]) -> Iterator[np.ndarray]:
-    """The audio in arrays ``[2, n]`` of whole frames, each about :data:`_PIECE` long."""
-    held: list[np.ndarray] = []
-    count = 0
+def _iter_chunks(blocks: Iterable[np.ndarray]) -> Iterator[np.ndarray]:
+    """Regroup blocks of audio into stereo chunks ``[2, n]`` of whole frames, each about :data:`_CHUNK_SAMPLES` long.
+
+    Mono is duplicated. The last chunk may be shorter, and an incomplete last frame is dropped.
+    """
+    pending_blocks: list[np.ndarray] = []
+    num_pending = 0
     for block in blocks:
-        held.append(block[[0, -1]])
-        count += block.shape[1]
-        if count >= _PIECE:
-            sound = np.concatenate(held, axis=1)
-            whole = count - count % _FRAME
-            yield sound[:, :whole]
-            held = [sound[:, whole:]]
-            count = count - whole
-    if count >= _FRAME:
-        yield np.concatenate(held, axis=1)[:, : count - count % _FRAME]
+        pending_blocks.append(block[[0, -1]])
+        num_pending += block.shape[1]
+        if num_pending >= _CHUNK_SAMPLES:
+            samples = np.concatenate(pending_blocks, axis=1)
+            chunk_length = num_pending - num_pending % _FRAME_SAMPLES
+            yield samples[:, :chunk_length]
+            pending_blocks = [samples[:, chunk_length:]]
+            num_pending = num_pending - chunk_length
+    if num_pending >= _FRAME_SAMPLES:
+        yield np.concatenate(pending_blocks, axis=1)[:, : num_pending - num_pending % _FRAME_SAMPLES]
 
 
-def _db(power: float) -> float:
+def _power_to_db(power: float) -> float:
+    """Convert a power to dB, with a floor of -200 dB."""
     return float(10 * np.log10(max(power, 1e-20)))

@@ -1,25 +1,35 @@
-"""What the ledger says of who speaks, and which clips have another voice than that of their person."""
+"""Interpret the results of the measure ``speaker``, which finds out who speaks in a window (a few seconds of one face).
+
+The results are columns of the *ledger*, the dataset's table of per-clip results. This module names these columns, and
+decides from them whether a window has another voice than that of its person.
+"""
 
 from collections.abc import Mapping
 from typing import Any
 
 SPEAKER_MEASURE = "speaker"
 TURNS_REVISION = 2
-"""Raise it if the same footage gives other turns. ``sound.own_turns`` depends on them too."""
+"""The version of the algorithm that finds who speaks when. Increase it if the same footage gives different results.
+``sound.own_turns`` depends on it too.
+"""
 LISTENING_COLUMN = "speaker_listening_s"
 OVERLAP_COLUMN = "speaker_overlap_s"
 MAX_LISTENING_S = MAX_OVERLAP_S = 0.7
-"""A window may have so much of another voice, such as a short "yes"."""
+"""How much of another voice is tolerated in a window, for example a short "yes"."""
 ROLE_COLUMN = "speaker_role"
 SPEAKING_COLUMN = "speaker_speaking_s"
 MAX_LISTENER_SPEECH_S = 0.3
-"""Somebody who only listens speaks for less time than this."""
+"""A person counts as only listening if they speak for less than this time."""
 LISTENING_REASON = "the person listens to another voice"
 OVERLAP_REASON = "two people speak at once"
 
 
 def describe_other_voice(columns: Mapping[str, Any]) -> str | None:
-    """Why the audio of a window with these ledger ``columns`` is not its person's alone. None if it is, or if unknown."""
+    """Return why a window's audio has another voice than its person's, or None if it has none or that is unknown.
+
+    Args:
+        columns: The window's values in the ledger, by column name.
+    """
     if (columns.get(OVERLAP_COLUMN) or 0) > MAX_OVERLAP_S:
         return OVERLAP_REASON
     if (columns.get(LISTENING_COLUMN) or 0) > MAX_LISTENING_S:
@@ -28,5 +38,7 @@ def describe_other_voice(columns: Mapping[str, Any]) -> str | None:
 
 
 def is_silent_or_listening(role: str | None, speaking_s: float | None) -> bool:
-    """Whether a person with these results of the measure is silent, or only listens."""
+    """Return whether a person is silent or only listens, given the results ``role`` and ``speaking_s`` of the measure
+    ``speaker``.
+    """
     return role in ("silent", "listening") and (speaking_s or 0) < MAX_LISTENER_SPEECH_S

@@ -1,4 +1,4 @@
-"""Spoken words with their times, and the form in which the ledger stores them."""
+"""Transcripts with word times, and their JSON form in the *ledger*, the dataset's table of per-clip results."""
 
 import json
 import math
@@ -9,22 +9,30 @@ from statistics import fmean
 from typing import NamedTuple
 
 TRANSCRIPT_MEASURE = "transcript"
-"""The name of the measure that finds the words."""
+"""The name of the measure (a plug-in that scores windows of a video) that transcribes speech."""
 LANGUAGE_COLUMN = "transcript_language"
 WORDS_COLUMN = "transcript_words"
 CONFIDENCE_COLUMN = "transcript_confidence"
 LEAST_CONFIDENCE = 0.85
-"""Words are quoted from this confidence on. ``bench.quotations`` measures how wrong they are below and above it."""
+"""The confidence from which a transcript is reliable enough to be quoted. ``bench.quotations`` measures the errors
+below and above it.
+"""
 MIN_MISSED_SPEECH_S = 1.0
-"""Of speech without a word; less may be a filler or a laugh, which Whisper leaves out."""
-_LONGEST_WORD_S = 1.5
-"""Where Whisper skips speech, it often stretches a word over it."""
+"""How much speech without words makes a transcript incomplete. Less may be a filler or a laugh, which Whisper leaves out.
+"""
+_MAX_WORD_S = 1.5
+"""The most speech that one word can account for. Where Whisper skips speech, it often stretches a word over it."""
 _SLACK_S = 0.25
-"""How far a span may reach beyond what was transcribed: less than most words last."""
+"""How far a span may reach beyond the transcribed audio and still count as complete. Most words last longer than this."""
 
 
 class TimedWord(NamedTuple):
-    """A word, on the clock of ``pts_s``. ``text`` has its punctuation, and begins with a space if one is written there."""
+    """A word with its start and end. In a :class:`Transcript`, these are on the time axis of the source's frame
+    timestamps.
+
+    Attributes:
+        text: The word with its punctuation. It begins with a space if one is written before it.
+    """
 
     text: str
     start_s: float
@@ -33,12 +41,17 @@ class TimedWord(NamedTuple):
 
 @dataclass(frozen=True)
 class Transcript:
-    """What is said in the span ``span_s`` of a source's audio.
+    """The words that are spoken in a time span of a source's audio.
 
-    ``language`` is Whisper's code, such as ``en``; empty if it is not known. ``complete`` is False if a part of the span
-    was not transcribed, so that words may be missing. ``missed`` are spans with speech that Whisper could not make out.
-    ``speech`` are the spans in which the speech detector hears some, and ``probabilities`` are those that Whisper gives the
-    words. Released versions stored neither; they are None then.
+    Attributes:
+        language: Whisper's language code, such as ``en``; empty if it is not known.
+        span_s: The start and end of the span.
+        complete: False if a part of the span was not transcribed, so that words may be missing.
+        missed: The spans with speech that Whisper could not make out.
+        speech: The spans in which the speech detector found speech. None for transcripts of released versions, which
+            did not store them.
+        probabilities: Whisper's probability of each word, or None if they are unknown. Released versions did not store
+            them.
     """
 
     language: str = ""
@@ -61,73 +74,92 @@ class Transcript:
 
     @property
     def covers_all_speech(self) -> bool:
-        """Whether the words account for the speech that is heard."""
-        spans = [word[1:] for word in self.words]
-        heard_s = _lengths_s(spans if self.speech is None else self.speech, self.span_s)
-        worded_s = (min(each, _LONGEST_WORD_S) for each in _lengths_s(spans, self.span_s))
-        return self.complete and sum(heard_s) - sum(worded_s) < MIN_MISSED_SPEECH_S
+        """Whether the transcript is complete, and its words account for all but less than a second of the detected
+        speech.
+        """
+        word_spans = [word[1:] for word in self.words]
+        speech_durations_s = _measure_overlaps_s(word_spans if self.speech is None else self.speech, self.span_s)
+        word_durations_s = (min(duration_s, _MAX_WORD_S) for duration_s in _measure_overlaps_s(word_spans, self.span_s))
+        return self.complete and sum(speech_durations_s) - sum(word_durations_s) < MIN_MISSED_SPEECH_S
 
     @property
     def reliable_text(self) -> str | None:
-        """The words if they can be relied on, and empty if it is known that nobody speaks. Else None."""
+        """The text if it can be relied on, an empty string if it is known that nobody speaks, and None otherwise."""
         if not self.words:
             return "" if self.complete and self.speech == () else None
-        sure = self.confidence is None or self.confidence >= LEAST_CONFIDENCE
-        return self.text if sure and self.covers_all_speech else None
+        is_confident = self.confidence is None or self.confidence >= LEAST_CONFIDENCE
+        return self.text if is_confident and self.covers_all_speech else None
 
     def between(self, start_s: float, end_s: float) -> "Transcript":
-        """The words of which at least half is heard from ``start_s`` to ``end_s``."""
-        inside = [start_s <= (word.start_s + word.end_s) / 2 < end_s for word in self.words]
-        covered = self.span_s[0] - _SLACK_S <= start_s and end_s <= self.span_s[1] + _SLACK_S
-        covered &= all(min(b, end_s) - max(a, start_s) <= _SLACK_S for a, b in self.missed)
-        if self.speech is None:  # then only a stretched word tells of skipped speech, and its middle may lie outside
-            stretched = (
-                word[1:] for word in self.words if word.end_s - word.start_s >= _LONGEST_WORD_S + MIN_MISSED_SPEECH_S
+        """Return the transcript of a time span, with the words whose middle lies in it.
+
+        The result is marked as incomplete if the span reaches too far into audio that was not transcribed, or into
+        missed speech.
+        """
+        is_inside = [start_s <= (word.start_s + word.end_s) / 2 < end_s for word in self.words]
+        is_covered = self.span_s[0] - _SLACK_S <= start_s and end_s <= self.span_s[1] + _SLACK_S
+        is_covered &= all(min(b, end_s) - max(a, start_s) <= _SLACK_S for a, b in self.missed)
+        if self.speech is None:
+            # Without the detector's spans, the only sign of skipped speech is a stretched word. Its middle may lie
+            # outside the span, so it must be checked before such words are dropped.
+            stretched_spans = (
+                word[1:] for word in self.words if word.end_s - word.start_s >= _MAX_WORD_S + MIN_MISSED_SPEECH_S
             )
-            covered &= sum(_lengths_s(stretched, (start_s, end_s))) < MIN_MISSED_SPEECH_S
+            is_covered &= sum(_measure_overlaps_s(stretched_spans, (start_s, end_s))) < MIN_MISSED_SPEECH_S
         return replace(
             self,
-            words=tuple(compress(self.words, inside)),
+            words=tuple(compress(self.words, is_inside)),
             span_s=(start_s, end_s),
-            complete=self.complete and covered,
+            complete=self.complete and is_covered,
             speech=self.speech and tuple((a, b) for a, b in self.speech if a < end_s and start_s < b),
-            probabilities=self.probabilities and tuple(compress(self.probabilities, inside)),
+            probabilities=self.probabilities and tuple(compress(self.probabilities, is_inside)),
         )
 
     def to_json(self) -> str:
-        """The value of the column ``transcript_words``. Times are rounded to milliseconds."""
-        words = [{"word": w.text, "start_s": round(w.start_s, 3), "end_s": round(w.end_s, 3)} for w in self.words]
+        """Return the JSON for the ledger column ``transcript_words``. Times are rounded to milliseconds."""
+        words = [
+            {"word": word.text, "start_s": round(word.start_s, 3), "end_s": round(word.end_s, 3)} for word in self.words
+        ]
         for word, probability in zip(words, self.probabilities or (), strict=False):
             word["probability"] = round(probability, 3)
-        stored: dict[str, object] = {
+        fields: dict[str, object] = {
             "start_s": round(self.span_s[0], 3),
             "end_s": round(self.span_s[1], 3),
             "words": words,
         }
         if self.missed:
-            stored["missed"] = [[round(a, 3), round(b, 3)] for a, b in self.missed]
+            fields["missed"] = [[round(a, 3), round(b, 3)] for a, b in self.missed]
         if self.speech is not None:
-            stored["speech"] = [[round(a, 3), round(b, 3)] for a, b in self.speech]
-        return json.dumps(stored, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+            fields["speech"] = [[round(a, 3), round(b, 3)] for a, b in self.speech]
+        return json.dumps(fields, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
 
     @classmethod
     def from_json(cls, language: str, text: str, confidence: float | None = None) -> "Transcript":
-        """The reverse of :meth:`to_json`. Raises ``ValueError`` if ``text`` has another form.
+        """Parse the JSON that :meth:`to_json` returns.
 
-        Words that were stored without a probability get the ``confidence`` of their window.
+        Args:
+            text: The JSON.
+            confidence: The confidence of the whole window, which is used for words that were stored without a
+                probability.
+
+        Raises:
+            ValueError: If the JSON does not have that form.
         """
         try:
-            stored = json.loads(text)
-            words = tuple(TimedWord(str(w["word"]), float(w["start_s"]), float(w["end_s"])) for w in stored["words"])
-            missed = tuple((float(a), float(b)) for a, b in stored.get("missed", ()))
-            speech = tuple((float(a), float(b)) for a, b in stored["speech"]) if "speech" in stored else None
-            given = [w.get("probability", confidence) for w in stored["words"]]
-            probabilities = None if None in given else tuple(map(float, given))
-            span_s = float(stored["start_s"]), float(stored["end_s"])
+            fields = json.loads(text)
+            words = tuple(
+                TimedWord(str(word["word"]), float(word["start_s"]), float(word["end_s"])) for word in fields["words"]
+            )
+            missed = tuple((float(a), float(b)) for a, b in fields.get("missed", ()))
+            speech = tuple((float(a), float(b)) for a, b in fields["speech"]) if "speech" in fields else None
+            stored_probabilities = [word.get("probability", confidence) for word in fields["words"]]
+            probabilities = None if None in stored_probabilities else tuple(map(float, stored_probabilities))
+            span_s = float(fields["start_s"]), float(fields["end_s"])
             return cls(language, words, span_s, missed=missed, speech=speech, probabilities=probabilities or None)
         except (KeyError, TypeError) as error:
             raise ValueError(f"{type(error).__name__}: {error}") from None
 
 
-def _lengths_s(spans: Iterable[tuple[float, float]], within_s: tuple[float, float]) -> list[float]:
+def _measure_overlaps_s(spans: Iterable[tuple[float, float]], within_s: tuple[float, float]) -> list[float]:
+    """Return for how many seconds each of ``spans`` overlaps the span ``within_s``."""
     return [max(0.0, min(end_s, within_s[1]) - max(start_s, within_s[0])) for start_s, end_s in spans]

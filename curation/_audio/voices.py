@@ -1,8 +1,16 @@
-"""Tells whose voice is heard at each moment, from the lips of everybody in the picture.
+"""Work out whose voice is heard at each moment, from the lips of everybody in the frame.
 
-Each person is in one of four states: the lips rest, they move without a voice, they make a second voice, or the main one.
-A hidden Markov model over all people weighs how the lips move, and how well they match the audio. So the best match wins,
-and a moment borrows evidence from its neighbours only until the turn changes.
+Each person is in one of four states: the lips rest, they move without a voice, they make a second voice, or they make
+the main voice. A hidden Markov model over the joint states of all people weighs two kinds of evidence: whether the lips
+move as in speech, and how well they match the audio. So the best match wins, and a moment borrows evidence from its
+neighbours only until the speaker changes.
+
+Terms used here:
+
+- A *step* is 20 ms, the resolution of the features. A *moment* is 10 steps, and gets one decision.
+- The *flutter* is the quick opening and closing of the lips: the distance of their gap from its running median.
+- The *match* is a local correlation of lips and audio. It averages 0 for another person's voice.
+- *Evidence* is a log-likelihood ratio, in nats or nats per second. *Costs* have the same units.
 """
 
 import itertools
@@ -23,207 +31,363 @@ from faceloom.curation._audio.lip_sync import (
 )
 from faceloom.curation._audio.sync_fit import speech_in_steps
 
-_STEPS = 10
-MOMENT_S = _STEPS / STEPS_PER_S
-"""The time for which one decision is made."""
+_STEPS_PER_MOMENT = 10
+MOMENT_S = _STEPS_PER_MOMENT / STEPS_PER_S
+"""The duration of a moment, the time for which one decision is made."""
 
+# A person's states: resting lips, moving lips without a voice, the second voice, and the main voice.
 _REST, _MOUTHING, _SECOND, _MAIN = range(4)
-_MOST_OTHERS = 3  # the states of all people multiply
-_DOUBT = 0.1  # the probability from which on two moving mouths count as two voices
-_ALIKE = 0.6  # the correlation from which on two mouths are pictures of one
-_GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
+_MAX_OTHER_PEOPLE = 3
+"""How many other people are modelled. The number of joint states grows exponentially with it."""
+_MIN_OVERLAP_PROBABILITY = 0.1
+"""The probability of two voices above which two moving mouths count as overlapping speech."""
+_MIN_SAME_PERSON_CORRELATION = 0.6
+"""The correlation above which two mouths count as images of the same person."""
+_MAX_FACE_DISTANCE_S = 0.3
+"""The lips are unknown at times that are further than this from a frame in which the face was found."""
 
-# The match is a local correlation of lips and audio. It averages 0 for another person's voice.
 _MAIN_MATCH = 1.0
+"""The expected match of the main speaker's lips."""
 _SECOND_MATCH = 0.55
-_MATCH_VARIANCE = 0.25  # assumed for its mean over a second
-_SLOW_STEPS = 45  # on each side, for the mean that is taken away first
-_LEAST_POWER = 0.1  # keeps noise from being scaled up
-_TALK_CM, _FAINT_CM = 0.016, 0.012  # the mean flutter of the lips in talk, and that below which they rest
-_MOST_CM = 0.07  # so that one quick grimace does not count as many syllables
-_WIDE_CM = 0.9  # by which the gap between the lips changes within a second of clear talk
-_SYLLABLE_STEPS = 9  # an opening of the lips that lasts longer is no flutter
-_FLUTTER_STEPS = 20  # on each side, for its mean
-_SHARP_PX, _NOISE_POWER = 64, 0.7  # the landmarks of a smaller face are noisy, so its lips must move further
-# All that follows is in nats, or nats per second.
-_MOTION, _MOST_MOTION = 6.0, (-10.0, 7.0)  # for each factor e in the flutter
-_FAINT = -2.0  # the most for lips that flutter, but do not open far
-_SECOND_COST, _UNSEEN_COST = 0.05, 3.0  # of a second voice, and of speech that comes from nobody in the picture
-_FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
-_CHANGES = np.array([[0, 3e-5, 0.05, 0.03], [2e-4, 0, 5e-4, 0.02], [0.05, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]])
-"""How likely a person goes from the state of a row to that of a column within a moment. Lips that
-begin to move as in talk nearly always make a sound."""
+"""The expected match of a second speaker's lips."""
+_MATCH_VARIANCE = 0.25
+"""The assumed variance of the mean match over one second."""
+_TREND_RADIUS_STEPS = 45
+"""The radius of the running mean that is subtracted from the features before they are matched."""
+_POWER_FLOOR = 0.1
+"""Added to the local power when features are normalised, so that noise is not scaled up."""
+_TALK_FLUTTER_CM = 0.016
+"""The mean flutter above which lips count as talking, provided that they also open far."""
+_FAINT_FLUTTER_CM = 0.012
+"""The mean flutter below which lips count as resting."""
+_MAX_FLUTTER_CM = 0.07
+"""The flutter is clipped to this value, so that one quick grimace does not count as many syllables."""
+_CLEAR_TALK_RANGE_CM = 0.9
+"""By how much the gap between the lips varies within a second of clear speech."""
+_SYLLABLE_STEPS = 9
+"""The radius of the running filter that separates the flutter. An opening of the lips that lasts longer is not flutter."""
+_FLUTTER_RADIUS_STEPS = 20
+"""The radius over which the flutter is averaged."""
+_MIN_PRECISE_FACE_PX = 64
+"""The landmarks of a face below this height are noisy, so its lips must move further to count."""
+_SMALL_FACE_EXPONENT = 0.7
+"""The exponent with which the lip motion of a smaller face is scaled down."""
+_EVIDENCE_PER_LOG_FLUTTER = 6.0
+"""The evidence for talking that each factor of e in the flutter adds."""
+_MOTION_EVIDENCE_RANGE = (-10.0, 7.0)
+"""The bounds of the evidence for talking. Unknown lips get the lower bound."""
+_MAX_FAINT_EVIDENCE = -2.0
+"""The highest evidence for talking that flutter alone can give, when the lips do not open far."""
+_SECOND_VOICE_COST = 0.05
+"""The cost of assuming a second voice."""
+_OFF_SCREEN_COST = 3.0
+"""The cost of assuming that speech comes from nobody in the frame."""
+_OUT_OF_SYNC_COST = 3.0
+"""The cost of a delay at which lips and audio are out of sync."""
+_SEPARATE_DELAY_COST = 2.0
+"""The cost of giving one person a different delay from the others."""
+_TRANSITION_PROBABILITIES = np.array(
+    [[0, 3e-5, 0.05, 0.03], [2e-4, 0, 5e-4, 0.02], [0.05, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]]
+)
+"""The probability that a person changes from the state of a row to that of a column within one moment. The diagonal is
+filled in later. Lips that begin to move as in speech nearly always make a sound.
+"""
 
 
 class LipTrack(NamedTuple):
-    """One person's ``shape[T, 3]`` from :func:`lip_shape` at ``times_s[T]``; NaN where the face is lost."""
+    """The lips of one person over time.
+
+    Attributes:
+        times_s: The time of each frame, ``[T]``.
+        shape: The result of ``lip_shape``, ``[T, 3]`` in cm, with the gap between the lips first; NaN where the face is
+            lost.
+    """
 
     times_s: np.ndarray
     shape: np.ndarray
     face_px: float = math.inf
-    """The usual height of the face, if it is known."""
+    """The typical height of the face; infinite if it is not known."""
 
 
 class VoiceStates(NamedTuple):
-    """What goes on in each moment, as one person sees it; bool ``[N]`` each. Where unsure, the last three are False."""
+    """What happens in each of N moments, from the point of view of one person.
+
+    Each field is bool ``[N]``. Where the model is unsure, ``speaking``, ``listening`` and ``overlap`` are all False.
+    """
 
     speech: np.ndarray
+    """The audio has speech."""
     moving: np.ndarray
-    """The person's lips move as in talk."""
+    """The person's lips move as in speech."""
     speaking: np.ndarray
+    """The person's voice is heard."""
     listening: np.ndarray
     """Another voice is heard, but not the person's. A voice off screen counts only while the person's lips rest."""
     overlap: np.ndarray
-    """The person speaks, and so does another one in the picture."""
+    """The person speaks, and so does somebody else in the frame."""
 
 
 def attribute_voices(
-    own: LipTrack,
-    others: Sequence[LipTrack],
-    sound: np.ndarray,
+    own_lips: LipTrack,
+    other_lips: Sequence[LipTrack],
+    audio: np.ndarray,
     probabilities: np.ndarray,
     start_s: float,
-    fit: LipSync,
+    lip_sync: LipSync,
 ) -> VoiceStates:
-    """The moments of ``sound[N]``, which is at 16 kHz and begins at ``start_s``. ``probabilities`` are those of speech."""
-    heard = _levelled(sound_features(sound) @ fit.sound)
-    steps = len(heard)
-    speech = _moments(speech_in_steps(probabilities, steps))
-    seen = [_evidence(lips, heard, start_s, fit) for lips in others if not _same_person(own, lips, start_s, steps)]
-    talkative = sorted(seen, key=lambda each: -np.maximum(each[0], 0) @ speech)[:_MOST_OTHERS]
-    motion, matches = map(np.stack, zip(_evidence(own, heard, start_s, fit), *talkative, strict=True))
-    match = matches[np.arange(len(matches)), _delays(motion, matches)]
+    """Classify each moment of some audio by whether a person speaks, listens, or speaks together with somebody else.
 
-    states, likely = _posterior(motion, match, speech)
-    voiced = states >= _SECOND
-    mine = voiced[:, 0]
-    theirs = voiced[:, 1:].any(axis=1)
-    moving = states != _REST
-    spoken = speech > 0.5
-    # The softer of two voices hardly matches its lips. So if two mouths move, a doubt is enough.
-    overlap = (likely @ (moving[:, 0] & moving[:, 1:].any(axis=1)) > 0.5) & (likely @ (mine & theirs) > _DOUBT)
-    listening = (likely @ (~mine & (theirs | ~moving[:, 0])) > 0.5) & ~overlap
-    return VoiceStates(spoken, motion[0] > 0, spoken & (likely @ mine > 0.5), spoken & listening, spoken & overlap)
+    Args:
+        own_lips: The lips of that person.
+        other_lips: The lips of the other people in the frame. Only the most talkative ones are modelled.
+        audio: Mono audio at 16 kHz, ``[N]``.
+        probabilities: The speech detector's output for this audio.
+        start_s: The time at which the audio begins, on the time axis of the lips.
+    """
+    audio_values = _normalise_locally(sound_features(audio) @ lip_sync.sound)
+    num_steps = len(audio_values)
+    speech_fraction = _average_per_moment(speech_in_steps(probabilities, num_steps))
+
+    # Collect the evidence for each person. The main person gets the index 0.
+    other_evidence = [
+        _compute_lip_evidence(lips, audio_values, start_s, lip_sync)
+        for lips in other_lips
+        if not _is_same_person(own_lips, lips, start_s, num_steps)
+    ]
+    most_talkative = sorted(other_evidence, key=lambda evidence: -np.maximum(evidence[0], 0) @ speech_fraction)[
+        :_MAX_OTHER_PEOPLE
+    ]
+    motion, matches = map(
+        np.stack, zip(_compute_lip_evidence(own_lips, audio_values, start_s, lip_sync), *most_talkative, strict=True)
+    )
+    match = matches[np.arange(len(matches)), _choose_delays(motion, matches)]
+
+    states, posterior = _compute_posterior(motion, match, speech_fraction)
+
+    # Describe each joint state with masks. Multiplying the posterior by a mask gives its probability in each moment.
+    has_voice = states >= _SECOND
+    has_own_voice = has_voice[:, 0]
+    has_other_voice = has_voice[:, 1:].any(axis=1)
+    is_moving = states != _REST
+    is_speech = speech_fraction > 0.5
+    # The softer of two voices hardly matches its lips. So if two mouths move, a low probability of two voices is
+    # enough.
+    is_overlap = (posterior @ (is_moving[:, 0] & is_moving[:, 1:].any(axis=1)) > 0.5) & (
+        posterior @ (has_own_voice & has_other_voice) > _MIN_OVERLAP_PROBABILITY
+    )
+    is_listening = (posterior @ (~has_own_voice & (has_other_voice | ~is_moving[:, 0])) > 0.5) & ~is_overlap
+    return VoiceStates(
+        is_speech,
+        motion[0] > 0,
+        is_speech & (posterior @ has_own_voice > 0.5),
+        is_speech & is_listening,
+        is_speech & is_overlap,
+    )
 
 
-def _same_person(one: LipTrack, other: LipTrack, start_s: float, steps: int) -> bool:
-    """Whether the lips move alike in these ``steps``, as do those of a speaker and of the screen behind the stage."""
-    at_s = start_s + np.arange(steps) / STEPS_PER_S
-    quick = []
-    for lips in (one, other):
-        found = np.isfinite(lips.shape[:, 0])
-        if not found.any():
+def _is_same_person(first_lips: LipTrack, second_lips: LipTrack, start_s: float, num_steps: int) -> bool:
+    """Return whether two mouths move alike in ``num_steps`` steps from ``start_s``, as a speaker and a screen behind
+    the stage do.
+    """
+    step_times_s = start_s + np.arange(num_steps) / STEPS_PER_S
+    quick_motions = []
+    for lips in (first_lips, second_lips):
+        has_face = np.isfinite(lips.shape[:, 0])
+        if not has_face.any():
             return False
-        gap = np.interp(at_s, lips.times_s[found], lips.shape[found, 0])
-        quick.append(np.clip(gap - _around(gap, _SYLLABLE_STEPS).mean(axis=-1), -2 * _MOST_CM, 2 * _MOST_CM))
-    # A short movement is too often alike by chance.
-    if min(np.sum(np.abs(each) > _MOST_CM) for each in quick) < STEPS_PER_S:
+        gap = np.interp(step_times_s, lips.times_s[has_face], lips.shape[has_face, 0])
+        quick_motions.append(
+            np.clip(
+                gap - _get_neighbourhoods(gap, _SYLLABLE_STEPS).mean(axis=-1), -2 * _MAX_FLUTTER_CM, 2 * _MAX_FLUTTER_CM
+            )
+        )
+    # Require a second of clear motion, because short movements are too often alike by chance.
+    if min(np.sum(np.abs(motion) > _MAX_FLUTTER_CM) for motion in quick_motions) < STEPS_PER_S:
         return False
-    shared = np.correlate(np.pad(quick[0], STEPS_PER_S // 2), quick[1]).max()  # a screen may be late
-    return bool(shared > _ALIKE * np.linalg.norm(quick[0]) * np.linalg.norm(quick[1]))
+    # Allow a shift of up to half a second, because a screen may lag.
+    max_correlation = np.correlate(np.pad(quick_motions[0], STEPS_PER_S // 2), quick_motions[1]).max()
+    return bool(
+        max_correlation
+        > _MIN_SAME_PERSON_CORRELATION * np.linalg.norm(quick_motions[0]) * np.linalg.norm(quick_motions[1])
+    )
 
 
-def _evidence(lips: LipTrack, heard: np.ndarray, start_s: float, fit: LipSync) -> tuple[np.ndarray, np.ndarray]:
-    """For each moment, the evidence ``[N]`` that the lips move as in talk, and their match at each delay, ``[D, N]``."""
-    steps = len(heard)
-    at_s = start_s + np.arange(steps) / STEPS_PER_S
-    near = (at_s[0] - _GAP_S <= lips.times_s) & (lips.times_s <= at_s[-1] + _GAP_S)
-    near &= np.isfinite(lips.shape).all(axis=1)
-    times_s = lips.times_s[near]
-    shape = lips.shape[near]
+def _compute_lip_evidence(
+    lips: LipTrack, audio_values: np.ndarray, start_s: float, lip_sync: LipSync
+) -> tuple[np.ndarray, np.ndarray]:
+    """Compute the evidence that one person speaks, for each of N moments.
+
+    Args:
+        audio_values: The projected and normalised audio features, ``[steps, K]``.
+        start_s: The time of the first step.
+
+    Returns:
+        The evidence that the lips move as in speech, ``[N]``, and their match with the audio at each delay, ``[D, N]``.
+    """
+    num_steps = len(audio_values)
+    step_times_s = start_s + np.arange(num_steps) / STEPS_PER_S
+    is_usable = (step_times_s[0] - _MAX_FACE_DISTANCE_S <= lips.times_s) & (
+        lips.times_s <= step_times_s[-1] + _MAX_FACE_DISTANCE_S
+    )
+    is_usable &= np.isfinite(lips.shape).all(axis=1)
+    times_s = lips.times_s[is_usable]
+    shape = lips.shape[is_usable]
     if not len(times_s):
-        rests = _moments(np.full(steps, _MOST_MOTION[0]))
-        return rests, np.zeros((2 * MOST_STEPS + 1, len(rests)))
-    known = np.searchsorted(times_s, at_s + _GAP_S) > np.searchsorted(times_s, at_s - _GAP_S)
-    motion = np.where(known, _motion(np.interp(at_s, times_s, shape[:, 0]), lips.face_px), _MOST_MOTION[0])
+        rest_evidence = _average_per_moment(np.full(num_steps, _MOTION_EVIDENCE_RANGE[0]))
+        return rest_evidence, np.zeros((2 * MOST_STEPS + 1, len(rest_evidence)))
 
-    r = fit.correlations
-    moved = _levelled(lip_features(shape, times_s, start_s, steps) @ fit.lips) * known[:, None] * (r / (1 - r**2))
-    moved = np.pad(moved, ((MOST_STEPS, MOST_STEPS), (0, 0)))
-    matches = [(moved[first : first + steps] * heard).sum(axis=1) for first in range(2 * MOST_STEPS + 1)]
-    return _moments(motion), _moments(np.stack(matches))
+    is_known = np.searchsorted(times_s, step_times_s + _MAX_FACE_DISTANCE_S) > np.searchsorted(
+        times_s, step_times_s - _MAX_FACE_DISTANCE_S
+    )
+    motion = np.where(
+        is_known,
+        _compute_motion_evidence(np.interp(step_times_s, times_s, shape[:, 0]), lips.face_px),
+        _MOTION_EVIDENCE_RANGE[0],
+    )
 
-
-def _motion(gap: np.ndarray, face_px: float) -> np.ndarray:
-    """The evidence in each step that lips with this ``gap[steps]`` move as in talk."""
-    gap = gap * min(1.0, face_px / _SHARP_PX) ** _NOISE_POWER
-    # In talk the lips open and close several times a second. A running median follows a smile or a yawn, but not that.
-    flutter = np.minimum(np.abs(gap - np.median(_around(gap, _SYLLABLE_STEPS), axis=-1)), _MOST_CM)
-    flutter = _around(flutter, _FLUTTER_STEPS).mean(axis=-1) + 1e-9
-    # The landmarks of parted lips flutter by themselves, but do not go far. Neither do the lips of somebody who mumbles,
-    # so a flutter alone leaves the decision to the match.
-    far = np.minimum(np.ptp(_around(gap, STEPS_PER_S // 2), axis=-1) / _WIDE_CM, 1) ** 2 + 1e-9
-    clear = _MOTION * np.log(flutter * far / _TALK_CM)
-    faint = np.minimum(_MOTION * np.log(flutter / _FAINT_CM), _FAINT)
-    return np.asarray(np.clip(np.maximum(clear, faint), *_MOST_MOTION))
-
-
-def _delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:
-    """Which delay of ``matches[P, D, N]`` each person has. It is the same for all, unless a person clearly has another."""
-    evidence = _for_voice(matches, _MAIN_MATCH) * (motion > 0)[:, None] * MOMENT_S
-    # Only a person's own turns tell the delay, so other stretches must not count against it.
-    support = np.maximum(_around(evidence, round(1.5 / MOMENT_S)).mean(axis=-1), 0).sum(axis=-1)
-    far = _FAR_COST * (np.abs(np.arange(-MOST_STEPS, MOST_STEPS + 1)) * 1000 / STEPS_PER_S > IN_SYNC_MS)
-    common = (support.sum(axis=0) - far).argmax()
-    return np.asarray((support - (far + _OWN_DELAY_COST) * (np.arange(len(far)) != common)).argmax(axis=1))
+    # Correlate the projected lips with the audio at each delay, and give more weight to the more strongly correlated
+    # pairs.
+    r = lip_sync.correlations
+    lip_values = (
+        _normalise_locally(lip_features(shape, times_s, start_s, num_steps) @ lip_sync.lips)
+        * is_known[:, None]
+        * (r / (1 - r**2))
+    )
+    lip_values = np.pad(lip_values, ((MOST_STEPS, MOST_STEPS), (0, 0)))
+    matches = [
+        (lip_values[shift : shift + num_steps] * audio_values).sum(axis=1) for shift in range(2 * MOST_STEPS + 1)
+    ]
+    return _average_per_moment(motion), _average_per_moment(np.stack(matches))
 
 
-def _posterior(motion: np.ndarray, match: np.ndarray, speech: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """The joint states ``[S, P]``, and how likely each is in each moment, ``[N, S]``. The first two are ``[P, N]``."""
-    people, moments = motion.shape
-    states = np.array(list(itertools.product(range(4), repeat=people)))
-    mains, seconds = ((states == state).sum(axis=1) for state in (_MAIN, _SECOND))
-    possible = (mains == 1) | (mains + seconds == 0)
-    states, unseen = states[possible], mains[possible] == 0
-    changes = _CHANGES + np.diag(1 - _CHANGES.sum(axis=1))
-    changes = reduce(np.kron, [changes] * people)[np.ix_(possible, possible)]
+def _compute_motion_evidence(gap_cm: np.ndarray, face_px: float) -> np.ndarray:
+    """Return the evidence in each step that the lips move as in speech, from the gap between them, ``[steps]``.
 
-    talks = np.where(motion > 0, motion, motion * speech)  # in a pause, the lips of a speaker may rest too
-    each = np.stack(
+    Args:
+        face_px: The height of the face. The motion of a small face counts less.
+    """
+    gap_cm = gap_cm * min(1.0, face_px / _MIN_PRECISE_FACE_PX) ** _SMALL_FACE_EXPONENT
+    # In speech, the lips open and close several times a second. A running median follows a smile or a yawn, but not
+    # such quick motion.
+    flutter = np.minimum(
+        np.abs(gap_cm - np.median(_get_neighbourhoods(gap_cm, _SYLLABLE_STEPS), axis=-1)), _MAX_FLUTTER_CM
+    )
+    flutter = _get_neighbourhoods(flutter, _FLUTTER_RADIUS_STEPS).mean(axis=-1) + 1e-9
+    # The landmarks of parted lips jitter by themselves, but do not move far. Neither do the lips of somebody who
+    # mumbles. So flutter without a wide range leaves the decision to the match with the audio.
+    range_factor = (
+        np.minimum(np.ptp(_get_neighbourhoods(gap_cm, STEPS_PER_S // 2), axis=-1) / _CLEAR_TALK_RANGE_CM, 1) ** 2 + 1e-9
+    )
+    clear_evidence = _EVIDENCE_PER_LOG_FLUTTER * np.log(flutter * range_factor / _TALK_FLUTTER_CM)
+    faint_evidence = np.minimum(_EVIDENCE_PER_LOG_FLUTTER * np.log(flutter / _FAINT_FLUTTER_CM), _MAX_FAINT_EVIDENCE)
+    return np.asarray(np.clip(np.maximum(clear_evidence, faint_evidence), *_MOTION_EVIDENCE_RANGE))
+
+
+def _choose_delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:
+    """Return the index of each person's delay between lips and audio, ``[P]``. All share one, unless a person clearly
+    has another.
+
+    Args:
+        motion: The evidence that the lips move as in speech, ``[P, N]``.
+        matches: The match at each delay, ``[P, D, N]``.
+    """
+    evidence = _compute_match_evidence(matches, _MAIN_MATCH) * (motion > 0)[:, None] * MOMENT_S
+    # Only the times when a person speaks reveal their delay. Clip the local evidence at 0, so that other times do not
+    # count against it.
+    support = np.maximum(_get_neighbourhoods(evidence, round(1.5 / MOMENT_S)).mean(axis=-1), 0).sum(axis=-1)
+    delay_costs = _OUT_OF_SYNC_COST * (np.abs(np.arange(-MOST_STEPS, MOST_STEPS + 1)) * 1000 / STEPS_PER_S > IN_SYNC_MS)
+    common_delay = (support.sum(axis=0) - delay_costs).argmax()
+    return np.asarray(
+        (support - (delay_costs + _SEPARATE_DELAY_COST) * (np.arange(len(delay_costs)) != common_delay)).argmax(axis=1)
+    )
+
+
+def _compute_posterior(
+    motion: np.ndarray, match: np.ndarray, speech_fraction: np.ndarray
+) -> tuple[np.ndarray, np.ndarray]:
+    """Run the forward-backward algorithm over the joint states of P people in N moments.
+
+    Args:
+        motion: The evidence that each person's lips move as in speech, ``[P, N]``.
+        match: The match of each person's lips with the audio, ``[P, N]``.
+        speech_fraction: The fraction of each moment that has speech, ``[N]``.
+
+    Returns:
+        Each person's state in each of the S joint states, ``[S, P]``, and the probability of each joint state in each
+        moment, ``[N, S]``.
+    """
+    num_people, num_moments = motion.shape
+    states = np.array(list(itertools.product(range(4), repeat=num_people)))
+    num_main_voices, num_second_voices = ((states == state).sum(axis=1) for state in (_MAIN, _SECOND))
+
+    # Keep the joint states that have exactly one main voice, or no voice at all.
+    is_possible = (num_main_voices == 1) | (num_main_voices + num_second_voices == 0)
+    states = states[is_possible]
+    has_no_speaker = num_main_voices[is_possible] == 0
+    transitions = _TRANSITION_PROBABILITIES + np.diag(1 - _TRANSITION_PROBABILITIES.sum(axis=1))
+    transitions = reduce(np.kron, [transitions] * num_people)[np.ix_(is_possible, is_possible)]
+
+    # Compute the evidence for each state. Resting lips do not count against a speaker during a pause.
+    talk_evidence = np.where(motion > 0, motion, motion * speech_fraction)
+    state_evidence = np.stack(
         [
             np.zeros_like(motion),
-            talks,
-            talks + _for_voice(match, _SECOND_MATCH) - _SECOND_COST,
-            talks + _for_voice(match, _MAIN_MATCH),
+            talk_evidence,
+            talk_evidence + _compute_match_evidence(match, _SECOND_MATCH) - _SECOND_VOICE_COST,
+            talk_evidence + _compute_match_evidence(match, _MAIN_MATCH),
         ]
     )
-    evidence = each[states, np.arange(people)].sum(axis=1).T - _UNSEEN_COST * speech[:, None] * unseen
-    fits = np.exp((evidence - evidence.max(axis=1, keepdims=True)) * MOMENT_S)
+    evidence = (
+        state_evidence[states, np.arange(num_people)].sum(axis=1).T
+        - _OFF_SCREEN_COST * speech_fraction[:, None] * has_no_speaker
+    )
+    likelihoods = np.exp((evidence - evidence.max(axis=1, keepdims=True)) * MOMENT_S)
 
-    likely = np.empty_like(fits)
-    before = np.where(states == _MOUTHING, 0.2, 1.0).prod(axis=1)
-    for moment in range(moments):
-        now = before * fits[moment]
-        likely[moment] = now / now.sum()
-        before = likely[moment] @ changes
-    after = np.ones(len(states))
-    for moment in reversed(range(moments)):
-        likely[moment] *= after
-        after = changes @ (after * fits[moment])
-        after /= after.sum()
-    return states, likely / likely.sum(axis=1, keepdims=True)
+    # The forward pass.
+    posterior = np.empty_like(likelihoods)
+    prior = np.where(states == _MOUTHING, 0.2, 1.0).prod(axis=1)
+    for moment in range(num_moments):
+        forward = prior * likelihoods[moment]
+        posterior[moment] = forward / forward.sum()
+        prior = posterior[moment] @ transitions
 
-
-def _for_voice(match: np.ndarray, usual: float) -> np.ndarray:
-    """The evidence that a ``match`` comes from a voice whose match is ``usual``, and not from chance."""
-    return np.asarray((match - usual / 2) * usual / _MATCH_VARIANCE)
-
-
-def _levelled(values: np.ndarray) -> np.ndarray:
-    """``values[steps, K]`` at the same level in each second, so that a soft talker counts as much as a loud one."""
-    # What lasts longer than some words belongs to the person, or to the turn.
-    values = values - _around(values.T, _SLOW_STEPS).mean(axis=-1).T
-    power = _around((values**2).mean(axis=1), STEPS_PER_S // 2).mean(axis=-1)
-    return np.asarray(np.clip(values / np.sqrt(power + _LEAST_POWER)[:, None], -2, 2))
+    # The backward pass.
+    backward = np.ones(len(states))
+    for moment in reversed(range(num_moments)):
+        posterior[moment] *= backward
+        backward = transitions @ (backward * likelihoods[moment])
+        backward /= backward.sum()
+    return states, posterior / posterior.sum(axis=1, keepdims=True)
 
 
-def _around(values: np.ndarray, reach: int) -> np.ndarray:
-    """Each entry of the last axis with ``reach`` neighbours on both sides, on a new last axis."""
-    padded = np.pad(values, [*[(0, 0)] * (values.ndim - 1), (reach, reach)], mode="symmetric")
-    return np.lib.stride_tricks.sliding_window_view(padded, 2 * reach + 1, axis=-1)
+def _compute_match_evidence(match: np.ndarray, expected_match: float) -> np.ndarray:
+    """Return the evidence that ``match`` comes from a voice with the mean ``expected_match``, rather than from chance
+    with the mean 0.
+    """
+    return np.asarray((match - expected_match / 2) * expected_match / _MATCH_VARIANCE)
 
 
-def _moments(values: np.ndarray) -> np.ndarray:
-    """The mean of each moment, from steps on the last axis."""
-    firsts = np.arange(0, values.shape[-1], _STEPS)
-    return np.asarray(np.add.reduceat(values.astype(float), firsts, axis=-1) / np.diff([*firsts, values.shape[-1]]))
+def _normalise_locally(values: np.ndarray) -> np.ndarray:
+    """Remove the slow trend from ``values[steps, K]`` and normalise their power in each second, so that soft speech
+    counts as much as loud speech.
+    """
+    # Whatever lasts longer than a few words is a property of the person or of their turn, so subtract it.
+    values = values - _get_neighbourhoods(values.T, _TREND_RADIUS_STEPS).mean(axis=-1).T
+    power = _get_neighbourhoods((values**2).mean(axis=1), STEPS_PER_S // 2).mean(axis=-1)
+    return np.asarray(np.clip(values / np.sqrt(power + _POWER_FLOOR)[:, None], -2, 2))
+
+
+def _get_neighbourhoods(values: np.ndarray, radius: int) -> np.ndarray:
+    """Return each entry of the last axis with ``radius`` neighbours on both sides, along a new last axis. The ends are
+    mirrored.
+    """
+    padded = np.pad(values, [*[(0, 0)] * (values.ndim - 1), (radius, radius)], mode="symmetric")
+    return np.lib.stride_tricks.sliding_window_view(padded, 2 * radius + 1, axis=-1)
+
+
+def _average_per_moment(values: np.ndarray) -> np.ndarray:
+    """Average the steps on the last axis over each moment. The last moment may have fewer steps."""
+    first_steps = np.arange(0, values.shape[-1], _STEPS_PER_MOMENT)
+    return np.asarray(
+        np.add.reduceat(values.astype(float), first_steps, axis=-1) / np.diff([*first_steps, values.shape[-1]])
+    )

@@ -1,7 +1,10 @@
-"""Whisper on up to 30 s of speech: the language, the most likely words, and when each is spoken.
+"""Run Whisper on up to 30 s of speech to get the language, the most likely words, and the time of each word.
 
-The search is done here, not by transformers' ``generate``. That one gives times only with its slow attention, keeps the
-attention of all heads, and lets a loop run to the last token.
+Greedy decoding is implemented here rather than with ``generate`` of transformers. That method gives word times only
+with its slow attention, keeps the attention of all heads, and lets a repetition loop run until the last token.
+
+Word times come from the cross-attention of the model's alignment heads. A *step* is one position of the encoder's
+output, 20 ms.
 """
 
 import inspect
@@ -22,25 +25,42 @@ from faceloom.errors import UserError
 from faceloom.host.device import repeatable_inference, torch_device
 
 MODEL_KEY = "measures.transcript.model"
+"""The setting that selects the model. Error messages begin with it."""
 CHINESE_SCRIPT_PROMPTS = {"zh-Hans": "以下是普通话的句子。", "zh-Hant": "以下是普通話的句子。"}
-"""Whisper has one code for both scripts of Chinese. It goes on in the script of the text that seems to come before."""
+"""A prompt for each script of Chinese. Whisper has one language code for both, and continues in the script of the
+preceding text.
+"""
 
-_STEP_S = 0.02  # of the encoder's output
-_TOKENS_PER_S = 25  # more than any language needs; Indian scripts take several tokens per letter
-_LEAST_LOG_PROBABILITY, _NO_SPEECH = -1.0, 0.6  # Whisper's own thresholds
-_LOOP_TOKENS = 24
-_LOOP_TIMES = 3
-_SMOOTHED = 7  # steps
-_CLOSING = re.compile(r"\s*[?!:;.,…%‰°»›”)\]؟،।]")
-_CURRENCY = re.compile(r"\s*[$£¥\u20a0-\u20bf]")
-_WITHOUT_SPACES = frozenset({"zh", "yue", "ja", "th", "lo", "my", "km", "bo"})
+_STEP_S = 0.02
+"""The time between two positions of the encoder's output."""
+_MAX_TOKENS_PER_S = 25
+"""The limit on decoded tokens, which is more than any language needs. Indian scripts take several tokens per letter."""
+_MIN_LOG_PROBABILITY = -1.0
+"""The mean log-probability of the tokens below which a transcript is discarded. This is Whisper's own threshold."""
+_NO_SPEECH_THRESHOLD = 0.6
+"""The probability of the no-speech token above which a discarded transcript counts as non-speech. This is Whisper's own
+threshold.
+"""
+_MIN_LOOP_TOKENS = 24
+"""How many tokens the repetitions of a phrase must fill to count as a loop."""
+_MIN_LOOP_REPEATS = 3
+"""How many times in a row a phrase must occur to count as a loop."""
+_MEDIAN_FILTER_STEPS = 7
+"""The width of the median filter that smooths the attention."""
+_CLOSING_SIGN = re.compile(r"\s*[?!:;.,…%‰°»›”)\]؟،।]")
+"""Matches punctuation and units that belong to the word before them, even after a space."""
+_CURRENCY_SIGN = re.compile(r"\s*[$£¥\u20a0-\u20bf]")
+_LANGUAGES_WITHOUT_SPACES = frozenset({"zh", "yue", "ja", "th", "lo", "my", "km", "bo"})
 
 
 @dataclass(frozen=True)
 class WhisperResult:
-    """The words of a piece of audio, on its own clock, and the probability that Whisper gives each.
+    """Whisper's transcript of one chunk of audio.
 
-    There are none if Whisper is not sure enough. ``no_speech`` says that it takes the audio for something else than speech.
+    Attributes:
+        words: The words, with times from the beginning of the chunk. There are none if Whisper is not confident enough.
+        probabilities: The probability of each word.
+        no_speech: Whether there are no words and Whisper takes the audio for something other than speech.
     """
 
     language: str
@@ -50,15 +70,22 @@ class WhisperResult:
 
 
 class Whisper:
-    """The model in ``folder``. Raises :class:`UserError` if that is no whole Whisper model."""
+    """A Whisper model with its tokenizer. The constructor raises :class:`UserError` if any weights are missing.
+
+    Args:
+        folder: The model's folder, in the format of transformers.
+        device: ``cuda`` for the GPU. Any other value selects the CPU.
+        keep_signs: Whether a sign after a space, as in ``50 %``, stays with the word before it.
+    """
 
     def __init__(self, folder: Path, device: str, *, keep_signs: bool = True) -> None:
         import torch
         from transformers import WhisperFeatureExtractor, WhisperForConditionalGeneration
 
-        torch.set_num_threads(1)  # workers run in parallel, and the last bits of the output may depend on it
+        # Use one thread, because workers run in parallel, and the last bits of the output may depend on the thread count.
+        torch.set_num_threads(1)
         self._device = torch_device("cuda" if device == "cuda" else "cpu", "the device of the measure transcript")
-        model, report = WhisperForConditionalGeneration.from_pretrained(
+        model, loading_info = WhisperForConditionalGeneration.from_pretrained(
             folder,
             dtype=torch.float32,
             local_files_only=True,
@@ -66,116 +93,168 @@ class Whisper:
             use_kernels=False,  # newer versions would fetch them from the hub, which a worker may not reach
             output_loading_info=True,
         )
-        if absent := sorted(report["missing_keys"]):
-            raise UserError(f"{MODEL_KEY}: {folder} lacks {absent[0]}; give a whole Whisper model")
+        if missing_keys := sorted(loading_info["missing_keys"]):
+            raise UserError(f"{MODEL_KEY}: {folder} lacks {missing_keys[0]}; give a whole Whisper model")
         self._model: Any = torch.nn.Module.to(model, self._device)
-        self._features = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
+        self._feature_extractor = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
         self._tokenizer = whisper_folder.load_tokenizer(folder)
         self._languages = whisper_folder.read_language_tokens(folder)
         settings = whisper_folder.read_generation_config(folder)
         self._keep_signs = keep_signs
-        self._end = self._token("endoftext")
-        self._suppressed = [token for token in settings.get("suppress_tokens") or () if token < self._end]
-        layers = model.config.decoder_layers
-        heads = model.config.decoder_attention_heads
-        upper_half = [(layer, head) for layer in range(layers // 2, layers) for head in range(heads)]
-        # A distilled model may still list the heads of its teacher.
-        listed = [(layer, head) for layer, head in settings.get("alignment_heads") or ()]
-        self._heads = listed if listed and all(layer < layers for layer, _ in listed) else upper_half
+        self._end_token = self._get_special_token("endoftext")
+        self._suppressed_tokens = [token for token in settings.get("suppress_tokens") or () if token < self._end_token]
+        num_layers = model.config.decoder_layers
+        num_heads = model.config.decoder_attention_heads
+        upper_half_heads = [(layer, head) for layer in range(num_layers // 2, num_layers) for head in range(num_heads)]
+        # Fall back on all heads in the upper half of the decoder if no valid alignment heads are listed. A distilled
+        # model may still list the heads of its teacher.
+        listed_heads = [(layer, head) for layer, head in settings.get("alignment_heads") or ()]
+        self._alignment_heads = (
+            listed_heads if listed_heads and all(layer < num_layers for layer, _ in listed_heads) else upper_half_heads
+        )
 
     def __call__(self, audio: np.ndarray, language: str | None = None) -> WhisperResult:
-        """What is said in ``audio``, float32 ``[N]`` at 16 kHz. Without ``language``, that is detected.
+        """Transcribe ``audio``, float32 ``[N]`` at 16 kHz.
 
-        ``language`` is Whisper's code, or one of :data:`CHINESE_SCRIPT_PROMPTS`.
+        Args:
+            language: Whisper's language code, a key of :data:`CHINESE_SCRIPT_PROMPTS`, or None to detect the language.
         """
-        before: list[int] = []
-        if primer := CHINESE_SCRIPT_PROMPTS.get(language or ""):
-            before = [self._token("startofprev"), *self._tokenizer.encode(f" {primer}", add_special_tokens=False).ids]
+        prompt_tokens: list[int] = []
+        if script_prompt := CHINESE_SCRIPT_PROMPTS.get(language or ""):
+            prompt_tokens = [
+                self._get_special_token("startofprev"),
+                *self._tokenizer.encode(f" {script_prompt}", add_special_tokens=False).ids,
+            ]
             language = "zh"
         seconds = len(audio) / SOUND_RATE
-        features = self._features(audio, sampling_rate=SOUND_RATE, return_tensors="pt").input_features
+        features = self._feature_extractor(audio, sampling_rate=SOUND_RATE, return_tensors="pt").input_features
         with repeatable_inference(), ExitStack() as hooks:
-            decoding = _WhisperDecoder(self._model, features.to(self._device), self._heads, hooks)
-            first = decoding.next([*before, self._token("startoftranscript")])
-            no_speech = math.exp(_log_softmax(first)[self._token("notimestamps") - 1]) > _NO_SPEECH
-            task = []
+            decoder = _WhisperDecoder(self._model, features.to(self._device), self._alignment_heads, hooks)
+            first_logits = decoder.next([*prompt_tokens, self._get_special_token("startoftranscript")])
+            # The no-speech token comes directly before <|notimestamps|> in the vocabulary.
+            no_speech = (
+                math.exp(_log_softmax(first_logits)[self._get_special_token("notimestamps") - 1]) > _NO_SPEECH_THRESHOLD
+            )
+            task_tokens = []
             if self._languages:
-                language = language or max(self._languages, key=lambda code: first[self._languages[code]])
-                task = [self._languages[language], self._token("transcribe")]
+                language = language or max(self._languages, key=lambda code: first_logits[self._languages[code]])
+                task_tokens = [self._languages[language], self._get_special_token("transcribe")]
             language = language or "en"
-            tokens, scores = self._search(decoding, [*task, self._token("notimestamps")], seconds)
-            echoed = primer and primer[:-1] in self._tokenizer.decode(tokens)  # in place of what it cannot make out
-            if not tokens or echoed or np.mean(scores) < _LEAST_LOG_PROBABILITY:
+            tokens, log_probabilities = self._search(
+                decoder, [*task_tokens, self._get_special_token("notimestamps")], seconds
+            )
+            # Whisper may repeat the prompt in place of speech that it cannot make out.
+            has_echoed_prompt = script_prompt and script_prompt[:-1] in self._tokenizer.decode(tokens)
+            if not tokens or has_echoed_prompt or np.mean(log_probabilities) < _MIN_LOG_PROBABILITY:
                 return WhisperResult(language, no_speech=no_speech)
-            attention = decoding.attention(len(scores), max(1, int(seconds / _STEP_S)))
+            attention = decoder.attention(len(log_probabilities), max(1, int(seconds / _STEP_S)))
+
         starts_s = align_tokens(attention) * _STEP_S
         words = []
         probabilities = []
-        for text, start, spoken in self._words(tokens, language):
-            words.append(TimedWord(text, float(starts_s[start]), float(starts_s[spoken])))
-            probabilities.append(math.exp(np.mean(scores[start:spoken])))
+        for text, start, spoken_end in self._words(tokens, language):
+            words.append(TimedWord(text, float(starts_s[start]), float(starts_s[spoken_end])))
+            probabilities.append(math.exp(np.mean(log_probabilities[start:spoken_end])))
         return WhisperResult(language, tuple(words), tuple(probabilities))
 
-    def _token(self, name: str) -> int:
+    def _get_special_token(self, name: str) -> int:
+        """Return the id of the special token ``<|name|>``. Raises :class:`UserError` if the tokenizer lacks it."""
         if (token := self._tokenizer.token_to_id(f"<|{name}|>")) is None:
             raise UserError(f"{MODEL_KEY}: its tokenizer lacks <|{name}|>; give a whole Whisper model")
         return int(token)
 
-    def _search(self, decoding: "_WhisperDecoder", given: list[int], seconds: float) -> tuple[list[int], list[float]]:
-        """The most likely token at each step, and the log-probabilities of these and of the one that follows them."""
-        room = self._model.config.max_target_positions - decoding.length - len(given) - 1
-        most = min(room, round(_TOKENS_PER_S * (seconds + 1)))
+    def _search(
+        self, decoder: "_WhisperDecoder", prefix_tokens: list[int], seconds: float
+    ) -> tuple[list[int], list[float]]:
+        """Decode the most likely token at each position, until the text ends, reaches the length limit or starts to loop.
+
+        Args:
+            prefix_tokens: The special tokens to feed to the decoder before the text.
+            seconds: The duration of the audio, which limits the number of tokens.
+
+        Returns:
+            The text tokens, without the repetitions of a loop, and the log-probabilities of these and of the one token
+            after them.
+        """
+        num_free_positions = self._model.config.max_target_positions - decoder.length - len(prefix_tokens) - 1
+        max_tokens = min(num_free_positions, round(_MAX_TOKENS_PER_S * (seconds + 1)))
         tokens: list[int] = []
-        scores: list[float] = []
+        log_probabilities: list[float] = []
         while True:
-            logits = decoding.next(tokens[-1:] or given)[: self._end + 1]
-            logits[self._suppressed] = -np.inf
-            best = int(logits.argmax())
-            scores.append(float(_log_softmax(logits)[best]))
-            if best == self._end or len(tokens) == most:
-                return tokens, scores
-            tokens.append(best)
-            if repeats := count_looping_tokens(tokens):
-                return tokens[:-repeats], scores[: len(tokens) - repeats + 1]
+            logits = decoder.next(tokens[-1:] or prefix_tokens)[: self._end_token + 1]
+            logits[self._suppressed_tokens] = -np.inf
+            best_token = int(logits.argmax())
+            log_probabilities.append(float(_log_softmax(logits)[best_token]))
+            if best_token == self._end_token or len(tokens) == max_tokens:
+                return tokens, log_probabilities
+            tokens.append(best_token)
+            if num_looping := count_looping_tokens(tokens):
+                return tokens[:-num_looping], log_probabilities[: len(tokens) - num_looping + 1]
 
     def _words(self, tokens: Sequence[int], language: str) -> list[tuple[str, int, int]]:
-        """Each word with its punctuation, its first token, and the token after its last letter."""
+        """Group tokens into words.
+
+        Returns:
+            For each word, its text with punctuation, the index of its first token, and the index of the token after its
+            last letter or digit.
+        """
         words: list[tuple[str, int, int]] = []
         text = ""
         start = 0
-        spoken = 0
-        done = 0
+        spoken_end = 0
+        num_decoded = 0
         for stop in range(1, len(tokens) + 1):
-            piece = self._tokenizer.decode(tokens[done:stop])
-            if piece.endswith("\ufffd") and stop < len(tokens):  # the first bytes of a character
+            fragment = self._tokenizer.decode(tokens[num_decoded:stop])
+            if fragment.endswith("\ufffd") and stop < len(tokens):  # The tokens end in the middle of a character.
                 continue
-            piece = piece.replace("\ufffd", "")
-            letters = any(map(str.isalnum, piece))
-            apart = language in _WITHOUT_SPACES and letters and not (text[-1:] + piece[:1]).isascii()
-            if (piece[:1].isspace() or apart) and self._add_word(words, text, start, spoken):
+            fragment = fragment.replace("\ufffd", "")
+            has_letters = any(map(str.isalnum, fragment))
+            starts_new_word = (
+                language in _LANGUAGES_WITHOUT_SPACES and has_letters and not (text[-1:] + fragment[:1]).isascii()
+            )
+            if (fragment[:1].isspace() or starts_new_word) and self._add_word(words, text, start, spoken_end):
                 text = ""
-                start = done
-            text = text + piece
-            done = stop
-            spoken = stop if letters else spoken
-        self._add_word(words, text, start, spoken)
+                start = num_decoded
+            text = text + fragment
+            num_decoded = stop
+            spoken_end = stop if has_letters else spoken_end
+        self._add_word(words, text, start, spoken_end)
         return words
 
-    def _add_word(self, words: list[tuple[str, int, int]], text: str, start: int, spoken: int) -> bool:
-        """Add a word, or a sign that belongs to the last one. Returns False for what must wait for the next word."""
-        if spoken > start:
-            words.append((text, start, spoken))
+    def _add_word(self, words: list[tuple[str, int, int]], text: str, start: int, spoken_end: int) -> bool:
+        """Append ``text`` to ``words`` as a new word, or attach it to the last word if it is a sign that belongs there.
+
+        Args:
+            start: The index of the text's first token.
+            spoken_end: The index of the token after the latest letter or digit. The text is a word only if this exceeds
+                ``start``.
+
+        Returns:
+            False if the text was not used, and must become the beginning of the next word.
+        """
+        if spoken_end > start:
+            words.append((text, start, spoken_end))
             return True
         if self._keep_signs and words:
-            last, first, stop = words[-1]
-            if _CLOSING.match(text) or (last[-1].isdigit() and _CURRENCY.match(text)):
-                words[-1] = last + text, first, stop
+            last_text, last_start, last_spoken_end = words[-1]
+            if _CLOSING_SIGN.match(text) or (last_text[-1].isdigit() and _CURRENCY_SIGN.match(text)):
+                words[-1] = last_text + text, last_start, last_spoken_end
                 return True
         return False
 
 
 class _WhisperDecoder:
-    """The decoder at work on one piece of audio. It records what the ``heads`` (layer, head) need for their attention."""
+    """Runs Whisper's decoder incrementally on one chunk of audio, and records the queries and keys of its
+    cross-attention.
+
+    Args:
+        features: The input features of the audio, which the constructor encodes.
+        heads: The layer and head of each alignment head.
+        hooks: The stack that removes the recording hooks from the model when it is closed.
+
+    Attributes:
+        length: The number of tokens that have been fed to the decoder.
+    """
 
     def __init__(self, model: Any, features: Any, heads: Sequence[tuple[int, int]], hooks: ExitStack) -> None:
         self._model = model
@@ -183,79 +262,101 @@ class _WhisperDecoder:
         self._cache = None
         self.length = 0
         # transformers has renamed this argument, and its decoder ignores those that it does not know.
-        renamed = "cache" in inspect.signature(model.model.decoder.forward).parameters
-        self._cache_name = "cache" if renamed else "past_key_values"
+        is_renamed = "cache" in inspect.signature(model.model.decoder.forward).parameters
+        self._cache_name = "cache" if is_renamed else "past_key_values"
         self._encoded = model.model.encoder(features).last_hidden_state
         self._queries: dict[int, list[Any]] = {layer: [] for layer, _ in heads}
         self._keys: dict[int, list[Any]] = {layer: [] for layer, _ in heads}
         for layer in self._queries:
             attention = model.model.decoder.layers[layer].encoder_attn
-            for module, seen in ((attention.q_proj, self._queries[layer]), (attention.k_proj, self._keys[layer])):
-                hooks.enter_context(module.register_forward_hook(lambda _m, _x, y, seen=seen: seen.append(y[0])))
+            for module, outputs in ((attention.q_proj, self._queries[layer]), (attention.k_proj, self._keys[layer])):
+                hooks.enter_context(
+                    module.register_forward_hook(lambda _m, _x, y, outputs=outputs: outputs.append(y[0]))
+                )
 
     def next(self, tokens: Sequence[int]) -> np.ndarray:
-        """The logits of the token that follows all earlier ones and these."""
+        """Feed ``tokens`` to the decoder after all earlier ones, and return the logits of the next token."""
         import torch
 
-        given = torch.tensor([tokens], device=self._encoded.device)
-        found = self._model.model.decoder(
-            input_ids=given, encoder_hidden_states=self._encoded, use_cache=True, **{self._cache_name: self._cache}
+        input_ids = torch.tensor([tokens], device=self._encoded.device)
+        output = self._model.model.decoder(
+            input_ids=input_ids, encoder_hidden_states=self._encoded, use_cache=True, **{self._cache_name: self._cache}
         )
-        self._cache, self.length = getattr(found, self._cache_name), self.length + len(tokens)
-        return np.asarray(self._model.proj_out(found.last_hidden_state[0, -1]).cpu().numpy())
+        self._cache = getattr(output, self._cache_name)
+        self.length = self.length + len(tokens)
+        return np.asarray(self._model.proj_out(output.last_hidden_state[0, -1]).cpu().numpy())
 
-    def attention(self, tokens: int, steps: int) -> np.ndarray:
-        """Where each head listened while the first ``tokens`` of the text were chosen: ``[heads, tokens, steps]``."""
+    def attention(self, num_tokens: int, num_steps: int) -> np.ndarray:
+        """Return the cross-attention with which each of the first text tokens was predicted,
+        ``[heads, num_tokens, num_steps]``.
+
+        The softmax covers only the first ``num_steps`` positions of the encoder's output.
+        """
         import torch
 
-        found = []
-        width = self._model.config.d_model // self._model.config.decoder_attention_heads
+        head_weights = []
+        head_width = self._model.config.d_model // self._model.config.decoder_attention_heads
         for layer, head in self._heads:
-            own = slice(head * width, (head + 1) * width)
-            queries = torch.stack([each[-1, own] for each in self._queries[layer][1 : tokens + 1]])  # 0: the language
-            found.append((queries @ self._keys[layer][0][:steps, own].T / math.sqrt(width)).softmax(-1))
-        return np.asarray(torch.stack(found).cpu().numpy())
+            head_dims = slice(head * head_width, (head + 1) * head_width)
+            # Skip the first call of the decoder, which predicted the language.
+            queries = torch.stack(
+                [call_queries[-1, head_dims] for call_queries in self._queries[layer][1 : num_tokens + 1]]
+            )
+            head_weights.append(
+                (queries @ self._keys[layer][0][:num_steps, head_dims].T / math.sqrt(head_width)).softmax(-1)
+            )
+        return np.asarray(torch.stack(head_weights).cpu().numpy())
 
 
 def count_looping_tokens(tokens: Sequence[int]) -> int:
-    """How many of the last ``tokens`` only repeat a phrase, if they do so more often than people do; else 0."""
-    for length in range(1, len(tokens) // _LOOP_TIMES + 1):
-        times = max(_LOOP_TIMES, math.ceil(_LOOP_TOKENS / length))
-        if list(tokens[-length * times :]) == list(tokens[-length:]) * times:
-            return length * (times - 1)
+    """Return how many of the last tokens merely repeat a phrase, or 0 unless they repeat it more often than people do.
+
+    The first occurrence of the phrase is not counted.
+    """
+    for phrase_length in range(1, len(tokens) // _MIN_LOOP_REPEATS + 1):
+        num_repeats = max(_MIN_LOOP_REPEATS, math.ceil(_MIN_LOOP_TOKENS / phrase_length))
+        if list(tokens[-phrase_length * num_repeats :]) == list(tokens[-phrase_length:]) * num_repeats:
+            return phrase_length * (num_repeats - 1)
     return 0
 
 
 def align_tokens(attention: np.ndarray) -> np.ndarray:
-    """The step at which each token begins, int ``[tokens]``, from ``attention[heads, tokens, steps]``.
+    """Return the step at which each token begins, as int ``[tokens]``, from ``attention[heads, tokens, steps]``.
 
     This is the method of Whisper's authors: dynamic time warping through the standardised and smoothed attention.
     """
     gain = np.zeros(attention.shape[1:])
     for head in attention:
-        padded = np.pad((head - head.mean(0)) / (head.std(0) + 1e-12), ((0, 0), (_SMOOTHED // 2,) * 2), mode="edge")
-        gain += np.median(np.lib.stride_tricks.sliding_window_view(padded, _SMOOTHED, axis=1), axis=2)
-    # A path comes into a token's row from above or diagonally, and then runs along it. ``entered`` says where, for each end.
+        padded = np.pad(
+            (head - head.mean(0)) / (head.std(0) + 1e-12), ((0, 0), (_MEDIAN_FILTER_STEPS // 2,) * 2), mode="edge"
+        )
+        gain += np.median(np.lib.stride_tricks.sliding_window_view(padded, _MEDIAN_FILTER_STEPS, axis=1), axis=2)
+    # Find the monotonic path with the highest total gain. A path enters a token's row from above or diagonally, and
+    # then runs along it. For each step at which it may end, ``entry_steps`` holds the step at which the best path
+    # entered.
     steps = np.arange(attention.shape[2])
-    best = np.cumsum(gain[0])
-    entered = []
-    diagonal = []
+    best_totals = np.cumsum(gain[0])
+    entry_steps = []
+    is_diagonal = []
     for row in gain[1:]:
-        before = np.concatenate([[-np.inf], best[:-1]])
-        run = np.cumsum(row)
-        coming = np.maximum(best, before) - (run - row)
-        peak = np.maximum.accumulate(coming)
-        entered.append(np.maximum.accumulate(np.where(coming == peak, steps, 0)))
-        diagonal.append(before > best)
-        best = peak + run
+        diagonal_totals = np.concatenate([[-np.inf], best_totals[:-1]])
+        row_sums = np.cumsum(row)
+        entry_totals = np.maximum(best_totals, diagonal_totals) - (row_sums - row)
+        best_entry_totals = np.maximum.accumulate(entry_totals)
+        entry_steps.append(np.maximum.accumulate(np.where(entry_totals == best_entry_totals, steps, 0)))
+        is_diagonal.append(diagonal_totals > best_totals)
+        best_totals = best_entry_totals + row_sums
+
+    # Trace the best path back from the last step.
     starts = np.zeros(len(gain), int)
-    at = steps[-1]
+    step = steps[-1]
     for token in range(len(gain) - 1, 0, -1):
-        starts[token] = at = entered[token - 1][at]
-        at -= diagonal[token - 1][at]
+        starts[token] = step = entry_steps[token - 1][step]
+        step -= is_diagonal[token - 1][step]
     return starts
 
 
 def _log_softmax(logits: np.ndarray) -> np.ndarray:
+    """Convert a vector of logits to log-probabilities."""
     shifted = logits - logits.max()
     return np.asarray(shifted - np.log(np.exp(shifted).sum()))

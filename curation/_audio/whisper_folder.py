@@ -1,6 +1,6 @@
-"""What a folder with Whisper holds besides its weights. Fine-tuned models are saved in several forms.
+"""Read the configuration and the tokenizer from a Whisper model's folder. Fine-tuned models are saved in several layouts.
 
-Only :func:`load_tokenizer` may import transformers, so that settings are checked quickly.
+Only :func:`load_tokenizer` may import transformers, so that settings can be validated quickly.
 """
 
 import json
@@ -8,48 +8,70 @@ import re
 from pathlib import Path
 from typing import Any
 
-_GENERATION = "generation_config.json"
-_FORMS = (
+_GENERATION_CONFIG = "generation_config.json"
+_FILE_ALTERNATIVES = (
     (("config.json",),),
-    ((_GENERATION,), ()),
+    ((_GENERATION_CONFIG,), ()),
     (("preprocessor_config.json",), ("processor_config.json",)),
     (("tokenizer.json",), ("vocab.json", "merges.txt", "added_tokens.json"), ("vocab.json", "merges.txt")),
 )
-"""For each thing that is read, the sets of files that can hold it, the preferred one first."""
-_ENGLISH_ONLY_TOKENS = 51_864  # such a model has the tokens of all languages too, but was never trained on them
+"""For the model's configuration, the generation settings, the feature extractor and the tokenizer: the sets of files
+that can hold it, the preferred set first. An empty set means that it is optional.
+"""
+_ENGLISH_ONLY_VOCAB_SIZE = 51_864
+"""The vocabulary size that identifies an English-only model. Such a model has the language tokens too, but was never
+trained on them.
+"""
 _LANGUAGE_TOKEN = re.compile(r"<\|[a-z]{2,3}\|>")
 
 
 def list_model_files(folder: Path) -> list[Path]:
-    """The files that are read. If the folder lacks something, the list has its usual file, which does not exist."""
-    found = (next((s for s in forms if all((folder / name).is_file() for name in s)), forms[0]) for forms in _FORMS)
-    return [folder / name for names in found for name in names]
+    """Return the configuration and tokenizer files that are read from ``folder``.
+
+    If a required part is missing, the list has its preferred file, which then does not exist.
+    """
+    file_sets = (
+        next(
+            (file_set for file_set in alternatives if all((folder / name).is_file() for name in file_set)),
+            alternatives[0],
+        )
+        for alternatives in _FILE_ALTERNATIVES
+    )
+    return [folder / name for names in file_sets for name in names]
 
 
 def read_generation_config(folder: Path) -> dict[str, Any]:
-    """The settings for generating, with the model's type and vocabulary. Raises ``ValueError`` if they are damaged."""
-    model = _object(folder / "config.json")
-    return (_object(folder / _GENERATION) or model) | {key: model.get(key) for key in ("model_type", "vocab_size")}
+    """Return the generation settings, with the model's ``model_type`` and ``vocab_size`` added.
+
+    Without a ``generation_config.json``, the settings come from ``config.json``. Raises ``ValueError`` if either is
+    damaged.
+    """
+    model_config = _read_json_object(folder / "config.json")
+    return (_read_json_object(folder / _GENERATION_CONFIG) or model_config) | {
+        key: model_config.get(key) for key in ("model_type", "vocab_size")
+    }
 
 
 def read_language_tokens(folder: Path) -> dict[str, int]:
-    """The token of each language that the model knows, by its code; none if it knows only English."""
-    known = read_generation_config(folder)
-    if not known.get("is_multilingual", known["vocab_size"] != _ENGLISH_ONLY_TOKENS):
+    """Return the token id of each language that the model knows, by language code. The result is empty for an
+    English-only model.
+    """
+    config = read_generation_config(folder)
+    if not config.get("is_multilingual", config["vocab_size"] != _ENGLISH_ONLY_VOCAB_SIZE):
         return {}
-    tokens = known.get("lang_to_id")
+    tokens = config.get("lang_to_id")
     if not tokens:  # earlier versions of transformers did not save this table
-        vocabulary = _object(folder / "vocab.json") | _object(folder / "added_tokens.json")
-        described = _object(folder / "tokenizer_config.json").get("added_tokens_decoder", {})
-        vocabulary |= {token["content"]: int(number) for number, token in described.items()}
-        added = _object(folder / "tokenizer.json").get("added_tokens", ())
-        vocabulary |= {token["content"]: token["id"] for token in added}
+        vocabulary = _read_json_object(folder / "vocab.json") | _read_json_object(folder / "added_tokens.json")
+        described_tokens = _read_json_object(folder / "tokenizer_config.json").get("added_tokens_decoder", {})
+        vocabulary |= {token["content"]: int(token_id) for token_id, token in described_tokens.items()}
+        added_tokens = _read_json_object(folder / "tokenizer.json").get("added_tokens", ())
+        vocabulary |= {token["content"]: token["id"] for token in added_tokens}
         tokens = {name: token for name, token in vocabulary.items() if _LANGUAGE_TOKEN.fullmatch(name)}
     return {name.strip("<|>"): token for name, token in sorted(tokens.items())}
 
 
 def load_tokenizer(folder: Path) -> Any:
-    """The model's ``tokenizers.Tokenizer``."""
+    """Load the model's tokenizer as a ``tokenizers.Tokenizer``."""
     from tokenizers import Tokenizer
 
     if (folder / "tokenizer.json").is_file():
@@ -59,9 +81,11 @@ def load_tokenizer(folder: Path) -> Any:
     return AutoTokenizer.from_pretrained(folder, local_files_only=True, trust_remote_code=False).backend_tokenizer
 
 
-def _object(path: Path) -> dict[str, Any]:
-    """Empty if there is no such file."""
-    found = json.loads(path.read_bytes()) if path.is_file() else {}
-    if not isinstance(found, dict):
+def _read_json_object(path: Path) -> dict[str, Any]:
+    """Read a JSON object, or return an empty one if the file does not exist. Raises ``ValueError`` if it holds anything
+    else.
+    """
+    content = json.loads(path.read_bytes()) if path.is_file() else {}
+    if not isinstance(content, dict):
         raise ValueError(f"{path.name} is not a JSON object")
-    return found
+    return content
