@@ -1,7 +1,10 @@
-"""Lets programs call functions and classes as they did with commit ab3663c.
+"""Patch functions and classes so that programs can still call them as they did at the released commit ab3663c.
 
-:mod:`faceloom._compat.names` applies these tables to a module when it is imported. A call that is valid today keeps its
-meaning. docs/project/upgrading.md lists what could not be kept.
+:mod:`faceloom._compat.names` applies the tables below to a module when it is imported. A call that is valid today keeps
+its meaning. docs/project/upgrading.md lists what could not be kept.
+
+The tables' keys have the form ``module:qualified.name``, without the prefix ``faceloom.``. A *form* is a function in
+:mod:`faceloom._compat.forms` that translates a call with a former signature.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,23 +38,23 @@ _ARGUMENTS = {
     "runtime.pool:Pool": ("stage", "spec"),
     "training.report:Reporter.step": ("place", "position"),
 }
-"""Former and present name of an argument. Of a class, they are also the names of an attribute."""
+"""The former and the present name of a renamed argument. For a class, the attribute of that name was renamed too."""
 
-_ATTRIBUTES: Mapping[str, Callable[[Any], object]] = {
+_REMOVED_ATTRIBUTES: Mapping[str, Callable[[Any], object]] = {
     "animation.results:Outcome.suspicious": lambda self: self.failure is not None and not self.failure.of_item,
     "animation.results:Outcome.traceback": lambda self: self.failure and self.failure.traceback,
     "curation.demo:DemoClip.licence": lambda self: (
         import_module("faceloom.weights.models").files()[self.footage].licence
     ),
-    "curation.demo:DemoClip.make": lambda self: partial(_forms().demo_bytes, self),
+    "curation.demo:DemoClip.make": lambda self: partial(_import_forms().demo_bytes, self),
     "curation.demo:DemoClip.role": lambda _: "outcome",
     "curation.footage.video:Probe.decord_exact": lambda _: False,  # no file is read with decord any more
     "curation._clock:StepClock.stage": lambda self: self.step,
-    "curation._analyse.track:Track.metric": lambda self: _forms().metric(self),
+    "curation._analyse.track:Track.metric": lambda self: _import_forms().metric(self),
     "curation.workers:FaceWork.decide_apart": lambda self: self.decide_as_objects,
     "shards._deriving.layer_work:Encoded.traceback": lambda self: self.failure and self.failure.traceback,
 }
-"""Attributes that are gone, and their values."""
+"""For each attribute that was removed, a function that computes its value from the instance."""
 
 _FORMS = {
     "animation.checkpoint:Found": "found",
@@ -68,16 +71,22 @@ _FORMS = {
     "training.export:Export": "export",
     "runtime.supervision:Watch.failed": "watch_failed",
 }
-"""Calls whose arguments have changed, and the function of :mod:`faceloom._compat.forms` that takes the former ones."""
+"""For each callable whose signature has changed, the name of the function in :mod:`faceloom._compat.forms` that accepts
+the former one.
+"""
 
-_BY_TYPE: Mapping[str, Callable[[tuple[Any, ...]], bool]] = {
-    "decision": lambda given: any(isinstance(worn, bool) for worn in given[9:10]),
-    "encoded": lambda given: any(not isinstance(worn, bool) for worn in given[3:4]),
-    "findings": lambda given: any(type(each).__name__ in ("Rejected", "Passed") for each in given[3:5]),
+_FORMER_CALL_DETECTORS: Mapping[str, Callable[[tuple[Any, ...]], bool]] = {
+    "decision": lambda args: any(isinstance(argument, bool) for argument in args[9:10]),
+    "encoded": lambda args: any(not isinstance(argument, bool) for argument in args[3:4]),
+    "findings": lambda args: any(type(argument).__name__ in ("Rejected", "Passed") for argument in args[3:5]),
 }
-"""Where a former call would bind today, but to other parameters: how its positional arguments give it away."""
+"""By the name of a form, a test that recognises a former call from the types of its positional arguments, including
+``self``.
 
-_CALLBACKS = {
+It is needed where a former call would still bind today, but to different parameters.
+"""
+
+_CALLBACK_PARAMETERS = {
     "animation.batch:BatchRunner": (
         "name row, identity row, verdict outcome, decided row outcome, write _block results _payloads, "
         "committed _block outcome"
@@ -90,87 +99,119 @@ _CALLBACKS = {
         "write block results payloads, committed _part tar_bytes"
     ),
 }
-"""Methods of runners with the names of their parameters in both releases. Today they are shared, and take positions."""
+"""For each runner class, a comma-separated list of methods, each followed by the names that its parameters had in both
+releases.
 
-MODULES = frozenset(f"faceloom.{key.partition(':')[0]}" for key in (*_ARGUMENTS, *_ATTRIBUTES, *_FORMS, *_CALLBACKS))
+Today the runners share these methods, which take their arguments by position.
+"""
+
+MODULES = frozenset(
+    f"faceloom.{key.partition(':')[0]}" for key in (*_ARGUMENTS, *_REMOVED_ATTRIBUTES, *_FORMS, *_CALLBACK_PARAMETERS)
+)
+"""The full names of the modules that :func:`adapt` patches."""
 
 
 def adapt(module: ModuleType) -> None:
-    """Apply the tables to one of :data:`MODULES`."""
+    """Patch a freshly imported module so that it accepts former calls. This does nothing unless it is one of
+    :data:`MODULES`.
+    """
 
-    def rows(table: Mapping[str, Any]) -> list[tuple[Any, str, Any]]:
+    def list_entries(table: Mapping[str, Any]) -> list[tuple[Any, str, Any]]:
+        """Return the table's entries for this module, each as the owning module or class, the attribute's name, and the
+        value.
+        """
         prefix = f"{module.__name__.removeprefix('faceloom.')}:"
-        own = [(key.removeprefix(prefix).split("."), row) for key, row in table.items() if key.startswith(prefix)]
-        return [(reduce(getattr, path[:-1], module), path[-1], row) for path, row in own]
+        entries = [
+            (key.removeprefix(prefix).split("."), entry) for key, entry in table.items() if key.startswith(prefix)
+        ]
+        return [(reduce(getattr, path[:-1], module), path[-1], entry) for path, entry in entries]
 
-    for owner, name, (former, present) in rows(_ARGUMENTS):
-        _wrap(owner, name, partial(_renaming, former, present))
-        if isinstance(kind := getattr(owner, name), type):
-            setattr(kind, former, _alias(present))
-    for owner, name, value in rows(_ATTRIBUTES):
-        setattr(owner, name, property(value))
-    for owner, name, form in rows(_FORMS):
-        _wrap(owner, name, partial(_either, form))
-    for owner, name, methods in rows(_CALLBACKS):
+    for owner, name, (former, present) in list_entries(_ARGUMENTS):
+        _wrap_attribute(owner, name, partial(_accept_former_keyword, former, present))
+        if isinstance(target := getattr(owner, name), type):
+            setattr(target, former, _make_alias(present))
+    for owner, name, getter in list_entries(_REMOVED_ATTRIBUTES):
+        setattr(owner, name, property(getter))
+    for owner, name, form_name in list_entries(_FORMS):
+        _wrap_attribute(owner, name, partial(_accept_both_signatures, form_name))
+    for owner, name, methods in list_entries(_CALLBACK_PARAMETERS):
         runner = getattr(owner, name)
-        for method, *names in map(str.split, methods.split(",")):
-            setattr(runner, method, _with_names(getattr(runner, method), ["self", *names]))
+        for method, *parameter_names in map(str.split, methods.split(",")):
+            setattr(runner, method, _accept_keywords(getattr(runner, method), ["self", *parameter_names]))
 
 
-def _with_names(now: Callable[..., Any], names: list[str]) -> Callable[..., Any]:
+def _accept_keywords(function: Callable[..., Any], names: list[str]) -> Callable[..., Any]:
+    """Wrap ``function`` so that it accepts its arguments under ``names``, and passes them on by position."""
     from inspect import Parameter, Signature  # too slow for `import faceloom`
 
-    former = Signature([Parameter(name, Parameter.POSITIONAL_OR_KEYWORD) for name in names])
-    call: Any = wraps(now)(lambda *given, **named: now(*former.bind(*given, **named).args))
-    call.__signature__ = former
-    return call  # type: ignore[no-any-return]
+    former_signature = Signature([Parameter(name, Parameter.POSITIONAL_OR_KEYWORD) for name in names])
+    wrapper: Any = wraps(function)(lambda *args, **kwargs: function(*former_signature.bind(*args, **kwargs).args))
+    wrapper.__signature__ = former_signature
+    return wrapper  # type: ignore[no-any-return]
 
 
-def _wrap(owner: Any, name: str, wrapper: Callable[[Any], Any]) -> None:
-    now = vars(owner)[name]
-    if isinstance(now, type):
-        _wrap(now, "__init__", wrapper)
-    elif isinstance(now, classmethod):
-        setattr(owner, name, classmethod(wraps(now.__func__)(wrapper(now.__func__))))
+def _wrap_attribute(owner: Any, name: str, decorator: Callable[[Any], Any]) -> None:
+    """Replace the function or method ``name`` of ``owner`` by its decorated version. For a class, decorate its
+    ``__init__``.
+    """
+    target = vars(owner)[name]
+    if isinstance(target, type):
+        _wrap_attribute(target, "__init__", decorator)
+    elif isinstance(target, classmethod):
+        setattr(owner, name, classmethod(wraps(target.__func__)(decorator(target.__func__))))
     else:
-        setattr(owner, name, wraps(now)(wrapper(now)))
+        setattr(owner, name, wraps(target)(decorator(target)))
 
 
-def _alias(present: str) -> property:
-    return property(lambda self: getattr(self, present), lambda self, value: setattr(self, present, value))
+def _make_alias(present_name: str) -> property:
+    """Return a property that reads and writes the attribute ``present_name``."""
+    return property(lambda self: getattr(self, present_name), lambda self, value: setattr(self, present_name, value))
 
 
-def _renaming(former: str, present: str, now: Callable[..., Any]) -> Callable[..., Any]:
-    def call(*given: Any, **named: Any) -> Any:
-        if former in named:
-            named[present] = named.pop(former)  # wins, because dataclasses.replace passes both
-        return now(*given, **named)
+def _accept_former_keyword(former_name: str, present_name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap ``function`` so that it accepts the keyword ``former_name`` in place of ``present_name``."""
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if former_name in kwargs:
+            # The former name takes precedence, because dataclasses.replace passes both.
+            kwargs[present_name] = kwargs.pop(former_name)
+        return function(*args, **kwargs)
 
     return call
 
 
-def _either(form: str, now: Callable[..., Any]) -> Callable[..., Any]:
-    def call(*given: Any, **named: Any) -> Any:
-        if form not in _BY_TYPE or not _BY_TYPE[form](given):
+def _accept_both_signatures(form_name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap ``function`` so that calls with its former signature go to ``form_name`` in :mod:`faceloom._compat.forms`.
+
+    A call counts as a former one if :data:`_FORMER_CALL_DETECTORS` recognises it, or if its arguments fit only the
+    former signature.
+    """
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if form_name not in _FORMER_CALL_DETECTORS or not _FORMER_CALL_DETECTORS[form_name](args):
             try:
-                return now(*given, **named)
+                return function(*args, **kwargs)
             except TypeError:
-                if _binds(now, given, named) or not _binds(getattr(_forms(), form), (now, *given), named):
+                if _can_bind(function, args, kwargs) or not _can_bind(
+                    getattr(_import_forms(), form_name), (function, *args), kwargs
+                ):
                     raise
-        return getattr(_forms(), form)(now, *given, **named)
+        return getattr(_import_forms(), form_name)(function, *args, **kwargs)
 
     return call
 
 
-def _binds(function: Callable[..., Any], given: tuple[Any, ...], named: Mapping[str, Any]) -> bool:
+def _can_bind(function: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+    """Return whether the arguments fit the signature of ``function``."""
     from inspect import signature  # too slow for `import faceloom`
 
     try:
-        signature(function).bind(*given, **named)
+        signature(function).bind(*args, **kwargs)
     except TypeError:
         return False
     return True
 
 
-def _forms() -> ModuleType:
+def _import_forms() -> ModuleType:
+    """Import :mod:`faceloom._compat.forms`, which is loaded only when a former call needs it."""
     return import_module("faceloom._compat.forms")

@@ -1,4 +1,7 @@
-"""The public names of the trainers' loaders. Each is defined in its trainer's module."""
+"""Re-export the descriptions of other trainers' data loaders for the former module ``faceloom.exports.loaders``.
+
+Each is now defined in the module of its trainer.
+"""
 
 from faceloom.exports._targets.loader import ANY, AT_START, ON_ROW, Loader
 from faceloom.exports._trainers.ai_toolkit import AI_TOOLKIT, AI_TOOLKIT_AUDIO

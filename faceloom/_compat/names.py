@@ -1,8 +1,11 @@
-"""Lets programs import our modules by their former names.
+"""An import hook that lets programs import Faceloom's modules, classes and functions by their former names.
 
-After commit ab3663c, the packages ``curation``, ``shards`` and so on became parts of ``faceloom``, and modules moved into
-subfolders. A former name gives the same module object as the present name, not a second copy. Faceloom itself never uses
-former names. If another program's own ``training`` or ``shards`` comes first on ``sys.path``, that one wins.
+After the released commit ab3663c, the top-level packages ``curation``, ``shards`` and so on became parts of
+``faceloom``, and modules moved into subfolders. A former name gives the same module object as the present name, not a
+second copy. Faceloom itself never uses former names. If another program's own ``training`` or ``shards`` comes first on
+``sys.path``, that one wins.
+
+The names in the tables below omit the prefix ``faceloom.``.
 """
 
 import importlib
@@ -17,7 +20,7 @@ from types import ModuleType
 
 from faceloom._compat import calls
 
-_INTO = {
+_MOVED_INTO_SUBFOLDER = {
     "curation.audit": "apply calibrate calibrate_display explain inspect views what_if",
     "curation.footage": "containers given_files mp4 sample_video video",
     "curation.manifest": "adapters duplicates ingest",
@@ -31,16 +34,16 @@ _INTO = {
     "training.networks": "convert cogvideox_5b face_projector guider model pretrained",
     "training.ranks": "heartbeat parallel state stop",
 }
-"""Modules that moved into a folder of their package and kept their name."""
+"""By subfolder, the modules that moved into it from the top of their package and kept their name."""
 
-_GROUPED = {
+_MOVED_FROM_TOP = {
     "host": "device installation machine system_libraries terminal text_encoding user_folders",
     "inputs": "delimited settings_yaml tables",
     "runtime": "blocks cluster engine failures lease lease_file logs metrics pool progress ray_errors workers",
     "storage": "location overwriting scratch storage_errors transfers",
     "weights": "downloads hub models node_models onnx",
 }
-"""Modules that moved from the top of ``faceloom`` into a folder and kept their name."""
+"""By folder, the modules that moved into it from the top of ``faceloom`` and kept their name."""
 
 _MOVED = {
     "apart": "runtime.subprocesses",
@@ -81,11 +84,12 @@ _MOVED = {
     "training.whereabouts": "training._device_dtype",
     **{
         f"{folder.partition('.')[0]}.{name}": f"{folder}.{name}"
-        for folder, names in _INTO.items()
+        for folder, names in _MOVED_INTO_SUBFOLDER.items()
         for name in names.split()
     },
-    **{name: f"{folder}.{name}" for folder, names in _GROUPED.items() for name in names.split()},
+    **{name: f"{folder}.{name}" for folder, names in _MOVED_FROM_TOP.items() for name in names.split()},
 }
+"""Maps the former name of a module to its present name. The statements below complete it."""
 
 _RELOCATED = {
     ("curation", "*"): "audit exports",
@@ -122,10 +126,14 @@ _RELOCATED = {
     ("shards", "shards._side_tables.*"): "captions receipts signatures",
     ("shards", "storage._*"): "replacing",
 }
-"""Modules and packages that moved into another package. The star stands for their name."""
+"""Modules and packages that moved into another package. Each key holds the former package and the present name, in
+which the star stands for the module's own name.
+"""
 
 _MOVED |= {
-    f"{was}.{name}": now.replace("*", name) for (was, now), names in _RELOCATED.items() for name in names.split()
+    f"{former_package}.{name}": pattern.replace("*", name)
+    for (former_package, pattern), names in _RELOCATED.items()
+    for name in names.split()
 }
 _MOVED |= {
     "animation.demo": "_compat.retired.animation",
@@ -135,10 +143,12 @@ _MOVED |= {
     "former_names": "_compat.names",
     "shards.storage": "storage._whole_files",
 }
-_MOVED = {former: _MOVED.get(later, later) for former, later in _MOVED.items()}  # some have moved twice
+_MOVED = {former: _MOVED.get(new_name, new_name) for former, new_name in _MOVED.items()}  # some have moved twice
 
-_OPENED = {f"curation.{name}": f"curation.{name}._{name}" for name in ("character", "crop", "flow", "motion")}
-"""Packages that have taken the name of a module. They give all names of that module."""
+_PACKAGES_REPLACING_MODULES = {
+    f"curation.{name}": f"curation.{name}._{name}" for name in ("character", "crop", "flow", "motion")
+}
+"""Maps each package that has taken over the name of a module to that module. The package exposes all its public names."""
 
 _RENAMED = {
     "animation.animate.Fed": "animation.animate.InputFormat",
@@ -181,7 +191,7 @@ _RENAMED = {
     "training.demo.unexpected": "_compat.retired.training.unlearned",
     "training.position.Place": "training.position.Position",
 }
-"""Classes and functions: module and former name → module and present name."""
+"""Maps the former qualified name of a class, function or constant to its present one."""
 
 _RETIRED = {
     "audit.moves": "write_moves moves_as_json",
@@ -194,112 +204,142 @@ _RETIRED = {
     "managing.repack": "hold_out",
     "training.demo": "LEAST_USE split unlearned",
 }
+"""By former module, the released names that Faceloom no longer uses. They now live in ``faceloom._compat.retired``."""
 _RENAMED |= {
-    f"{home}.{name}": f"_compat.retired.{home.partition('.')[0]}.{name}"
-    for home, names in _RETIRED.items()
+    f"{module_name}.{name}": f"_compat.retired.{module_name.partition('.')[0]}.{name}"
+    for module_name, names in _RETIRED.items()
     for name in names.split()
 }
-_ADAPTED = calls.MODULES | {f"faceloom.{home}" for home in (*_OPENED, *(each.rpartition(".")[0] for each in _RENAMED))}
+_ADAPTED_MODULES = calls.MODULES | {
+    f"faceloom.{module_name}"
+    for module_name in (*_PACKAGES_REPLACING_MODULES, *(former_name.rpartition(".")[0] for former_name in _RENAMED))
+}
+"""The full names of the modules that are patched on import, so that they accept former names or calls."""
 
-_FORMER: dict[str, ModuleType] = {}
-"""The packages that were imported by their former names, by these names."""
+_FORMER_PACKAGES: dict[str, ModuleType] = {}
+"""The top-level packages that were imported by their former names, such as ``curation``, keyed by these names."""
 
 
 def answer(package: str, file: str) -> list[str]:
-    """Make the modules of ``faceloom.<package>`` importable as ``<package>.…``. Returns the ``__path__`` of ``<package>``.
+    """Make the modules of ``faceloom.<package>`` importable as ``<package>.…``.
 
-    ``file`` is the ``__file__`` of the package that is being imported. Another program's folder of the same name hides ours
-    only if it has an ``__init__.py``. Folders without one are listed in ``__path__`` if they come before ours on
-    ``sys.path``, and the modules in them win.
+    A package's ``__init__.py`` calls this when it is imported by its former top-level name.
+
+    Args:
+        file: The ``__file__`` of the package that is being imported.
+
+    Returns:
+        The ``__path__`` for ``<package>``. It lists other programs' folders of the same name that come before
+        Faceloom's on ``sys.path``, so that the modules in them win. These folders have no ``__init__.py``, or they
+        would have hidden Faceloom's package entirely.
     """
     importlib.import_module(f"faceloom.{package}")
-    _FORMER[package] = sys.modules[package]
-    here = Path(file).resolve().parents[1]
-    before: list[str] = []
+    _FORMER_PACKAGES[package] = sys.modules[package]
+    repository_root = Path(file).resolve().parents[1]
+    earlier_folders: list[str] = []
     for entry in map(Path, sys.path):
-        if entry.resolve() == here:
+        if entry.resolve() == repository_root:
             break
         if (entry / package).is_dir():
-            before.append(str((entry / package).absolute()))
-    return before
+            earlier_folders.append(str((entry / package).absolute()))
+    return earlier_folders
 
 
 def install() -> None:
-    """Make former names importable; called once, by ``import faceloom``."""
-    sys.meta_path.insert(0, _Finder())
+    """Install the import hook for former names. ``import faceloom`` calls this once."""
+    sys.meta_path.insert(0, _FormerNameFinder())
 
 
-def _find_former(module: ModuleType, name: str) -> object:
-    """The ``__getattr__`` of a module that has lost names."""
-    home = module.__name__.removeprefix("faceloom.")
-    if present := _RENAMED.get(f"{home}.{name}"):
-        home, _, name = present.rpartition(".")
-        return getattr(importlib.import_module(f"faceloom.{home}"), name)
-    if home in _OPENED and (name == "__all__" or not name.startswith("_")):
-        return getattr(sys.modules[f"faceloom.{_OPENED[home]}"], name)
+def _get_former_attribute(module: ModuleType, name: str) -> object:
+    """Look up a name that ``module`` no longer defines. This serves as the module's ``__getattr__``.
+
+    ``__all__`` includes the former names. Raises ``AttributeError`` for an unknown name.
+    """
+    module_name = module.__name__.removeprefix("faceloom.")
+    if present_name := _RENAMED.get(f"{module_name}.{name}"):
+        module_name, _, name = present_name.rpartition(".")
+        return getattr(importlib.import_module(f"faceloom.{module_name}"), name)
+    if module_name in _PACKAGES_REPLACING_MODULES and (name == "__all__" or not name.startswith("_")):
+        return getattr(sys.modules[f"faceloom.{_PACKAGES_REPLACING_MODULES[module_name]}"], name)
     if name == "__all__":  # for `import *`
-        lost = [each.rpartition(".")[2] for each in _RENAMED if each.rpartition(".")[0] == home]
-        return [each for each in (*vars(module), *lost) if not each.startswith("_")]
+        former_names = [
+            former_name.rpartition(".")[2] for former_name in _RENAMED if former_name.rpartition(".")[0] == module_name
+        ]
+        return [attribute for attribute in (*vars(module), *former_names) if not attribute.startswith("_")]
     raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}", name=name, obj=module)
 
 
 class _AdaptingLoader(SourceFileLoader):
-    """Loads a module as usual, then lets it take former names and calls."""
+    """A loader that runs a module as usual, and then patches it to accept former names and calls."""
 
     def exec_module(self, module: ModuleType) -> None:
+        """Run the module, give it a ``__getattr__`` for former names unless it has its own, and patch its changed
+        signatures.
+        """
         super().exec_module(module)
-        vars(module).setdefault("__getattr__", partial(_find_former, module))
+        vars(module).setdefault("__getattr__", partial(_get_former_attribute, module))
         calls.adapt(module)
 
 
-class _Finder(MetaPathFinder, Loader):
-    """Finds a module by its former name, and returns the module that has the present name."""
+class _FormerNameFinder(MetaPathFinder, Loader):
+    """The import hook that resolves a former module name to the module with the present name."""
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, _target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if fullname in _ADAPTED:
+        """Return the spec for a former module name or for a module that needs patching, or None to leave the import to
+        Python.
+        """
+        if fullname in _ADAPTED_MODULES:
             spec = PathFinder.find_spec(fullname, path)
             if spec is not None and isinstance(spec.loader, SourceFileLoader):
                 spec.loader = _AdaptingLoader(fullname, spec.loader.path)
             return spec
+
+        # Work out the present name, which depends on how the parent package was imported.
         parent, _, name = fullname.rpartition(".")
-        found = sys.modules.get(parent)
-        if found is None:
+        parent_module = sys.modules.get(parent)
+        if parent_module is None:
             return None
-        if found is _FORMER.get(parent):  # curation.video
-            present = f"faceloom.{_MOVED.get(fullname, fullname)}"
-        elif found.__name__.partition(".")[0] != "faceloom":
+        if parent_module is _FORMER_PACKAGES.get(parent):  # curation.video
+            present_name = f"faceloom.{_MOVED.get(fullname, fullname)}"
+        elif parent_module.__name__.partition(".")[0] != "faceloom":
             return None
         elif fullname.removeprefix("faceloom.") in _MOVED:  # faceloom.curation.video
-            present = f"faceloom.{_MOVED[fullname.removeprefix('faceloom.')]}"
-            if found.__name__ != parent:  # faceloom.curation.steps.examine, whose folder has a present name
-                return self._spec(fullname, present)
-        elif found.__name__ != parent:  # curation.adapters.table, where curation.adapters has a present name
-            return self._spec(fullname, f"{found.__name__}.{name}")
+            present_name = f"faceloom.{_MOVED[fullname.removeprefix('faceloom.')]}"
+            if parent_module.__name__ != parent:  # faceloom.curation.steps.examine, whose folder has a present name
+                return self._spec(fullname, present_name)
+        elif parent_module.__name__ != parent:  # curation.adapters.table, where curation.adapters has a present name
+            return self._spec(fullname, f"{parent_module.__name__}.{name}")
         else:
             return None
-        # A module that really lies there wins: another program's, or one of ours that has taken over the name.
-        there = PathFinder.find_spec(fullname, path)
-        # A folder of ours without code has only stubs, or bytecode that Git has left behind.
-        is_empty = there is not None and there.origin is None and fullname.startswith("faceloom.")
-        return self._spec(fullname, present) if there is None or is_empty else there
+        # A module that really exists under the requested name wins. It is another program's, or one of Faceloom's that
+        # has taken over the name.
+        real_spec = PathFinder.find_spec(fullname, path)
+        # A folder of Faceloom without code does not count. It has only type stubs, or bytecode that Git has left
+        # behind.
+        is_empty = real_spec is not None and real_spec.origin is None and fullname.startswith("faceloom.")
+        return self._spec(fullname, present_name) if real_spec is None or is_empty else real_spec
 
-    def _spec(self, fullname: str, present: str) -> ModuleSpec | None:
-        if present.endswith(".__main__"):  # `python -m training` runs the file's code and needs no module
-            package = importlib.import_module(present.rpartition(".")[0])
+    def _spec(self, fullname: str, present_name: str) -> ModuleSpec | None:
+        """Return a spec that imports the module ``present_name`` under ``fullname``, or None if there is no such module."""
+        if present_name.endswith(".__main__"):  # `python -m training` runs the file's code and needs no module
+            package = importlib.import_module(present_name.rpartition(".")[0])
             return PathFinder.find_spec(fullname, package.__path__)
-        return spec_from_loader(fullname, self, origin=present) if find_spec(present) else None
+        return spec_from_loader(fullname, self, origin=present_name) if find_spec(present_name) else None
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
+        """Import the module by its present name, and return that same object for the former name."""
         assert spec.origin is not None
         module = importlib.import_module(spec.origin)
-        home = spec.origin.removeprefix("faceloom.")
-        for name in [each for each in vars(module) if f"{home}.{each}" in _RENAMED]:  # it means something else today
-            setattr(module, name, _find_former(module, name))
-        spec.loader_state = module.__spec__  # importlib is about to replace it by ``spec``
+        module_name = spec.origin.removeprefix("faceloom.")
+        # Restore the former meaning of any name that the module uses for something else today.
+        for name in [attribute for attribute in vars(module) if f"{module_name}.{attribute}" in _RENAMED]:
+            setattr(module, name, _get_former_attribute(module, name))
+        spec.loader_state = module.__spec__  # Save the real spec, which importlib is about to overwrite.
         return module
 
     def exec_module(self, module: ModuleType) -> None:
+        """Restore the module's real spec. The module itself has already been run."""
         assert module.__spec__ is not None
         module.__spec__ = module.__spec__.loader_state
