@@ -1,1 +1,3 @@
-"""Released functions that Faceloom no longer calls, by their package."""
+"""Released functions that Faceloom no longer calls, kept for other programs. Each module is named after their former
+package.
+"""

@@ -1,4 +1,8 @@
-"""Retired functions of ``faceloom.exports``."""
+"""Released functions of ``faceloom.exports`` that Faceloom no longer calls.
+
+An *export* is a folder of clips for another trainer. It is written in numbered *parts*, each with a *fragment*: a table
+with one row for the outcome of each sample.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -14,20 +18,27 @@ from faceloom.storage.location import AnyPath, location
 
 
 def is_drop(reason: object) -> bool:
-    """Whether a sample is left out for this ``reason`` because it, or its better copy, was dropped or replaced."""
+    """Return whether ``reason`` says that a sample is left out because it, or its better near-duplicate, was dropped or
+    replaced.
+    """
     return read_state({"outcome": "left out", "message": reason}) is ClipExportState.DROPPED
 
 
 def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
-    """Whether this row of a fragment is left out for a reason that the dataset gave, and may take back."""
+    """Return whether a row of an export's outcome table is left out for a reason that comes from the dataset, and may
+    be undone.
+    """
     return read_state(row) in (ClipExportState.ASIDE, ClipExportState.DROPPED, ClipExportState.UNWANTED)
 
 
 def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, int]] | None:
-    """Width and height of each exported clip of these parts, by its id; None if all have the size of a sample."""
+    """Return the width and height of each exported clip in ``parts``, by clip id, or None if all have the size of a
+    sample.
+    """
     out = location(out)
     sizes: dict[str, tuple[int, int]] = {}
-    distinct: dict[tuple[int, int], tuple[int, int]] = {}  # one tuple for millions of clips
+    # Millions of clips can share a few tuples, which saves memory.
+    unique_sizes: dict[tuple[int, int], tuple[int, int]] = {}
     for _, table in _read_fragments(out, parts):
         if _SIZE_COLUMNS[0] not in table.column_names:
             return None
@@ -35,21 +46,27 @@ def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, i
         for clip_id, width, height in zip(
             *(rows[name].to_pylist() for name in ("clip_id", *_SIZE_COLUMNS)), strict=True
         ):
-            sizes[clip_id] = distinct.setdefault((width, height), (width, height))
+            sizes[clip_id] = unique_sizes.setdefault((width, height), (width, height))
     return sizes
 
 
 def write_lists_of(out: AnyPath, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
-    """Write the trainer's lists and settings for the exported clips of these parts."""
+    """Write the trainer's clip lists and settings for the exported clips in ``parts`` of the export ``out``."""
     out = location(out)
     write_all_lists(out, target, parse_frames(frames), _list_clips(out, parts))
 
 
 def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
-    """Remove what was taken down from ``dataset`` from its export ``out``, whose lease the caller holds.
+    """Remove the footage that was taken down from ``dataset`` from its export ``out``.
 
-    Returns the number of clips that went. If some of them must be cut again, the export is left incomplete. Raises
-    :class:`UserError` if it cannot be read or changed.
+    The caller must hold the export's lease, the lock file that keeps other processes out. If some clips must be cut
+    again, the export is left incomplete.
+
+    Returns:
+        The number of clips that were removed, including those that must be cut again.
+
+    Raises:
+        UserError: If the export cannot be read or changed.
     """
-    followed = _sync_with_dataset(location(dataset), location(out), "takedowns")
-    return followed.removed + followed.mending
+    changes = _sync_with_dataset(location(dataset), location(out), "takedowns")
+    return changes.removed + changes.mending

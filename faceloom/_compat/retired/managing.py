@@ -1,4 +1,4 @@
-"""Retired functions of ``faceloom.managing``."""
+"""Released functions of ``faceloom.managing`` that Faceloom no longer calls."""
 
 import numpy as np
 import numpy.typing as npt
@@ -11,20 +11,28 @@ from faceloom.shards.plan import permutation
 
 
 def hold_out(groups: pa.ChunkedArray, share: float, seed: int) -> tuple[npt.NDArray[np.bool_], int]:
-    """Choose whole groups at random until they have about this ``share`` of the samples, but at least one group.
+    """Choose whole groups of samples at random for a validation set, at least one group.
 
-    ``groups[N]`` names the group of each sample. Returns which samples are held out, and the number of groups. Raises
-    :class:`UserError` if all samples are of one group.
+    Args:
+        groups: The name of each sample's group, ``[N]``.
+        share: The approximate fraction of the samples to hold out.
+
+    Returns:
+        Whether each sample is held out, and the number of held-out groups.
+
+    Raises:
+        UserError: If all samples belong to one group.
     """
     codes = pc.dictionary_encode(groups).combine_chunks()
-    group = codes.indices.to_numpy()
-    sizes = np.bincount(group)
-    if len(sizes) < 2:
+    group_indices = codes.indices.to_numpy()
+    group_sizes = np.bincount(group_indices)
+    if len(group_sizes) < 2:
         raise UserError(
             "all selected clips may show one person, so none can be held out; see which clips are connected: "
             'faceloom audit sql DATASET "SELECT person_group, count(*) FROM ledger GROUP BY 1"'
         )
-    held = (
-        draw_sides(sizes, np.zeros((0, 2), np.int64), permutation(len(sizes), "hold out", seed), share) == HELD_OUT_SIDE
+    is_held_out = (
+        draw_sides(group_sizes, np.zeros((0, 2), np.int64), permutation(len(group_sizes), "hold out", seed), share)
+        == HELD_OUT_SIDE
     )
-    return held[group], int(np.count_nonzero(held))
+    return is_held_out[group_indices], int(np.count_nonzero(is_held_out))

@@ -1,4 +1,7 @@
-"""Retired functions of ``faceloom.training``, which an earlier ``demo --long`` called."""
+"""Released functions of ``faceloom.training`` that Faceloom no longer calls.
+
+An earlier ``demo --long`` used them to split its dataset, and to check that the training had worked.
+"""
 
 from collections.abc import Collection
 from typing import Any
@@ -9,18 +12,21 @@ from faceloom.training._validating.uses import describe_unused_inputs
 from faceloom.training.demo import _read_metrics
 
 LEAST_USE = 1.05
-"""The model is said to use its landmarks if those of another clip make the held-out loss at least this many times as high."""
+"""The model counts as using its landmarks if those of another clip raise the held-out loss by at least this factor."""
 
-_NOTHING_TO_LEARN = {"identity": 1.01}
-"""Factor by which a stage may raise the held-out loss. The demo shows only one man, so his face adds no information."""
+_TOLERATED_LOSS_FACTORS = {"identity": 1.01}
+"""By training stage, the factor by which it may raise the held-out loss. The demo shows only one man, so his face adds
+no information.
+"""
 
 _SAMPLES_PER_SHARD = 4
 
 
 def split(dataset: AnyPath, training: AnyPath, held_out: AnyPath, held_out_keys: Collection[str]) -> None:
-    """Copy the clips whose ``source_key`` is in ``held_out_keys`` to ``held_out`` and the others to ``training``.
+    """Copy the clips whose ``source_key`` is in ``held_out_keys`` to the dataset ``held_out``, and the others to
+    ``training``.
 
-    An existing folder is left as it is. Raises :class:`UserError` as :func:`faceloom.managing.repack.repack` does.
+    An existing folder is left as it is. A :class:`UserError` from :func:`faceloom.managing.repack.repack` propagates.
     """
     dataset = location(dataset)
     training = location(training)
@@ -32,19 +38,24 @@ def split(dataset: AnyPath, training: AnyPath, held_out: AnyPath, held_out_keys:
 
 
 def unlearned(run: AnyPath) -> list[str]:
-    """One sentence for each thing that the run in ``run`` should have learned but did not."""
+    """Return a message for each thing that the training run in the folder ``run`` should have learned, but did not.
+
+    Each stage should lower the held-out loss, and the final model should respond to its landmarks.
+    """
     lines = _read_metrics(location(run))
-    measured: list[dict[str, Any]] = [line for line in lines if "held_out" in line]
-    last = measured[-1]
-    before = measured[0]["held_out"]
-    surprises = []
-    for stage, after in {line["stage"]: line["held_out"] for line in measured[1:]}.items():
-        if after >= before * _NOTHING_TO_LEARN.get(stage, 1.0):
-            surprises.append(f"stage {stage}: the held-out loss did not fall; it went from {before:.5f} to {after:.5f}")
-        before = after
-    if last["held_out_other_landmarks"] < LEAST_USE * last["held_out"]:
-        surprises.append(
-            f"the model hardly uses its landmarks: the held-out loss is {last['held_out']:.4f}, and only "
-            f"{last['held_out_other_landmarks']:.4f} with the landmarks of another clip"
+    validations: list[dict[str, Any]] = [line for line in lines if "held_out" in line]
+    last_validation = validations[-1]
+    loss_before = validations[0]["held_out"]
+    messages = []
+    for stage, loss_after in {line["stage"]: line["held_out"] for line in validations[1:]}.items():
+        if loss_after >= loss_before * _TOLERATED_LOSS_FACTORS.get(stage, 1.0):
+            messages.append(
+                f"stage {stage}: the held-out loss did not fall; it went from {loss_before:.5f} to {loss_after:.5f}"
+            )
+        loss_before = loss_after
+    if last_validation["held_out_other_landmarks"] < LEAST_USE * last_validation["held_out"]:
+        messages.append(
+            f"the model hardly uses its landmarks: the held-out loss is {last_validation['held_out']:.4f}, and only "
+            f"{last_validation['held_out_other_landmarks']:.4f} with the landmarks of another clip"
         )
-    return [*surprises, *describe_unused_inputs(last, ["head", "lips"])]
+    return [*messages, *describe_unused_inputs(last_validation, ["head", "lips"])]
