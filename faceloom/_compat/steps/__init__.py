@@ -1,1 +1,1 @@
-"""What is left of ``faceloom.curation.steps``: its former functions, on top of today's pipeline."""
+"""The released functions of the former package ``faceloom.curation.steps``, implemented on top of today's pipeline."""

@@ -1,4 +1,9 @@
-"""The face pool's work as released versions offered it, by way of :class:`ClipPipeline`."""
+"""The released interface for curating one clip, implemented on top of :class:`ClipPipeline`.
+
+:func:`examine` analyses a clip and selects its *windows*, the ranges of frames that become training samples.
+:func:`make_draft` then encodes a window as a *draft*, a sample that still lacks optical flow and face tokens. A *rule*
+is a filter, and a *lane* is one face tracked through one shot.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -25,7 +30,13 @@ from faceloom.shards._side_tables.signatures import Signature
 
 @dataclass
 class Findings:
-    """What is known about a clip. It is filled step by step, so a failure leaves everything measured before it."""
+    """What is known about a clip. :func:`examine` fills it in, so the statistics that were measured before an error
+    remain.
+
+    Attributes:
+        rejected: The rule that rejected the clip, if any.
+        passed: The clip's chosen windows, if it has any.
+    """
 
     statistics: dict[str, float]
     decoder: str | None = None
@@ -34,17 +45,24 @@ class Findings:
     rejected: Rejected | None = None
     passed: "Passed | None" = None
     signature: Signature | None = None
-    """Of a clip that passed."""
+    """The fingerprint for finding duplicates. It is set only for a clip that passed, and only if ``stretches`` is None."""
     texts: Mapping[str, str] = field(default_factory=dict)
+    """The text results of the measures (plug-ins that score windows), by column name."""
     stretches: list[Stretch] | None = None
-    """What became of each second, if every one was tried."""
+    """The outcome of each time span of the clip, if every second of it was tried."""
     several: bool = False
     """Whether the clip may show several people, side by side or in turn."""
 
 
 @dataclass(frozen=True)
 class Passed:
-    """A clip that broke no rule, open for reading, and those of its windows that become samples, the best first."""
+    """A clip that has passed the rules and is open for reading.
+
+    Attributes:
+        probed: The metadata of the source file.
+        sampling: The analysed frames and their times.
+        windows: The windows that become samples, the best first.
+    """
 
     reader: FrameReader
     probed: Probe
@@ -54,13 +72,16 @@ class Passed:
     _lane: AnalysedLane | None = None
 
     def clip_of(self, clip: Clip, number: int) -> Clip:
-        """The clip that window ``number`` is recorded as: ``clip`` for the first, else one with the window's span."""
+        """Return the clip under which the window with the index ``number`` is recorded.
+
+        That is ``clip`` itself for the first window, and otherwise a copy with the window's time span.
+        """
         if number == 0:
             return clip
         if not self._parts:
             return narrow_clip_to_window(clip, self.windows[number], self.sampling, self.probed.pts_s[0])
-        own = self._parts[number].clip
-        return replace(clip, t0_s=own.t0_s, t1_s=own.t1_s, box=own.box)
+        window_clip = self._parts[number].clip
+        return replace(clip, t0_s=window_clip.t0_s, t1_s=window_clip.t1_s, box=window_clip.box)
 
 
 def examine(
@@ -74,10 +95,17 @@ def examine(
     path: str | None = None,
     trace: Trace | None = None,
 ) -> None:
-    """Decide ``clip``: set ``findings.rejected`` to the first rule that it breaks, else ``findings.passed``.
+    """Curate ``clip``, and record the result in ``findings``.
 
-    ``probed`` is the probe of the clip's file, if there is one already. ``path`` is where to read the file if not at
-    ``clip.path``. ``trace`` is filled. Raises the errors of :class:`ClipPipeline`.
+    This sets ``findings.rejected`` to the first rule that the clip fails, or else ``findings.passed``. The errors of
+    :class:`ClipPipeline` propagate.
+
+    Args:
+        clock: Records how long each step takes.
+        all_statistics: Keep computing statistics after a rule has failed.
+        probed: The metadata of the clip's file, if it has already been read.
+        path: Where to read the file, if not at ``clip.path``.
+        trace: Receives intermediate results, for inspection.
     """
     pipeline = ClipPipeline(clip, tools, config, clock)
     try:
@@ -85,35 +113,47 @@ def examine(
             probed = probed or probe(path or clip.path)
         pipeline.select_windows(probed, all_statistics)
     finally:
-        found = pipeline.selection
-        findings.statistics |= found.statistics
-        findings.decoder, findings.leap_marks, findings.rejected = pipeline.decoder, found.leap_marks, found.rejected
-        if found.window is not None:
-            findings.text_boxes, findings.texts = found.window.text_boxes, found.window.texts
-    lane = found.lane
-    findings.stretches = found.stretches
+        selection = pipeline.selection
+        findings.statistics |= selection.statistics
+        findings.decoder = pipeline.decoder
+        findings.leap_marks = selection.leap_marks
+        findings.rejected = selection.rejected
+        if selection.window is not None:
+            findings.text_boxes = selection.window.text_boxes
+            findings.texts = selection.window.texts
+
+    lane = selection.lane
+    findings.stretches = selection.stretches
     assert lane is not None
     reader = pipeline.get_reader(lane.part.probed)
     if trace is not None:
-        trace.reader, trace.sampling, trace.census = reader, lane.sampling, lane.census
-        trace.followed, trace.window = lane.followed, found.window
-    if found.chosen:
-        windows = [each.window for each in found.chosen]
-        findings.passed = Passed(reader, lane.part.probed, lane.sampling, windows, found.chosen, lane)
-        findings.signature = found.chosen[0].signature if found.stretches is None else None
-        findings.several = found.several
+        trace.reader = reader
+        trace.sampling = lane.sampling
+        trace.census = lane.census
+        trace.followed = lane.followed
+        trace.window = selection.window
+    if selection.chosen:
+        windows = [chosen.window for chosen in selection.chosen]
+        findings.passed = Passed(reader, lane.part.probed, lane.sampling, windows, selection.chosen, lane)
+        findings.signature = selection.chosen[0].signature if selection.stretches is None else None
+        findings.several = selection.several
 
 
 def hand_looks(window: Candidate, sampling: Sampling) -> np.ndarray:
-    """The positions among the sampled frames where hands are looked for."""
+    """Return the indices, among the clip's analysed frames, of the frames of ``window`` that are searched for hands."""
     return _sample_frame_indices(window.start, window.stop, sampling.fps)
 
 
 def make_draft(
     clip: Clip, window: Candidate, passed: Passed, tools: FaceTools, config: CurationConfig, clock: StepClock
 ) -> Draft:
-    """The draft of one of the windows that ``passed``, which is recorded as ``clip``. Raises the errors of a decoder."""
-    lane = next((each.lane for each in passed._parts if each.window is window), passed._lane)
+    """Encode one window as a draft, a sample that still lacks optical flow and face tokens. Decoding errors propagate.
+
+    Args:
+        clip: The clip under which the window is recorded; see :meth:`Passed.clip_of`.
+        window: One of ``passed.windows``.
+    """
+    lane = next((chosen.lane for chosen in passed._parts if chosen.window is window), passed._lane)
     probed, sampling = (lane.part.probed, lane.sampling) if lane else (passed.probed, passed.sampling)
     reader = passed.reader if probed is passed.probed else FrameReader(probed)
     return cut_draft(clip, window, reader, probed, sampling, tools.smirk, config, clock, lane.panel if lane else None)
