@@ -1,4 +1,7 @@
-"""The settings for files beside a video. ``faceloom build`` reads such files, and a dataset records whether it does."""
+"""Settings for sidecar files, such as captions, that lie beside a video.
+
+``faceloom build`` reads such files, and a dataset records which kinds it reads.
+"""
 
 from pydantic import Field
 

@@ -1,4 +1,7 @@
-"""The settings for what counts as footage in a folder."""
+"""Settings for what counts as footage in a folder, and the advice that is shown when something was not read.
+
+The *shapes* of footage are the forms in which it can be stored, such as plain video files, archives and HLS playlists.
+"""
 
 from pydantic import Field
 
@@ -18,11 +21,12 @@ class ListingConfig(Section):
 
 
 PLAIN_LISTING = ListingConfig()
-"""Only files with the name of a video."""
+"""The default settings, under which videos are recognised only by their suffix."""
 ALL_SHAPES_ADVICE = "add --set listing.all_shapes=true (for `faceloom ingest`: --all-shapes)"
 FRAMES_FPS_ADVICE = (
     "if they are frames, add their rate: --set listing.frames_fps=25 (for `faceloom ingest`: --frames-fps 25)"
 )
 PHOTOS_ADVICE = "photos are read only by `faceloom build` with --stills N"
 RAW_SUFFIXES = (".dng", ".cr2", ".cr3", ".nef", ".nrw", ".arw", ".raf", ".orf", ".rw2", ".pef", ".srw")
+"""The suffixes of cameras' RAW photos, which cannot be read."""
 RAW_ADVICE = "RAW photos are not read; export them as JPEG, for --stills"

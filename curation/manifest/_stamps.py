@@ -1,4 +1,8 @@
-"""What a listing says of a source: enough to know that it has not changed, without reading it."""
+"""Read the stamps of sources, to detect changes without reading the videos.
+
+A *stamp* is a pair of size and version that comes from the storage's metadata. A *composite* source consists of several
+files: it is an HLS playlist or a sequence of numbered frames.
+"""
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
@@ -13,26 +17,35 @@ from faceloom.curation.manifest._survey import MISSING_SIZE, UNKNOWN, Stamp, get
 __all__ = ["MISSING_SIZE", "STAMP_DTYPE", "UNKNOWN", "read_stamps"]
 
 STAMP_DTYPE = np.dtype([("size", "<i8"), ("version", "<u8")])
-"""``size`` is the bytes that a worker gets, :data:`MISSING_SIZE` or :data:`UNKNOWN`. ``version`` is a hash of size and time, ETag
-or a member's checksum. It does not depend on the name, and is 0 if the storage does not say."""
-_AT_ONCE = 65_536
+"""The NumPy record of one stamp.
+
+``size`` is the number of bytes that a worker gets, :data:`MISSING_SIZE` or :data:`UNKNOWN`. ``version`` is a hash of
+the size together with the modification time, the ETag or an archive member's checksum. It does not depend on the file's
+name, and is 0 if the storage provides none of these.
+"""
+_PATHS_PER_BATCH = 65_536
+"""How many paths are stamped together. The archives that they lie in are opened in parallel."""
 
 
 def read_stamps(paths: Iterable[str]) -> NDArray[Any]:
-    """The :data:`STAMP_DTYPE` of each of the ``paths`` of a manifest. A playlist and frames have a version, but no size."""
-    return np.fromiter(_stamp_each(iter(paths)), STAMP_DTYPE)
+    """Return one :data:`STAMP_DTYPE` record for each of a manifest's source paths, in order.
+
+    Playlists and frame sequences get a version, but their size is :data:`UNKNOWN`.
+    """
+    return np.fromiter(_iter_stamps(iter(paths)), STAMP_DTYPE)
 
 
-def _stamp_each(paths: Iterator[str]) -> Iterator[Stamp]:
-    survey = get_listing_cache()
-    while group := list(islice(paths, _AT_ONCE)):
-        survey.open_containing_archives(group)
+def _iter_stamps(paths: Iterator[str]) -> Iterator[Stamp]:
+    """Yield the stamp of each path in order. A path that is repeated within a batch is looked up once."""
+    listing_cache = get_listing_cache()
+    while batch := list(islice(paths, _PATHS_PER_BATCH)):
+        listing_cache.open_containing_archives(batch)
         stamps = {}
-        for path in dict.fromkeys(group):
+        for path in dict.fromkeys(batch):
             if is_composite(path):
                 from faceloom.curation.manifest._finding.composites import stamp_composite  # loads FFmpeg
 
-                stamps[path] = stamp_composite(survey, path)
+                stamps[path] = stamp_composite(listing_cache, path)
             else:
-                stamps[path] = survey.stamp(path)
-        yield from map(stamps.__getitem__, group)
+                stamps[path] = listing_cache.stamp(path)
+        yield from map(stamps.__getitem__, batch)

@@ -1,4 +1,8 @@
-"""The manifest: a Parquet file with one row per clip that a run has to decide."""
+"""Define, write and read the manifest, a Parquet file with one row for each clip that a run has to curate.
+
+A *clip* is a source video and a time span in it. Users may edit a manifest with other programs, so opening one
+normalises its columns and recomputes the clip ids.
+"""
 
 import hashlib
 import json
@@ -37,7 +41,8 @@ SCHEMA = pa.schema(
         pa.field("licence", pa.string(), nullable=False),
         pa.field("duplicate_of", pa.string()),
         pa.field("single_shot", pa.bool_()),
-        # Text, not a map: every dataset has its own labels with their own types, and every tool can pass text on.
+        # Labels are JSON text rather than a map, because each dataset has its own labels with their own types, and
+        # every tool can pass text on.
         pa.field("labels", pa.string()),
         pa.field("audio_path", pa.string()),
         pa.field("box", pa.list_(pa.float64())),
@@ -45,25 +50,33 @@ SCHEMA = pa.schema(
         pa.field("revision", pa.int32()),
     ]
 )
+"""The columns of a manifest. :class:`Clip` describes them."""
 
 is_manifest = has_columns(lambda names: {"clip_id", "path"} <= {*names} <= {*SCHEMA.names})
-"""Whether a Parquet file is a manifest. Manifests of older versions have fewer columns."""
+"""A predicate that says whether a Parquet file is a manifest. Manifests of older versions have fewer columns."""
 
-_NEEDED = ("dataset", "source_key", "path")
-"""The columns that a manifest cannot do without. Whatever else is missing can be computed, or is unknown."""
+_REQUIRED_COLUMNS = ("dataset", "source_key", "path")
+"""The columns that a manifest must have. Any other missing column is computed, or treated as unknown."""
 _CLIP_COLUMNS = [name for name in SCHEMA.names if name != "clip_id"]
-_ROW_GROUP = 65_536
-_CHECKED_ROWS = 4096
+"""The columns that are fields of :class:`Clip`."""
+_ROWS_PER_WRITE_BATCH = 65_536
+_ROWS_PER_READ_BATCH = 4096
 
 
 @dataclass(frozen=True)
 class Clip:
-    """A source video and a time span ``[t0_s, t1_s)``, counted from its first frame; ``t1_s = None`` is the end.
+    """One row of a manifest: a source video and a time span ``[t0_s, t1_s)`` in it.
 
-    ``source_key`` names the source within its dataset, and never changes when the data moves. ``path`` is where the source
-    lies today. ``duplicate_of`` is the source key of an earlier file with the same bytes. ``person_id`` names a person within
-    the dataset. ``single_shot`` is true if the dataset promises that the span has no cut, and null if it does not say.
-    ``labels`` holds everything else that the dataset says, as written by :func:`label_text`.
+    Attributes:
+        dataset: The name of the dataset that the source comes from.
+        source_key: Identifies the source within its dataset. It does not change when the data moves.
+        path: Where the source is stored now.
+        t0_s: The start, in seconds from the source's first frame.
+        t1_s: The end, in seconds from the source's first frame, or None for the end of the source.
+        person_id: Identifies the person within the dataset.
+        duplicate_of: The source key of an earlier file with the same bytes.
+        single_shot: True if the dataset promises that the span has no cut, and None if it does not say.
+        labels: Everything else that the dataset says about the clip, as JSON from :func:`label_text`.
     """
 
     dataset: str
@@ -77,13 +90,14 @@ class Clip:
     single_shot: bool | None = None
     labels: str | None = None
     box: tuple[float, ...] | None = None
-    """x0, y0, x1 and y1 of a box that chooses the person: in px, or as shares of the frame if all are at most 1."""
+    """The box ``(x0, y0, x1, y1)`` that selects the person: in pixels, or as fractions of the frame if all are at most 1.
+    """
     may_show: str | None = None
-    """A person who is named for the source, but need not be the one that this clip shows."""
+    """A person who is named for the source as a whole, but who need not be the one in this clip."""
     audio_path: str | None = None
-    """Where the source's audio lies, if that is a file of its own. It begins with the first frame."""
+    """The path of the source's audio, if that is a separate file. The audio starts at the first frame."""
     revision: int | None = None
-    """The number of the dataset's revision, from 1, in which the clip is decided again."""
+    """The number of the dataset's revision, counted from 1, in which the clip is curated again."""
 
     def __post_init__(self) -> None:
         if self.box is not None:
@@ -91,11 +105,14 @@ class Clip:
 
     @property
     def clip_id(self) -> str:
-        """16 hex digits: a hash of dataset, source key, span, box and revision. It stays when data moves."""
+        """A hash of the dataset, source key, span, box and revision, as 16 hex digits. Moving the data does not change
+        it.
+        """
         return _make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box, self.revision)
 
 
 _IDENTITY_COLUMNS = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
+"""The columns from which a clip's id is computed, in the order of the parameters of :func:`_make_id`."""
 
 
 def _make_id(
@@ -106,7 +123,8 @@ def _make_id(
     box: Sequence[float] | None = None,
     revision: int | None = None,
 ) -> str:
-    # float(), because the manifest returns the span as a float: 2 and numpy's 2.0 must give the id of 2.0.
+    """Return a clip's id, which is a hash of the arguments as 16 hex digits."""
+    # A manifest returns the span as floats, so convert it: the int 2 and NumPy's 2.0 must give the same id as 2.0.
     identity = f"{dataset}\0{source_key}\0{float(t0_s)!r}\0{None if t1_s is None else float(t1_s)!r}"
     identity += "" if box is None else f"\0{tuple(box)!r}"
     identity += f"\0revision {revision}" if revision else ""
@@ -114,46 +132,59 @@ def _make_id(
 
 
 def _make_ids(columns: Iterable[pa.Array]) -> pa.Array:
-    """The ids of clips with the first columns of :data:`_IDENTITY_COLUMNS`, four at least."""
+    """Return the clip id of each row, given the first four or more of the :data:`_IDENTITY_COLUMNS` in order."""
     return pa.array(list(map(_make_id, *(column.to_pylist() for column in columns))), pa.string())
 
 
 def _with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:
+    """Build a batch of manifest rows from all columns except ``clip_id``, which is computed."""
     ids = _make_ids(columns[name] for name in _IDENTITY_COLUMNS)
     return pa.RecordBatch.from_arrays([ids, *(columns[name] for name in _CLIP_COLUMNS)], schema=SCHEMA)
 
 
 def _parse_ids(ids: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
+    """Convert hexadecimal clip ids to unsigned 64-bit integers."""
     return np.asarray(pc.binary_replace_slice(ids, 0, 0, "0x").cast(pa.uint64()))
 
 
 def label_text(**labels: object) -> str | None:
-    """Labels as one JSON object with sorted keys, without those that are None; None if none is left.
+    """Serialise labels as one JSON object with sorted keys, omitting None values. Return None if no label is left.
 
-    In SQL, a label in the manifest or the ledger is ``labels->>'emotion'``.
+    In SQL, a label of the manifest or the ledger (the table of per-clip results) is read as ``labels->>'emotion'``.
     """
-    known = {name: value for name, value in labels.items() if value is not None}
-    return json.dumps(known, ensure_ascii=False, sort_keys=True, separators=(",", ":")) if known else None
+    present_labels = {name: value for name, value in labels.items() if value is not None}
+    return (
+        json.dumps(present_labels, ensure_ascii=False, sort_keys=True, separators=(",", ":"))
+        if present_labels
+        else None
+    )
 
 
 def record_batches(clips: Iterable[Clip]) -> Iterator[pa.RecordBatch]:
-    """The clips as rows of :data:`SCHEMA`, in batches that are small enough for the memory of any machine."""
-    remaining = iter(clips)
-    while rows := list(islice(remaining, _ROW_GROUP)):
-        columns = [[getattr(clip, name) for clip in rows] for name in SCHEMA.names]
+    """Yield the clips as rows of :data:`SCHEMA`, in batches that are small enough for the memory of any machine."""
+    remaining_clips = iter(clips)
+    while batch_clips := list(islice(remaining_clips, _ROWS_PER_WRITE_BATCH)):
+        columns = [[getattr(clip, name) for clip in batch_clips] for name in SCHEMA.names]
         arrays = [pa.array(column, field.type) for column, field in zip(columns, SCHEMA, strict=True)]
         yield pa.RecordBatch.from_arrays(arrays, schema=SCHEMA)
 
 
 def write_manifest(clips: Iterable[Clip], path: AnyPath) -> int:
-    """Write the manifest, whole or not at all. Returns the number of clips. Raises the errors of :func:`write_batches`."""
+    """Write the clips to a manifest atomically, and return their number.
+
+    Raises:
+        UserError: If there are no clips, or if two have the same id.
+    """
     return write_batches(record_batches(clips), location(path))
 
 
 def write_batches(batches: Iterable[pa.RecordBatch], path: AnyPath) -> int:
-    """Write rows of :data:`SCHEMA` as a manifest, whole or not at all, with one batch in memory. Returns their number.
+    """Write batches of :data:`SCHEMA` to a manifest atomically, and return the number of rows.
 
-    Raises :class:`UserError` if there are no rows, or if two have the same id.
+    The batches are streamed. Only their ids and source keys stay in memory.
+
+    Raises:
+        UserError: If there are no rows, or if two have the same id.
     """
     path = location(path)
     identities: list[pa.RecordBatch] = []
@@ -173,72 +204,90 @@ def write_batches(batches: Iterable[pa.RecordBatch], path: AnyPath) -> int:
 
 @dataclass(frozen=True)
 class Manifest:
-    """An open manifest. Its rows are read block by block, never all at once."""
+    """A manifest that :func:`open_manifest` has checked. Its rows are read in batches, never all at once.
+
+    Attributes:
+        path: The manifest's location, which may be remote.
+        clips: The number of rows.
+        sha256: The hex digest of the file at ``path``.
+    """
 
     path: Path
     file: Path
-    """The file that is read: ``path`` itself or, for a remote manifest or one that other programs have changed, a copy as
-    Faceloom writes it, which lasts as long as the command."""
+    """The local file from which rows are read.
+
+    This is ``path`` itself, unless the manifest is remote or differs from what Faceloom writes. Then it is a normalised
+    copy that lasts as long as the command.
+    """
     clips: int
     sha256: str
     unused: tuple[str, ...] = ()
-    """Columns that other programs have added."""
+    """The names of columns that other programs have added, and that are ignored."""
 
     def count(self, limit: int | None) -> int:
-        """How many clips there are among the first ``limit``; None for all."""
+        """Return the number of clips, capped at ``limit`` unless that is None."""
         return self.clips if limit is None else min(limit, self.clips)
 
     def _iter_row_batches(
         self, limit: int | None = None, columns: Sequence[str] = SCHEMA.names
     ) -> Iterator[tuple[slice, pa.RecordBatch]]:
-        """The first ``limit`` rows in batches, each with its place among them."""
-        at = 0
+        """Yield the first ``limit`` rows (by default all) as pairs of a slice of row indices and a batch with those rows."""
+        start = 0
         stop = self.count(limit)
         with pq.ParquetFile(self.file) as file:
-            for batch in file.iter_batches(_CHECKED_ROWS, columns=list(columns), use_threads=False):
-                if at >= stop:
+            for batch in file.iter_batches(_ROWS_PER_READ_BATCH, columns=list(columns), use_threads=False):
+                if start >= stop:
                     break
-                yield slice(at, min(stop, at + len(batch))), batch.slice(0, stop - at)
-                at += len(batch)
+                yield slice(start, min(stop, start + len(batch))), batch.slice(0, stop - start)
+                start += len(batch)
 
-    def _iter_chosen_clips(self, wanted: NDArray[np.bool_]) -> Iterator[Clip]:
-        """The clips that are ``wanted``, of as many as that has flags. The others cost no Python object."""
-        for place, batch in self._iter_row_batches(len(wanted), _CLIP_COLUMNS) if wanted.any() else ():
-            yield from (Clip(**row) for row in batch.filter(wanted[place]).to_pylist())
+    def _iter_chosen_clips(self, is_selected: NDArray[np.bool_]) -> Iterator[Clip]:
+        """Yield the clips that a mask selects, without creating Python objects for the others.
+
+        Args:
+            is_selected: One flag per row, starting at the first. Rows beyond its end are not selected.
+        """
+        for row_slice, batch in self._iter_row_batches(len(is_selected), _CLIP_COLUMNS) if is_selected.any() else ():
+            yield from (Clip(**row) for row in batch.filter(is_selected[row_slice]).to_pylist())
 
     def _has_urls(self) -> bool:
+        """Return whether any clip's path is a URL."""
         return any(
             pc.any(pc.match_substring(rows["path"], "://")).as_py()
             for _, rows in self._iter_row_batches(None, ["path"])
         )
 
     def blocks(self, size: int, limit: int | None = None) -> Iterator[list[Clip]]:
-        """The first ``limit`` clips (by default all) in order, ``size`` at a time."""
-        left = self.count(limit)
-        pending: list[Clip] = []
+        """Yield the first ``limit`` clips (by default all) in order, in lists of ``size``. The last list may be shorter."""
+        num_remaining = self.count(limit)
+        block: list[Clip] = []
         with pq.ParquetFile(self.file) as file:
             for batch in file.iter_batches(batch_size=max(size, 1024), columns=_CLIP_COLUMNS):
-                for row in batch.to_pylist()[:left]:
-                    pending.append(Clip(**row))
-                    left -= 1
-                    if len(pending) == size:
-                        yield pending
-                        pending = []
-                if left == 0:
+                for row in batch.to_pylist()[:num_remaining]:
+                    block.append(Clip(**row))
+                    num_remaining -= 1
+                    if len(block) == size:
+                        yield block
+                        block = []
+                if num_remaining == 0:
                     break
-        if pending:
-            yield pending
+        if block:
+            yield block
 
 
 def open_manifest(path: AnyPath) -> Manifest:
-    """Open and check a manifest; a remote one is first copied here. Raises :class:`UserError` naming what is wrong."""
+    """Open and check a manifest. A remote one is first downloaded to a temporary file.
+
+    Raises:
+        UserError: If the manifest is missing, unreadable or invalid. The message says what is wrong.
+    """
     path = location(path)
     if not is_remote(path):
-        return _open(path)
-    copy = current().scratch.file(".parquet")
+        return _open_local(path)
+    local_copy = current().scratch.file(".parquet")
     try:
-        download(path, copy)
-        return replace(_open(copy), path=path)
+        download(path, local_copy)
+        return replace(_open_local(local_copy), path=path)
     except FileNotFoundError:
         raise UserError(
             f"no manifest at {path}; make one with: faceloom ingest folder --root DIR --out {quote_path(path)}"
@@ -246,18 +295,19 @@ def open_manifest(path: AnyPath) -> Manifest:
     except OSError as error:
         raise UserError(f"cannot read the manifest {path}: {error.strerror}") from None
     except UserError as error:
-        raise UserError(str(error).replace(str(copy), str(path))) from None
+        raise UserError(str(error).replace(str(local_copy), str(path))) from None
 
 
-def _open(path: Path) -> Manifest:
+def _open_local(path: Path) -> Manifest:
+    """Open and check a local manifest, making a normalised copy if necessary. Raise :class:`UserError` if it is unusable."""
     if not path.is_file():
         raise UserError(
             f"no manifest at {path}; make one with: faceloom ingest folder --root DIR --out {quote_path(path)}"
         )
     try:
         with pq.ParquetFile(path) as file:
-            names = file.schema_arrow.names
-            rows = file.metadata.num_rows
+            column_names = file.schema_arrow.names
+            num_rows = file.metadata.num_rows
     except (pa.ArrowInvalid, OSError) as error:
         remedy = "make it again with: faceloom ingest"
         if path.suffix.lower() in (".csv", ".tsv", ".txt", ".jsonl"):
@@ -266,81 +316,108 @@ def _open(path: Path) -> Manifest:
                 f"--out {quote_path(path.with_suffix('.parquet'))}"
             )
         raise UserError(f"{path} is not a readable Parquet file ({error}); {remedy}") from None
-    if missing := [name for name in _NEEDED if name not in names]:
-        raise UserError(f"{path} lacks the columns {', '.join(missing)}; make it again with: faceloom ingest")
-    if rows == 0:
+    if missing_columns := [name for name in _REQUIRED_COLUMNS if name not in column_names]:
+        raise UserError(f"{path} lacks the columns {', '.join(missing_columns)}; make it again with: faceloom ingest")
+    if num_rows == 0:
         raise UserError(f"{path} holds no clips; make it again with: faceloom ingest")
+
     with path.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
-    unused = tuple(name for name in names if name not in SCHEMA.names and not name.startswith("__index_level_"))
-    file_read = path if _check_rows(path, rows) else _as_written(path)
-    return Manifest(path=path, file=file_read, clips=rows, sha256=digest, unused=unused)
+    unused_columns = tuple(
+        name for name in column_names if name not in SCHEMA.names and not name.startswith("__index_level_")
+    )
+    file_to_read = path if _check_rows(path, num_rows) else _write_normalised_copy(path)
+    return Manifest(path=path, file=file_to_read, clips=num_rows, sha256=digest, unused=unused_columns)
 
 
-def _check_rows(path: Path, rows: int) -> bool:
-    """Whether the rows are as Faceloom writes them. Refuses what cannot be read, secrets, and clips that are there twice.
+def _check_rows(path: Path, num_rows: int) -> bool:
+    """Validate all rows, and return whether they are already stored exactly as Faceloom writes them.
 
-    Needs eight bytes of memory per row.
+    This needs eight bytes of memory per row.
+
+    Raises:
+        UserError: If a value cannot be read, a path contains a secret, or a clip is listed twice.
     """
-    ids = np.empty(rows, np.uint64)
-    at = 0
-    as_written = True
-    for stored, meant in _batches(path):
-        marked = (pc.match_substring_regex(meant[name], "[@=]") for name in ("path", "audio_path"))
-        suspects = meant.select(["path", "audio_path", "source_key"]).filter(pc.or_kleene(*marked))
-        for source, audio, key in zip(*(column.to_pylist() for column in suspects.columns), strict=True):
+    ids = np.empty(num_rows, np.uint64)
+    start = 0
+    is_normalised = True
+    for stored_rows, normalised_rows in _iter_normalised_batches(path):
+        # Only paths with "@" or "=" are searched for a password or a signature.
+        has_secret_syntax = (pc.match_substring_regex(normalised_rows[name], "[@=]") for name in ("path", "audio_path"))
+        suspect_rows = normalised_rows.select(["path", "audio_path", "source_key"]).filter(
+            pc.or_kleene(*has_secret_syntax)
+        )
+        for source, audio, key in zip(*(column.to_pylist() for column in suspect_rows.columns), strict=True):
             if holds_secret(source) or (audio and holds_secret(audio)):
                 raise UserError(
                     f"{path}: the path of {key} holds a password or a signature, which would end up in the ledger; "
                     "remove it, and give credentials in the environment"
                 )
-        ids[at : at + len(meant)] = _parse_ids(meant["clip_id"])
-        at += len(meant)
-        as_written = as_written and all(
-            field.name in stored.schema.names and stored[field.name].equals(meant[field.name]) for field in SCHEMA
+        ids[start : start + len(normalised_rows)] = _parse_ids(normalised_rows["clip_id"])
+        start += len(normalised_rows)
+        is_normalised = is_normalised and all(
+            field.name in stored_rows.schema.names and stored_rows[field.name].equals(normalised_rows[field.name])
+            for field in SCHEMA
         )
+
     ids.sort()
     if (ids[1:] == ids[:-1]).any():
         _refuse_repeats(
-            pa.Table.from_batches([meant.select(["clip_id", "source_key"]) for _, meant in _batches(path)]), str(path)
+            pa.Table.from_batches(
+                [
+                    normalised_rows.select(["clip_id", "source_key"])
+                    for _, normalised_rows in _iter_normalised_batches(path)
+                ]
+            ),
+            str(path),
         )
-    return as_written
+    return is_normalised
 
 
-def _as_written(path: Path) -> Path:
-    """A copy of the manifest as Faceloom writes it."""
-    copy = current().scratch.file(".parquet")
-    with pq.ParquetWriter(copy, SCHEMA) as writer:
-        for _, meant in _batches(path):
-            writer.write_batch(meant)
-    return copy
+def _write_normalised_copy(path: Path) -> Path:
+    """Write a temporary copy of a manifest in the form that Faceloom writes, and return its path."""
+    copy_path = current().scratch.file(".parquet")
+    with pq.ParquetWriter(copy_path, SCHEMA) as writer:
+        for _, normalised_rows in _iter_normalised_batches(path):
+            writer.write_batch(normalised_rows)
+    return copy_path
 
 
-def _batches(path: Path) -> Iterator[tuple[pa.RecordBatch, pa.RecordBatch]]:
-    """The rows as they are stored, and as they are meant. Ids are computed, as a span may have been edited."""
-    at = 0
+def _iter_normalised_batches(path: Path) -> Iterator[tuple[pa.RecordBatch, pa.RecordBatch]]:
+    """Yield each batch of a manifest as a pair: the rows as stored, and the rows normalised to :data:`SCHEMA`.
+
+    The normalised rows get recomputed ids, because a user may have edited a span.
+    """
+    start = 0
     with pq.ParquetFile(path) as file:
-        for stored in file.iter_batches(_CHECKED_ROWS):
-            place = partial(_place, path, at)
-            columns = {field.name: as_meant(stored, field, place) for field in SCHEMA if field.name != "clip_id"}
-            yield stored, _with_ids(columns)
-            at += len(stored)
+        for stored_rows in file.iter_batches(_ROWS_PER_READ_BATCH):
+            describe_row = partial(_describe_row, path, start)
+            columns = {
+                field.name: as_meant(stored_rows, field, describe_row) for field in SCHEMA if field.name != "clip_id"
+            }
+            yield stored_rows, _with_ids(columns)
+            start += len(stored_rows)
 
 
-def _place(path: Path, before: int, row: int) -> str:
-    return f"{path}, row {before + row + 1}"
+def _describe_row(path: Path, batch_start: int, index_in_batch: int) -> str:
+    """Return a row's location for an error message, counting rows from 1."""
+    return f"{path}, row {batch_start + index_in_batch + 1}"
 
 
-def _refuse_repeats(table: pa.Table, label: str) -> None:
-    # Repeats are rare. Sorting numbers finds out with a tenth of the memory that grouping a million strings takes.
-    ordered = np.sort(_parse_ids(table["clip_id"]))
-    if not (ordered[1:] == ordered[:-1]).any():
+def _refuse_repeats(table: pa.Table, manifest_name: str) -> None:
+    """Raise :class:`UserError` if a ``clip_id`` occurs twice in ``table``, which must also have the column
+    ``source_key``.
+    """
+    # Repeats are rare, so first check for them by sorting integers. That takes a tenth of the memory of grouping a
+    # million strings.
+    sorted_ids = np.sort(_parse_ids(table["clip_id"]))
+    if not (sorted_ids[1:] == sorted_ids[:-1]).any():
         return
     counts = table.group_by("clip_id").aggregate([("source_key", "min"), ("clip_id", "count")])
-    repeated = counts.filter(pc.greater(counts["clip_id_count"], 1))
-    if repeated.num_rows:
-        names = ", ".join(repeated["source_key_min"].to_pylist()[:3])
+    repeated_rows = counts.filter(pc.greater(counts["clip_id_count"], 1))
+    if repeated_rows.num_rows:
+        example_keys = ", ".join(repeated_rows["source_key_min"].to_pylist()[:3])
         raise UserError(
-            f"{label}: {pluralize(repeated.num_rows, 'clip is', 'clips are')} listed more than once ({names}); "
-            "list each source once"
+            f"{manifest_name}: {pluralize(repeated_rows.num_rows, 'clip is', 'clips are')} listed more than once "
+            f"({example_keys}); list each source once"
         )

@@ -1,4 +1,7 @@
-"""Finds files that have the same bytes as an earlier one, and reads no more of them than necessary."""
+"""Find the rows of a manifest whose file is byte-identical to that of an earlier row.
+
+To read as little as possible, files are compared by size, then by their first bytes, and only then in full.
+"""
 
 import hashlib
 import os
@@ -13,11 +16,19 @@ from faceloom.host._counting import iter_with_progress
 from faceloom.storage.location import _is_url, location
 
 _HEAD_BYTES = 1 << 16
+"""How many bytes at the start of two files are compared before the files are read in full."""
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """Row ``row`` of a manifest. Its file has ``size`` bytes, like that of another row; ``span`` is its ``(t0_s, t1_s)``."""
+    """A manifest row that may be a duplicate, because its file has the same size as that of another row.
+
+    Attributes:
+        row: The row's index in the manifest.
+        size: The file's size in bytes.
+        span: The clip's ``(t0_s, t1_s)``.
+        box: The clip's bounding box, if it has one.
+    """
 
     row: int
     source_key: str
@@ -28,10 +39,11 @@ class Candidate:
 
 
 def file_size(path: str) -> int:
-    """Size of a regular file in bytes; 0 if it is empty, not a file, or not accessible, since it can then be no duplicate.
+    """Return the size in bytes of a local file or a member of a local archive, or 0 if it is not to be compared.
 
-    Remote files count as 0: to compare them, all remote files of equal size would have to be downloaded. So do playlists,
-    whose text says nothing of their pictures.
+    A file that is empty, inaccessible or not a regular file cannot be a duplicate. Remote files count as 0, because all
+    those of equal size would have to be downloaded. So do frame sequences, and playlists, whose text says nothing about
+    their frames.
     """
     if is_composite(path):
         return 0
@@ -46,49 +58,57 @@ def file_size(path: str) -> int:
 
 
 def duplicates(candidates: Iterable[Candidate]) -> dict[int, str]:
-    """For each row with the same bytes, span and box as an earlier one: the source key of the earlier row.
+    """Find the candidates that have the same bytes, span and box as an earlier one with another source key.
 
-    Among files of equal size, the beginnings are compared first, and whole files only if those agree. A file that cannot be
-    read is not a duplicate; it fails later under its own name.
+    Among files of equal size, the first bytes are compared first, and whole files only if those agree. A file that
+    cannot be read is not a duplicate, and fails later under its own name.
+
+    Returns:
+        A mapping from the row index of each duplicate to the source key of the first such row.
     """
     by_size: defaultdict[int, list[Candidate]] = defaultdict(list)
     for candidate in candidates:
         by_size[candidate.size].append(candidate)
-    found: dict[int, str] = {}
-    for equal_size in iter_with_progress(by_size.values(), len(by_size), "comparison"):
-        for equal_head in _groups(equal_size, _head):
-            for equal in _groups(equal_head, _sha256):
-                first: dict[object, str] = {}
-                for candidate in equal:
-                    original = first.setdefault((candidate.span, candidate.box), candidate.source_key)
-                    if original != candidate.source_key:
-                        found[candidate.row] = original
-    return found
+    duplicate_of: dict[int, str] = {}
+    for same_size in iter_with_progress(by_size.values(), len(by_size), "comparison"):
+        for same_head in _group_by_digest(same_size, _head):
+            for same_bytes in _group_by_digest(same_head, _sha256):
+                first_keys: dict[object, str] = {}
+                for candidate in same_bytes:
+                    original_key = first_keys.setdefault((candidate.span, candidate.box), candidate.source_key)
+                    if original_key != candidate.source_key:
+                        duplicate_of[candidate.row] = original_key
+    return duplicate_of
 
 
-def _groups(candidates: list[Candidate], digest: Callable[[str], bytes]) -> list[list[Candidate]]:
-    """``candidates`` grouped by the digest of their files, in order; none if all have the same path. Reads each file once."""
+def _group_by_digest(candidates: list[Candidate], digest: Callable[[str], bytes]) -> list[list[Candidate]]:
+    """Group candidates by the digest of their files, keeping their order and reading each file once.
+
+    Candidates with unreadable files are dropped. If all candidates have the same path, the result is empty.
+    """
     paths = dict.fromkeys(candidate.path for candidate in candidates)
     if len(paths) == 1:
         return []
-    of_path: dict[str, bytes] = {}
+    digest_by_path: dict[str, bytes] = {}
     for path in paths:
         try:
-            of_path[path] = digest(path)
+            digest_by_path[path] = digest(path)
         except OSError:
             continue
     groups: defaultdict[bytes, list[Candidate]] = defaultdict(list)
     for candidate in candidates:
-        if candidate.path in of_path:
-            groups[of_path[candidate.path]].append(candidate)
+        if candidate.path in digest_by_path:
+            groups[digest_by_path[candidate.path]].append(candidate)
     return list(groups.values())
 
 
 def _head(path: str) -> bytes:
+    """Return the SHA-256 digest of a file's first :data:`_HEAD_BYTES` bytes."""
     with location(path).open("rb") as file:
         return hashlib.sha256(file.read(_HEAD_BYTES)).digest()
 
 
 def _sha256(path: str) -> bytes:
+    """Return the SHA-256 digest of a whole file."""
     with location(path).open("rb") as file:
         return hashlib.file_digest(file, "sha256").digest()

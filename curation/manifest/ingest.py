@@ -1,7 +1,10 @@
-"""Turns a dataset's folder into a manifest, and accounts for everything that did not get into it.
+"""Turn a dataset's folder into a manifest, and account for everything that did not get into it.
 
-Clips are written to disk while they are listed, so that memory does not grow with their number. Only when all are listed is
-it known which files have equal sizes and must be compared.
+A *manifest* is the Parquet file that lists the clips to curate. The dataset's *adapter* yields one *entry* for
+everything that it finds: a clip, an item that is left out, a count of ignored files, or a notice.
+
+Clips are spooled to disk while they are listed, so that they need not be held in memory. Duplicates are marked in a
+second pass, because only then is it known which files have equal sizes and must be compared.
 """
 
 import csv
@@ -40,13 +43,17 @@ from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-_NAMED = 3
-"""How many items per reason a report names. ``--exclusions`` names them all."""
+_MAX_NAMES_PER_REASON = 3
+"""How many left-out items a report names for each reason. The file of ``--exclusions`` names them all."""
 
 
 @dataclass
 class Reason:
-    """How many items were left out for one reason, and the names of the first ones."""
+    """The items that were left out for one reason.
+
+    Attributes:
+        first: The names of the first few items.
+    """
 
     reason: str
     count: int = 0
@@ -55,28 +62,37 @@ class Reason:
 
 @dataclass(frozen=True)
 class Report:
-    """The result of an ingestion: every row and every video of the dataset is either a clip or left out."""
+    """The result of :func:`ingest`. Every row and every video of the dataset is either a clip or left out.
+
+    Attributes:
+        manifest: The path of the manifest that was written.
+        clips: The number of clips in it.
+        left_out: The reasons why items did not become clips, most frequent first.
+        notices: Messages about the listing as a whole.
+    """
 
     manifest: str
     clips: int
     duplicates: int
-    """Clips whose file has the same bytes as an earlier one. They are in the manifest, and curation rejects them."""
+    """The number of clips that repeat an earlier one from a byte-identical file. They are listed, and curation rejects
+    them.
+    """
     left_out: tuple[Reason, ...]
     ignored: dict[str, int]
-    """Files whose names are not those of videos: their number by suffix, in lower case, "" for none."""
+    """The number of files without a video's name, by lower-case suffix. "" stands for no suffix."""
     notices: tuple[str, ...]
 
     def ignored_lines(self) -> Iterator[str]:
-        """A line about the files that are not videos, if there are any."""
+        """Yield one line that counts the files that are not videos, or nothing if there are none."""
         if self.ignored:
             counts = ", ".join(f"{count} {suffix or 'without suffix'}" for suffix, count in self.ignored.items())
             yield f"ignored, because their names are not those of videos: {counts}"
 
     def warning_lines(self) -> Iterator[str]:
-        """A line for each reason why something was left out, and for each notice."""
+        """Yield a line for each reason why items were left out, and then one for each notice."""
         for left_out in self.left_out:
-            more = f", … {left_out.count} in all" if left_out.count > len(left_out.first) else ""
-            yield f"left out: {', '.join(left_out.first)}{more}: {left_out.reason}"
+            total_text = f", … {left_out.count} in all" if left_out.count > len(left_out.first) else ""
+            yield f"left out: {', '.join(left_out.first)}{total_text}: {left_out.reason}"
         for notice in self.notices:
             yield f"note: {notice}"
 
@@ -94,31 +110,42 @@ def ingest(
     frames_fps: float | None = None,
     as_shown: bool = True,
 ) -> Report:
-    """List the clips in ``root``, the folder of ``dataset``, and write the manifest ``out``, whole or not at all.
+    """List the clips of a dataset, and write them to a manifest atomically.
 
-    ``name`` and ``licence`` are recorded instead of the dataset's own. ``exclusions`` is a CSV file to write, with the name
-    of everything that was left out and the reason. Raises :class:`UserError` if ``root`` does not have the dataset's layout,
-    if there is nothing to list, if a file cannot be written, or if one exists that Faceloom did not write. ``columns`` say
-    what the columns of a list mean: ``HEADING=MEANING``.
+    Args:
+        dataset: The kind of dataset, which selects the adapter.
+        root: The dataset's folder, or the table file for a list of clips.
+        out: The manifest to write.
+        name: A dataset name to record instead of the adapter's.
+        licence: A licence to record instead of the adapter's.
+        exclusions: A CSV file to write, with the name of everything that was left out and the reason.
+        columns: For a list of clips, what its columns mean, each as ``HEADING=MEANING``.
+        all_shapes: Whether archives, playlists and videos without a suffix are read too. With None, they are read only
+            if nothing can be listed without them.
+        frames_fps: The frame rate at which folders of numbered frames are read. With None, they are not read.
+        as_shown: The setting ``listing.as_shown``, which among other things leaves out hidden files.
 
-    With ``all_shapes``, archives, playlists and videos without a suffix are read too; by default only if nothing can be
-    listed without them. ``frames_fps`` is the rate at which folders of numbered frames are read. ``as_shown`` is the
-    setting ``listing.as_shown``.
+    Raises:
+        UserError: If ``root`` does not have the dataset's layout, if there is nothing to list, if a file cannot be
+            written, or if an output file exists that Faceloom did not write.
     """
     exclusions = None if exclusions is None else location(exclusions)
-    write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
-    with use_listing_cache() as survey:
-        survey.listing = ListingConfig(all_shapes=bool(all_shapes), as_shown=as_shown, frames_fps=frames_fps)
+    list_and_write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
+    with use_listing_cache() as listing_cache:
+        listing_cache.listing = ListingConfig(all_shapes=bool(all_shapes), as_shown=as_shown, frames_fps=frames_fps)
         try:
-            return write()
+            return list_and_write()
         except UserError:
-            if all_shapes is not None or not survey.may_hold_more or _is_pipe(location(root)):
+            if all_shapes is not None or not listing_cache.may_hold_more or _is_pipe(location(root)):
                 raise
-        survey.listing = ListingConfig(all_shapes=True, as_shown=as_shown, frames_fps=frames_fps)
-        return write()
+
+        # The first attempt failed, and may have missed footage in archives or other shapes. Try again with those.
+        listing_cache.listing = ListingConfig(all_shapes=True, as_shown=as_shown, frames_fps=frames_fps)
+        return list_and_write()
 
 
 def _is_pipe(path: Path) -> bool:
+    """Return whether ``path`` is a local pipe, which cannot be read a second time."""
     return not is_remote(path) and path.is_fifo()
 
 
@@ -131,7 +158,10 @@ def _ingest(
     exclusions: Path | None,
     columns: Sequence[str],
 ) -> Report:
+    """Make one attempt at :func:`ingest`, using the listing settings of the current listing cache."""
     tally = _Tally()
+
+    # A Parquet file that holds the videos themselves is read like a folder, not like a list of clips.
     if (
         dataset is LIST
         and not columns
@@ -140,41 +170,46 @@ def _ingest(
     ):
         dataset = FOLDER
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
+
+    # Check the output paths before the slow listing starts.
     if exclusions is not None and not is_remote(out) and exclusions.resolve() == out.resolve():
         raise UserError(f"{out} cannot be both the manifest and the list of exclusions; choose another --exclusions")
-    is_list = begins_with(b"name,reason\r\n")
-    for path, option, is_ours in ((out, "out", is_manifest), (exclusions, "exclusions", is_list)):
+    is_exclusions_file = begins_with(b"name,reason\r\n")
+    for path, option, is_own_file in ((out, "out", is_manifest), (exclusions, "exclusions", is_exclusions_file)):
         if path is None:
             continue
         if not is_remote(path) and not path.absolute().parent.is_dir():
             raise UserError(
                 f"cannot write {path}: its folder does not exist; name a file in an existing folder with --{option}"
             )
-        refuse_foreign(path, is_ours, option)
+        refuse_foreign(path, is_own_file, option)
+
     with TemporaryDirectory(prefix="faceloom-ingest-") as scratch:
         spool = _Spool(Path(scratch) / "clips.arrow")
-        with (Path(scratch) / "exclusions.csv").open("w+", encoding="utf-8", newline="") as named:
-            clips = iter_with_progress(_clips(entries, tally, named), None, "clip")
+        with (Path(scratch) / "exclusions.csv").open("w+", encoding="utf-8", newline="") as exclusions_stream:
+            clips = iter_with_progress(_iter_clips(entries, tally, exclusions_stream), None, "clip")
             if name is not None or licence is not None:
-                clips = (_renamed(clip, name, licence) for clip in clips)
+                clips = (_override_name_and_licence(clip, name, licence) for clip in clips)
             spool.write(record_batches(clips))
             if exclusions is not None:
-                _write(exclusions, "--exclusions", lambda: _copy(named, exclusions))
+                _run_write(exclusions, "--exclusions", lambda: _copy_to_file(exclusions_stream, exclusions))
+
         if not spool.rows:
-            where = f"no clip in {root}" if root.is_file() else f"no video below {root}"
+            problem = f"no clip in {root}" if root.is_file() else f"no video below {root}"
             remedies = [text for text in tally.notices if text.endswith((ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE))]
             remedies = remedies or [f"expected: {dataset.layout}"]
             if dataset.name == FOLDER.name and any(map(is_photo, tally.ignored)) and not get_listing_cache().photos:
                 remedies.insert(0, PHOTOS_ADVICE)
             if not tally.ignored.keys().isdisjoint(RAW_SUFFIXES):
                 remedies.insert(0, RAW_ADVICE)
-            raise UserError(f"{where} ({tally.describe_found_files()}); {'; '.join(remedies)}")
-        equal = duplicates(spool.candidates())
-        _write(out, "--out", lambda: write_batches(spool.batches(equal), out))
+            raise UserError(f"{problem} ({tally.describe_found_files()}); {'; '.join(remedies)}")
+
+        duplicate_of = duplicates(spool.candidates())
+        _run_write(out, "--out", lambda: write_batches(spool.batches(duplicate_of), out))
     return Report(
         manifest=str(out),
         clips=spool.rows,
-        duplicates=len(equal),
+        duplicates=len(duplicate_of),
         left_out=tuple(sorted(tally.reasons.values(), key=lambda reason: -reason.count)),
         ignored=dict(sorted(tally.ignored.items())),
         notices=tuple(tally.notices),
@@ -183,71 +218,88 @@ def _ingest(
 
 @dataclass
 class _Tally:
+    """A running summary of the entries that are not clips.
+
+    Attributes:
+        reasons: The left-out items, by the text of their reason.
+        ignored: The number of ignored files, by suffix.
+    """
+
     reasons: dict[str, Reason] = field(default_factory=dict)
     ignored: dict[str, int] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
 
     def describe_found_files(self) -> str:
-        """What was found instead of clips, for an error message."""
+        """Describe what was found instead of clips, for an error message."""
         files = ", ".join(f"{count} {suffix or 'without suffix'}" for suffix, count in sorted(self.ignored.items()))
-        reasons = "".join(f"; {r.count} left out, such as {r.first[0]}: {r.reason}" for r in self.reasons.values())
+        reasons = "".join(
+            f"; {reason.count} left out, such as {reason.first[0]}: {reason.reason}" for reason in self.reasons.values()
+        )
         return f"found: {files or 'no other files'}{reasons}"
 
 
-def _clips(entries: Iterable[Entry], tally: _Tally, named: IO[str]) -> Iterator[Clip]:
-    """The clips among ``entries``. The other entries are counted, and what is left out is written to ``named`` as CSV."""
-    rows = csv.writer(named)
-    rows.writerow(("name", "reason"))
+def _iter_clips(entries: Iterable[Entry], tally: _Tally, exclusions_stream: IO[str]) -> Iterator[Clip]:
+    """Yield the clips among ``entries``, and record the other entries in ``tally``.
+
+    Each left-out item is also written to ``exclusions_stream`` as a CSV row, after a header.
+    """
+    writer = csv.writer(exclusions_stream)
+    writer.writerow(("name", "reason"))
     for entry in entries:
         match entry:
             case Clip():
                 yield entry
             case LeftOut():
-                label = _escape_unprintable(entry.name)
-                rows.writerow((label, entry.reason))
+                printable_name = _escape_unprintable(entry.name)
+                writer.writerow((printable_name, entry.reason))
                 reason = tally.reasons.setdefault(entry.reason, Reason(entry.reason))
                 reason.count += 1
-                if len(reason.first) < _NAMED:
-                    reason.first.append(label)
+                if len(reason.first) < _MAX_NAMES_PER_REASON:
+                    reason.first.append(printable_name)
             case Ignored():
                 tally.ignored[entry.suffix] = tally.ignored.get(entry.suffix, 0) + entry.count
             case Notice():
                 tally.notices.append(entry.text)
 
 
-def _renamed(clip: Clip, name: str | None, licence: str | None) -> Clip:
+def _override_name_and_licence(clip: Clip, name: str | None, licence: str | None) -> Clip:
+    """Return the clip with its dataset name and its licence replaced, where a replacement is given."""
     return replace(clip, dataset=name or clip.dataset, licence=licence or clip.licence)
 
 
 def _escape_unprintable(name: str) -> str:
-    """``name`` with escapes for characters that a terminal must not receive: it may come from an untrusted file or table."""
+    """Escape the characters that a terminal must not receive. The name may come from an untrusted file or table."""
     if name.isprintable():
         return name
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in name)
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in name)
 
 
-def _write(path: Path, option: str, write: Callable[[], object]) -> None:
+def _run_write(path: Path, option: str, write: Callable[[], object]) -> None:
+    """Call ``write``, and turn an ``OSError`` into a :class:`UserError` that names the file and its command-line option."""
     try:
         write()
     except OSError as error:
         raise UserError(f"cannot write {path}: {error.strerror}; name another file with {option}") from None
 
 
-def _copy(text: IO[str], path: Path) -> None:
-    """Write the contents of ``text`` to ``path``, whole or not at all."""
-    text.seek(0)
+def _copy_to_file(text_stream: IO[str], path: Path) -> None:
+    """Copy a text stream, from its start, to a UTF-8 file atomically."""
+    text_stream.seek(0)
 
     def write(stream: BinaryIO) -> None:
-        encoded = io.TextIOWrapper(stream, encoding="utf-8", newline="")
-        shutil.copyfileobj(text, encoded)
-        encoded.flush()
-        encoded.detach()
+        utf8_stream = io.TextIOWrapper(stream, encoding="utf-8", newline="")
+        shutil.copyfileobj(text_stream, utf8_stream)
+        utf8_stream.flush()
+        utf8_stream.detach()
 
     write_atomic(path.absolute(), write)
 
 
 class _Spool:
-    """The rows of a manifest, kept on disk to be read again batch by batch, and the sizes of their files."""
+    """A temporary Arrow file that holds a manifest's rows, so that they can be read again batch by batch.
+
+    Only the size of each row's video file stays in memory.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -255,18 +307,22 @@ class _Spool:
 
     @property
     def rows(self) -> int:
+        """The number of rows that have been written."""
         return len(self._sizes)
 
     def write(self, batches: Iterable[pa.RecordBatch]) -> None:
-        """Store the rows. Raises :class:`UserError` if the disk is full."""
-        last = ""
+        """Store the rows, and record the sizes of their files. Raise :class:`UserError` if writing fails, as on a full
+        disk.
+        """
+        last_path = ""
         size = 0
         options = pa.ipc.IpcWriteOptions(compression="lz4")
         with pa.OSFile(str(self._path), "wb") as sink, pa.ipc.new_file(sink, SCHEMA, options=options) as writer:
             for batch in batches:
                 for path in batch["path"].to_pylist():
-                    if path != last:  # the spans of one source come one after another
-                        last, size = path, file_size(path)
+                    if path != last_path:  # The spans of one source are consecutive.
+                        last_path = path
+                        size = file_size(path)
                     self._sizes.append(size)
                 try:
                     writer.write_batch(batch)
@@ -276,30 +332,31 @@ class _Spool:
                     ) from None
 
     def candidates(self) -> Iterator[Candidate]:
-        """The rows whose files have the same size as another row's, in order."""
+        """Yield the rows that may be duplicates, in order: those whose file has the same non-zero size as another row's."""
         sizes = np.frombuffer(self._sizes, np.int64)
-        values, counts = np.unique(sizes, return_counts=True)
-        shared = np.isin(sizes, values[(counts > 1) & (values > 0)])
+        distinct_sizes, counts = np.unique(sizes, return_counts=True)
+        has_shared_size = np.isin(sizes, distinct_sizes[(counts > 1) & (distinct_sizes > 0)])
         start = 0
-        for batch in self._read():
-            rows = np.flatnonzero(shared[start : start + len(batch)])
-            columns = batch.select(["source_key", "path", "t0_s", "t1_s", "box"]).take(pa.array(rows))
+        for batch in self._read_batches():
+            row_indices = np.flatnonzero(has_shared_size[start : start + len(batch)])
+            columns = batch.select(["source_key", "path", "t0_s", "t1_s", "box"]).take(pa.array(row_indices))
             for row, (key, path, t0_s, t1_s, box) in zip(
-                rows, zip(*(c.to_pylist() for c in columns), strict=True), strict=True
+                row_indices, zip(*(column.to_pylist() for column in columns), strict=True), strict=True
             ):
                 yield Candidate(start + int(row), key, path, int(sizes[start + row]), (t0_s, t1_s), box and tuple(box))
             start += len(batch)
 
     def batches(self, duplicate_of: dict[int, str]) -> Iterator[pa.RecordBatch]:
-        """All rows in order, with ``duplicate_of`` filled in."""
-        column = SCHEMA.get_field_index("duplicate_of")
+        """Yield all rows in order, with the column ``duplicate_of`` filled from a mapping of row indices to source keys."""
+        column_index = SCHEMA.get_field_index("duplicate_of")
         start = 0
-        for batch in self._read():
-            found = [duplicate_of.get(row) for row in range(start, start + len(batch))]
-            yield batch.set_column(column, SCHEMA.field(column), pa.array(found, pa.string()))
+        for batch in self._read_batches():
+            original_keys = [duplicate_of.get(row) for row in range(start, start + len(batch))]
+            yield batch.set_column(column_index, SCHEMA.field(column_index), pa.array(original_keys, pa.string()))
             start += len(batch)
 
-    def _read(self) -> Iterator[pa.RecordBatch]:
+    def _read_batches(self) -> Iterator[pa.RecordBatch]:
+        """Yield the stored batches in order."""
         with pa.OSFile(str(self._path)) as source, pa.ipc.open_file(source) as reader:
-            for number in range(reader.num_record_batches):
-                yield reader.get_batch(number)
+            for index in range(reader.num_record_batches):
+                yield reader.get_batch(index)
