@@ -1,1 +1,1 @@
-"""Finds the sources in a folder, whatever their shape."""
+"""Find the sources in a folder, whether they are video files, archive members, playlists, numbered frames or photos."""

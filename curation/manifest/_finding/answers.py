@@ -1,4 +1,9 @@
-"""Remembers what listing had to open a file for, so that a later build opens only new and changed ones."""
+"""Cache the results of opening files during listing, so that a later build opens only new and changed files.
+
+An *answer* is one such result, for example the members of an archive, or whether a file starts like a video. It is
+stored as compressed JSON in the dataset's *catalogue*, the dataset's cache of small tables. Its key is a hash of
+Faceloom's version, the kind of question, and the file's path and version.
+"""
 
 import hashlib
 import json
@@ -20,20 +25,29 @@ from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.receipts import kept_out
 
-_MEMO = "listing"
+_MEMO_NAME = "listing"
+"""The name under which the answers are stored in the catalogue."""
 _SCHEMA = pa.schema([("key", pa.binary(16)), ("answer", pa.large_binary())])
-_READERS = 16
-_AT_ONCE = 1024
-_TASKS = 4096
+_NUM_READER_THREADS = 16
+_PATHS_PER_BATCH = 1024
+"""How many paths are submitted to the thread pool at a time."""
+_MAX_TASKS = 4096
+"""The maximum number of cluster tasks among which the paths are divided."""
 
 
 class FileResultCache:
-    """Answers about files, kept in the catalogue of ``dataset``. ``join`` joins a running cluster."""
+    """A cache of results that were read from files, which can be stored in a dataset.
+
+    Args:
+        dataset: The dataset whose catalogue keeps the results between builds, or None to keep nothing.
+        join: Connects to a running cluster.
+    """
 
     def __init__(self, dataset: Path | None, join: Callable[[], object]) -> None:
         self._dataset = dataset
         self._join = join
-        self._used: dict[bytes, bytes] = {}
+        self._used_answers: dict[bytes, bytes] = {}
+        """The compressed answers that this command has asked for, by key."""
 
     def read_cached(
         self,
@@ -42,74 +56,100 @@ class FileResultCache:
         unit: str,
         is_much: Callable[[list[str]], bool] = lambda _: False,
     ) -> Iterator[tuple[str, Any]]:
-        """Each path of ``versions`` with the JSON value or the ``OSError`` of ``read``. Several are read at once.
+        """Yield ``(path, read(path))`` for each path in order, using the results that an earlier build stored where
+        possible.
 
-        Errors are not remembered, nor is the answer about a path whose version is None. A cluster reads the paths that have
-        no answer yet, if that ``is_much`` work.
+        The other files are read in parallel. If ``read`` raises an ``OSError``, that is yielded in place of the result,
+        and is not cached.
+
+        Args:
+            read: Reads one file. Its result is passed through JSON, so tuples come back as lists.
+            versions: Maps each path to its current version. The result for a path whose version is None is not cached.
+            unit: What the progress display counts. It is also part of the cache key, so it must identify the question.
+            is_much: Given the paths without a stored result, says whether they are enough work for a running cluster.
         """
-        stored = self._stored if versions else {}
-        questions = (ascii((faceloom.__version__, unit, *each)) for each in versions.items())
+        stored_answers = self._stored_answers if versions else {}
+        questions = (ascii((faceloom.__version__, unit, *path_and_version)) for path_and_version in versions.items())
         keys = [hashlib.blake2b(question.encode(), digest_size=16).digest() for question in questions]
-        new = [path for path, key in zip(versions, keys, strict=True) if key not in stored]
-        if wants_cluster := len(new) > 1 and is_much(new):
+        unread_paths = [path for path, key in zip(versions, keys, strict=True) if key not in stored_answers]
+
+        if wants_cluster := len(unread_paths) > 1 and is_much(unread_paths):
             self._join()
-        answers = (_read_in_tasks if wants_cluster and is_connected() else _read_in_threads)(read, new)
+        new_answers = (_read_in_tasks if wants_cluster and is_connected() else _read_in_threads)(read, unread_paths)
+
         for (path, version), key in zip(versions.items(), iter_with_progress(keys, len(keys), unit), strict=True):
-            if isinstance(packed := stored.get(key) or next(answers), OSError):
-                yield path, packed
+            if isinstance(compressed_answer := stored_answers.get(key) or next(new_answers), OSError):
+                yield path, compressed_answer
                 continue
             if version is not None:
-                self._used[key] = packed
-            yield path, json.loads(zlib.decompress(packed))
+                self._used_answers[key] = compressed_answer
+            yield path, json.loads(zlib.decompress(compressed_answer))
 
     def store(self) -> None:
-        """Keep the answers that were asked for; after a takedown only numbers, since others may name its sources.
+        """Replace the dataset's stored results with those that this command has asked for, if there are any.
 
-        Raises :class:`UserError` while another command writes the dataset.
+        If footage was taken down from the dataset, only integers and booleans are stored, because other results may
+        name the removed sources.
+
+        Raises:
+            UserError: If another command is writing the dataset.
         """
-        if self._dataset is None or not self._used or self._used == self._stored:
+        if self._dataset is None or not self._used_answers or self._used_answers == self._stored_answers:
             return
         with lease_for_writing(self._dataset, "build", "build"):
-            kept = dict(sorted(self._used.items()))
+            answers = dict(sorted(self._used_answers.items()))
             if kept_out(self._dataset):
-                kept = {key: each for key, each in kept.items() if isinstance(json.loads(zlib.decompress(each)), int)}
-            if kept != self._stored:
-                write_memo(self._dataset, _MEMO, pa.table([[*kept], [*kept.values()]], _SCHEMA), {})
+                answers = {
+                    key: compressed_answer
+                    for key, compressed_answer in answers.items()
+                    if isinstance(json.loads(zlib.decompress(compressed_answer)), int)
+                }
+            if answers != self._stored_answers:
+                write_memo(self._dataset, _MEMO_NAME, pa.table([[*answers], [*answers.values()]], _SCHEMA), {})
 
     @cached_property
-    def _stored(self) -> dict[bytes, bytes]:
-        if self._dataset is None or (table := read_memo(self._dataset, _MEMO)[0]).schema != _SCHEMA:
+    def _stored_answers(self) -> dict[bytes, bytes]:
+        """The compressed answers that an earlier build stored, by key."""
+        if self._dataset is None or (table := read_memo(self._dataset, _MEMO_NAME)[0]).schema != _SCHEMA:
             return {}
         return dict(zip(table["key"].to_pylist(), table["answer"].to_pylist(), strict=True))
 
 
 def _read_in_threads(read: Callable[[str], Any], paths: Sequence[str]) -> Iterator[bytes | OSError]:
-    if len(paths) == 1:  # it may start tasks
+    """Yield the result of :func:`_read_one` for each path in order, using a thread pool if there are several."""
+    if len(paths) == 1:  # Stay in this thread, because the read may start cluster tasks.
         yield _read_one(read, paths[0])
         return
-    pool, context = ThreadPoolExecutor(_READERS), copy_context()  # it has the settings of the storage
+    pool = ThreadPoolExecutor(_NUM_READER_THREADS)
+    context = copy_context()  # The context carries the storage settings into the threads.
     try:
-        for start in range(0, len(paths), _AT_ONCE):
-            yield from pool.map(lambda path: context.copy().run(_read_one, read, path), paths[start : start + _AT_ONCE])
+        for start in range(0, len(paths), _PATHS_PER_BATCH):
+            yield from pool.map(
+                lambda path: context.copy().run(_read_one, read, path), paths[start : start + _PATHS_PER_BATCH]
+            )
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
 
 
 def _read_in_tasks(read: Callable[[str], Any], paths: Sequence[str]) -> Iterator[bytes | OSError]:
-    """The listing must not depend on which node was asked, so the driver has the last word on a failure."""
-    size = math.ceil(len(paths) / _TASKS)
-    groups = [paths[start : start + size] for start in range(0, len(paths), size)]
+    """Yield the result of :func:`_read_one` for each path in order, using cluster tasks.
+
+    A read that fails in a task is repeated in this process, because the listing must not depend on which node was asked.
+    """
+    group_size = math.ceil(len(paths) / _MAX_TASKS)
+    groups = [paths[start : start + group_size] for start in range(0, len(paths), group_size)]
     for group, answers in zip(groups, map_tasks(partial(_read_group, read, Path.cwd()), groups, None), strict=True):
         for path, answer in zip(group, answers, strict=True):
             yield _read_one(read, path) if isinstance(answer, OSError) else answer
 
 
-def _read_group(read: Callable[[str], Any], here: Path, paths: Sequence[str]) -> list[bytes | OSError]:
-    """Relative paths start ``here``, in the driver's folder."""
-    return [_read_one(read, path if "://" in path else str(here / path)) for path in paths]
+def _read_group(read: Callable[[str], Any], driver_cwd: Path, paths: Sequence[str]) -> list[bytes | OSError]:
+    """Read several files within one task, resolving relative paths against the working directory of the main process."""
+    return [_read_one(read, path if "://" in path else str(driver_cwd / path)) for path in paths]
 
 
 def _read_one(read: Callable[[str], Any], path: str) -> bytes | OSError:
+    """Return ``read(path)`` as zlib-compressed JSON, or return the ``OSError`` that it raised."""
     try:
         return zlib.compress(json.dumps(read(path)).encode(), 1)
     except OSError as error:

@@ -1,4 +1,8 @@
-"""An archive counts as the folder that has its name without the suffix."""
+"""Find the archives in a folder, and map their members to the paths that they would have when unpacked.
+
+An archive counts as the folder that has its name without the suffix. In paths, ``talks.zip!`` is the root of an archive
+and ``talks.zip!/a.mp4`` is a member. A Parquet file that holds videos is treated like an archive.
+"""
 
 import re
 from contextlib import suppress
@@ -14,48 +18,65 @@ from faceloom.storage._archives.parquets import find_video_columns
 from faceloom.storage._archives.parts import ArchiveFiles
 from faceloom.storage._file_kinds import HEAD_BYTES, explain_placeholder_file
 
-_OWN_FOLDERS = ("ledger", "outcomes")
-"""Of a dataset and of an export."""
-_OWN_SHARD = re.compile(r"/(?:shards|next)/part-\d{5,}\.[^/]+\.tar$|/part-\d{5,}\.base\.tar$")
-"""By name, since a repack writes its record last."""
+_OUTPUT_MARKER_FOLDERS = ("ledger", "outcomes")
+"""The subfolders by which Faceloom's own output is recognised: that of a dataset, and that of an export."""
+_OWN_SHARD_PATTERN = re.compile(r"/(?:shards|next)/part-\d{5,}\.[^/]+\.tar$|/part-\d{5,}\.base\.tar$")
+"""Matches the tars of Faceloom's own datasets. They are recognised by name, because a repack writes its record last."""
 
 
 def find_archives(contents: FolderContents) -> list[str]:
-    """The paths of the archives, or of their first parts. Hidden ones and Faceloom's own shards are no footage."""
-    found: list[str] = []
-    for folder, place in contents.places.items():
-        names = {name for name in place.names if is_archive(name) and not is_hidden(place.prefix + name)}
-        found += (f"{folder}/{name}" for name in names if not is_later_part(name, names))
-    return sorted(path for path in found if not _OWN_SHARD.search(path))
+    """Return the sorted paths of the archives, naming only the first part of a split one.
+
+    Hidden archives and Faceloom's own shards are skipped, because they are not footage.
+    """
+    paths: list[str] = []
+    for folder, folder_files in contents.places.items():
+        names = {name for name in folder_files.names if is_archive(name) and not is_hidden(folder_files.prefix + name)}
+        paths += (f"{folder}/{name}" for name in names if not is_later_part(name, names))
+    return sorted(path for path in paths if not _OWN_SHARD_PATTERN.search(path))
 
 
-def find_parquets(survey: ListingCache, contents: FolderContents) -> list[str]:
-    """The Parquet files that hold videos. Faceloom's own are not opened, nor those that describe a tar."""
+def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list[str]:
+    """Return the paths of the Parquet files that hold videos, or that could not be read.
+
+    Some are skipped without being opened: Faceloom's own, hidden ones, those inside an archive, and those that describe
+    an archive with the same stem.
+    """
     places = contents.places
     paths = list[str]()
-    own = tuple(f"{at}/" for at in places if any(f"{at}/{each}" in places for each in _OWN_FOLDERS))
-    for folder, place in places.items():
-        if (names := [*filter(is_parquet, place.names)]) and not (
-            f"{folder}/".startswith(own) or split_member_path(folder)
+    output_prefixes = tuple(
+        f"{parent}/" for parent in places if any(f"{parent}/{marker}" in places for marker in _OUTPUT_MARKER_FOLDERS)
+    )
+    for folder, folder_files in places.items():
+        if (names := [*filter(is_parquet, folder_files.names)]) and not (
+            f"{folder}/".startswith(output_prefixes) or split_member_path(folder)
         ):
-            tars = {get_archive_stem(name) for name in place.names if is_archive(name)}
+            archive_stems = {get_archive_stem(name) for name in folder_files.names if is_archive(name)}
             paths += (
-                f"{folder}/{name}" for name in names if get_archive_stem(name) not in tars and not is_hidden(name)
+                f"{folder}/{name}"
+                for name in names
+                if get_archive_stem(name) not in archive_stems and not is_hidden(name)
             )
-    answers = survey.answers.read_cached(_holds_videos, {path: survey.version(path) for path in paths}, "table")
-    return [path for path, answer in answers if answer is not False]  # opening it names the fault
+    answers = listing_cache.answers.read_cached(
+        _holds_videos, {path: listing_cache.version(path) for path in paths}, "table"
+    )
+    # Keep the unreadable files, because opening them as archives reports what is wrong.
+    return [path for path, answer in answers if answer is not False]
 
 
 def is_read_as_folder(file: Path, listing: ListingConfig) -> bool:
-    """Whether the file is read like a folder: an archive, or a Parquet file that holds videos."""
-    with suppress(OSError):  # reading it as a list gives the message
+    """Return whether a file is read like a folder: an archive or, with ``listing.as_shown``, a Parquet file of videos."""
+    with suppress(OSError):  # Reading the file as a list of clips will report the error.
         if listing.as_shown and is_parquet(file.name) and not split_member_path(str(file)):
             return bool(_holds_videos(str(file)))
     return is_archive(file.name)
 
 
 def _holds_videos(path: str) -> bool | None:
-    """None if it is damaged. A pointer counts, so that it is explained."""
+    """Return whether a Parquet file has a column of videos, or None if the file is damaged.
+
+    A placeholder that a download left in place of the file gives True, so that opening it later explains the problem.
+    """
     (parts := ArchiveFiles.find(path)).require_range_requests()
     try:
         return bool(find_video_columns(parts))
@@ -63,20 +84,40 @@ def _holds_videos(path: str) -> bool | None:
         return True if explain_placeholder_file(parts.read(0, HEAD_BYTES)) else None
 
 
-def find_archive_root(survey: ListingCache, archive: str, listing: ListingConfig | None = None) -> str:
-    """The folder that was packed: ``talks.zip!/talks`` if everything lies in that, or else ``talks.zip!``."""
-    listing = listing or survey.listing
-    inside = set()
-    if known := survey.tops.get((archive, listing.as_shown)):
-        return known
-    for folder, names in survey.walk(top := f"{archive}!", listing):
-        inside.update(names if folder == top else [folder[len(top) :].split("/")[1] + "/"] * bool(names))
-    shown = [name for name in inside if not is_hidden(name) and not is_system_folder(name.rstrip("/"))]
-    is_named_so = [*map(normalise_nfc, shown)] == [normalise_nfc(get_archive_stem(archive.rpartition("/")[2])) + "/"]
-    return survey.tops.setdefault((archive, listing.as_shown), f"{top}/{shown[0][:-1]}" if is_named_so else top)
+def find_archive_root(listing_cache: ListingCache, archive: str, listing: ListingConfig | None = None) -> str:
+    """Return the folder in an archive that stands for the archive itself.
+
+    This is ``talks.zip!/talks`` if everything except hidden files and system folders lies in that folder, and
+    ``talks.zip!`` otherwise. ``listing`` defaults to the settings of the cache.
+    """
+    listing = listing or listing_cache.listing
+    top_level_names = set()
+    if cached_root := listing_cache.tops.get((archive, listing.as_shown)):
+        return cached_root
+
+    # Collect the top-level names. Folders that contain files get a trailing slash.
+    for folder, names in listing_cache.walk(archive_root := f"{archive}!", listing):
+        top_level_names.update(
+            names if folder == archive_root else [folder[len(archive_root) :].split("/")[1] + "/"] * bool(names)
+        )
+    visible_names = [name for name in top_level_names if not is_hidden(name) and not is_system_folder(name.rstrip("/"))]
+    has_single_namesake_folder = [*map(normalise_nfc, visible_names)] == [
+        normalise_nfc(get_archive_stem(archive.rpartition("/")[2])) + "/"
+    ]
+    return listing_cache.tops.setdefault(
+        (archive, listing.as_shown),
+        f"{archive_root}/{visible_names[0][:-1]}" if has_single_namesake_folder else archive_root,
+    )
 
 
 def unpack_path(path: str) -> str:
-    """Where a member, or a folder of members, would lie if it were unpacked into the folder of its archive."""
-    inside = split_member_path(path)
-    return f"{inside[0].rpartition('/')[0]}/{inside[1]}".rstrip("/") if inside else path
+    """Return where a file or folder in an archive would lie if the archive were unpacked into its own parent folder.
+
+    A path outside an archive is returned unchanged.
+    """
+    archive_and_member = split_member_path(path)
+    return (
+        f"{archive_and_member[0].rpartition('/')[0]}/{archive_and_member[1]}".rstrip("/")
+        if archive_and_member
+        else path
+    )

@@ -1,4 +1,9 @@
-"""Lists a playlist, or numbered frames, as one source in place of its files."""
+"""List composite sources in place of the files that they consist of.
+
+A *composite* source is an HLS playlist with its segments, or a sequence of numbered frames. The path of a sequence is a
+pattern with a frame rate, such as ``talk/{n}.png@25fps``. A *stamp* is the ``(size, version)`` pair that shows whether
+a source has changed.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -28,139 +33,208 @@ from faceloom.storage.location import location
 
 
 def count_playlists(contents: FolderContents) -> int:
-    """By their names alone."""
-    return sum(len(_name_playlists(place)) for place in contents.places.values())
+    """Count the playlists that are not hidden, going by their names alone."""
+    return sum(len(_list_playlist_names(folder_files)) for folder_files in contents.places.values())
 
 
-def add_playlists(survey: ListingCache, contents: FolderContents) -> None:
-    """Make each HLS playlist a source."""
-    below = _group_below_playlists(contents)
-    keys = {
-        top: [f"{folder}/{name}"[len(top) + 1 :] for folder, place in places for name in _name_playlists(place)]
-        for top, places in below.items()
+def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None:
+    """Add each HLS playlist to ``contents`` as a source, and remove its files from the folders' remaining names.
+
+    A playlist that cannot be used is reported as left out.
+
+    Raises:
+        OSError: If a playlist cannot be read for any reason other than a faulty archive.
+    """
+    folders_by_top = _group_below_playlists(contents)
+    playlists_by_top = {
+        top: [
+            f"{folder}/{name}"[len(top) + 1 :]
+            for folder, folder_files in places
+            for name in _list_playlist_names(folder_files)
+        ]
+        for top, places in folders_by_top.items()
     }
 
-    def version(top: str) -> str | None:
-        own = [survey.version(f"{top}/{key}") for key in keys[top]]
-        return str(hash_version(own, [(folder, place.names) for folder, place in below[top]])) if all(own) else None
+    def get_group_version(top: str) -> str | None:
+        """Return a version that covers the playlists and all file names below ``top``, or None if it is unknown."""
+        playlist_versions = [listing_cache.version(f"{top}/{key}") for key in playlists_by_top[top]]
+        return (
+            str(
+                hash_version(
+                    playlist_versions, [(folder, folder_files.names) for folder, folder_files in folders_by_top[top]]
+                )
+            )
+            if all(playlist_versions)
+            else None
+        )
 
-    def read(top: str) -> list[dict[str, Any]]:
-        return [asdict(each) for each in _read_playlists(survey, top, keys[top])]
+    def read_group(top: str) -> list[dict[str, Any]]:
+        return [asdict(result) for result in _read_playlists(listing_cache, top, playlists_by_top[top])]
 
-    used: defaultdict[str, set[str]] = defaultdict(set)
-    notes: list[str] = []
-    for top, answers in survey.answers.read_cached(read, {top: version(top) for top in below}, "playlist"):
+    used_names: defaultdict[str, set[str]] = defaultdict(set)
+    gap_notes: list[str] = []
+    for top, answers in listing_cache.answers.read_cached(
+        read_group, {top: get_group_version(top) for top in folders_by_top}, "playlist"
+    ):
         if isinstance(answers, ArchiveError):
-            contents.leave_out(f"{top}/{keys[top][0]}", str(answers))
+            contents.leave_out(f"{top}/{playlists_by_top[top][0]}", str(answers))
             continue
-        if isinstance(answers, OSError):  # going on would list its segments as videos
+        if isinstance(answers, OSError):  # Continuing would list the playlist's segments as videos.
             raise answers
         for answer in answers:
             path = f"{top}/{answer['key']}"
             folder, _, name = path.rpartition("/")
-            used[folder].add(name)
+            used_names[folder].add(name)
             if "reason" in answer:
                 contents.leave_out(path, answer["reason"])
                 continue
-            found = CompositeSource(**answer)
-            place = contents.places[folder]
-            place.sources[name] = place.prefix + name
-            survey.playlists[path] = _stamp_files(survey, top, found.files)
-            notes += [contents.places[top].prefix + found.note] if found.note else []
-            for file in (*found.files, *found.unused):
+            source = CompositeSource(**answer)
+            folder_files = contents.places[folder]
+            folder_files.sources[name] = folder_files.prefix + name
+            listing_cache.playlists[path] = _stamp_files(listing_cache, top, source.files)
+            gap_notes += [contents.places[top].prefix + source.note] if source.note else []
+            for file in (*source.files, *source.unused):
                 folder, _, name = f"{top}/{file}".rpartition("/")
-                used[folder].add(name)
-    for folder in used.keys() & contents.places.keys():
-        contents.places[folder].remove(used[folder])
-    _note_gaps(contents, notes)
+                used_names[folder].add(name)
+
+    for folder in used_names.keys() & contents.places.keys():
+        contents.places[folder].remove(used_names[folder])
+    _note_gaps(contents, gap_notes)
 
 
 def add_frame_sequences(contents: FolderContents, fps: float, *, names_refused: bool) -> None:
-    """Make each run of numbered pictures a source. ``names_refused`` reports the runs that are no video."""
-    notes: list[str] = []
-    for place in contents.places.values():
-        used: set[str] = set()
-        for found in find_frame_sequences(_list_pictures(place), fps):
-            if isinstance(found, RefusedComposite):
-                contents.left_out += [LeftOut(escape_non_utf8(found.key), found.reason)] if names_refused else []
+    """Add each sequence of numbered images to ``contents`` as a source, in place of its files.
+
+    Args:
+        contents: The folders to search. They are modified in place.
+        fps: The frame rate of the sequences.
+        names_refused: Whether numbered images that do not form a video are reported as left out.
+    """
+    gap_notes: list[str] = []
+    for folder_files in contents.places.values():
+        used_names: set[str] = set()
+        for sequence in find_frame_sequences(_list_image_keys(folder_files), fps):
+            if isinstance(sequence, RefusedComposite):
+                contents.left_out += [LeftOut(escape_non_utf8(sequence.key), sequence.reason)] if names_refused else []
                 continue
-            place.sources[found.name.removeprefix(place.prefix)] = found.key
-            used.update(key.removeprefix(place.prefix) for key in found.files)
-            notes += [found.note] if found.note else []
-        place.remove(used)
-    _note_gaps(contents, notes)
+            folder_files.sources[sequence.name.removeprefix(folder_files.prefix)] = sequence.key
+            used_names.update(key.removeprefix(folder_files.prefix) for key in sequence.files)
+            gap_notes += [sequence.note] if sequence.note else []
+        folder_files.remove(used_names)
+    _note_gaps(contents, gap_notes)
 
 
 def report_unread_frames(contents: FolderContents) -> None:
-    """Say how to give numbered pictures a rate."""
-    if unread := [
-        place.prefix or "./" for place in contents.places.values() if has_numbered_frames(_list_pictures(place))
+    """Add a note that says how to pass a frame rate, if some folders hold numbered images."""
+    if unread_folders := [
+        folder_files.prefix or "./"
+        for folder_files in contents.places.values()
+        if has_numbered_frames(_list_image_keys(folder_files))
     ]:
-        folders = pluralize(len(unread), "folder")
+        count_text = pluralize(len(unread_folders), "folder")
         contents.notes.append(
-            f"not read: numbered images in {folders}, such as {escape_non_utf8(min(unread))}; {FRAMES_FPS_ADVICE}"
+            f"not read: numbered images in {count_text}, such as {escape_non_utf8(min(unread_folders))}; {FRAMES_FPS_ADVICE}"
         )
 
 
-def stamp_composite(survey: ListingCache, path: str) -> Stamp:
-    """A stamp that changes with any file of the source, and with its rate."""
-    if path in survey.playlists:
-        return survey.playlists[path]
-    above, _, name = (path if "/" in path else f"./{path}").rpartition("/")
+def stamp_composite(listing_cache: ListingCache, path: str) -> Stamp:
+    """Return a stamp whose version changes with any file of a composite source, and with a sequence's frame rate.
+
+    The size is :data:`MISSING_SIZE` if the playlist or all frames are missing, and :data:`UNKNOWN` otherwise.
+    """
+    if path in listing_cache.playlists:
+        return listing_cache.playlists[path]
+    parent, _, name = (path if "/" in path else f"./{path}").rpartition("/")
     with suppress(OSError, Unusable):
-        if frames := split_fps_suffix(name):
-            if folder := survey.list_folder(above):
-                names = order_frames(frames[0], folder.names)
-                return _stamp_files(survey, above, names.values(), frames[1], [*names]) if names else (MISSING_SIZE, 0)
-        elif (stamp := survey.stamp(path))[0] < 0:
+        if pattern_and_fps := split_fps_suffix(name):
+            if folder := listing_cache.list_folder(parent):
+                frame_names = order_frames(pattern_and_fps[0], folder.names)
+                return (
+                    _stamp_files(listing_cache, parent, frame_names.values(), pattern_and_fps[1], [*frame_names])
+                    if frame_names
+                    else (MISSING_SIZE, 0)
+                )
+        elif (stamp := listing_cache.stamp(path))[0] < 0:
             return stamp
-        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), CompositeSource):
-            return _stamp_files(survey, above, found.files)
+        elif isinstance(source := next(_read_playlists(listing_cache, parent, [name]), None), CompositeSource):
+            return _stamp_files(listing_cache, parent, source.files)
     return UNKNOWN, 0
 
 
-def list_composite_files(survey: ListingCache, path: str) -> list[str]:
-    """The paths of the files that the source is made of, in order; none if it cannot be read."""
-    above, _, name = path.rpartition("/")
+def list_composite_files(listing_cache: ListingCache, path: str) -> list[str]:
+    """Return the paths of the files that a composite source consists of, in order, or [] if it cannot be read."""
+    parent, _, name = path.rpartition("/")
     names: Iterable[str] = ()
     with suppress(OSError, Unusable):
-        if frames := split_fps_suffix(name):
-            names = order_frames(frames[0], (survey.list_folder(above) or FolderListing()).names).values()
-        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), CompositeSource):
-            names = found.files
-    return [f"{above}/{each}" for each in names]
+        if pattern_and_fps := split_fps_suffix(name):
+            names = order_frames(
+                pattern_and_fps[0], (listing_cache.list_folder(parent) or FolderListing()).names
+            ).values()
+        elif isinstance(source := next(_read_playlists(listing_cache, parent, [name]), None), CompositeSource):
+            names = source.files
+    return [f"{parent}/{file_name}" for file_name in names]
 
 
-def _stamp_files(survey: ListingCache, folder: str, names: Iterable[str], *more: object) -> Stamp:
-    versions = [survey.stamp(f"{folder}/{name}")[1] for name in names]
-    return UNKNOWN, hash_version(versions, more) if all(versions) else 0
+def _stamp_files(listing_cache: ListingCache, folder: str, names: Iterable[str], *extra_values: object) -> Stamp:
+    """Return a stamp of unknown size that hashes the versions of the named files together with ``extra_values``.
+
+    Its version is 0 if that of any file is unknown.
+    """
+    versions = [listing_cache.stamp(f"{folder}/{name}")[1] for name in names]
+    return UNKNOWN, hash_version(versions, extra_values) if all(versions) else 0
 
 
-def _read_playlists(survey: ListingCache, folder: str, keys: list[str]) -> Iterator[CompositeSource | RefusedComposite]:
-    return find_playlists(location(f"{folder}/"), keys, lambda key: survey.stamp(f"{folder}/{key}")[0] != MISSING_SIZE)
+def _read_playlists(
+    listing_cache: ListingCache, folder: str, keys: list[str]
+) -> Iterator[CompositeSource | RefusedComposite]:
+    """Parse the playlists at the paths ``keys`` below ``folder`` into sources, or into the reasons why they are refused."""
+    return find_playlists(
+        location(f"{folder}/"), keys, lambda key: listing_cache.stamp(f"{folder}/{key}")[0] != MISSING_SIZE
+    )
 
 
-def _list_pictures(place: FolderFiles) -> list[str]:
-    return [] if place.is_hidden else [place.prefix + name for name in place.names if has_image_suffix(name)]
+def _list_image_keys(folder_files: FolderFiles) -> list[str]:
+    """Return the keys (paths relative to the footage's root) of a folder's images, or [] if the folder is hidden."""
+    return (
+        []
+        if folder_files.is_hidden
+        else [folder_files.prefix + name for name in folder_files.names if has_image_suffix(name)]
+    )
 
 
-def _name_playlists(place: FolderFiles) -> list[str]:
-    return [] if place.is_hidden else [name for name in place.names if is_playlist(name) and not is_hidden(name)]
+def _list_playlist_names(folder_files: FolderFiles) -> list[str]:
+    """Return the names of a folder's playlists that are not hidden, or [] if the folder is hidden."""
+    return (
+        []
+        if folder_files.is_hidden
+        else [name for name in folder_files.names if is_playlist(name) and not is_hidden(name)]
+    )
 
 
 def _group_below_playlists(contents: FolderContents) -> dict[str, list[tuple[str, FolderFiles]]]:
-    """The folders by the topmost one above them that has a playlist, which may be the master of those below."""
-    tops = {folder for folder, place in contents.places.items() if _name_playlists(place)}
+    """Group folders by the topmost folder at or above them that has a playlist, and omit those without one.
+
+    That playlist may be the master of those below it, so a group has to be read together.
+    """
+    playlist_folders = {
+        folder for folder, folder_files in contents.places.items() if _list_playlist_names(folder_files)
+    }
     groups = defaultdict(list)
-    for folder, place in contents.places.items() if tops else ():
-        first = len(inside[0]) if (inside := split_member_path(folder)) else 0  # no playlist leads into an archive
-        above = (folder[:at] for at in range(first, len(folder) + 1) if folder[at : at + 1] in ("/", ""))
-        if (top := next(filter(tops.__contains__, above), None)) is not None:
-            groups[top].append((folder, place))
+    for folder, folder_files in contents.places.items() if playlist_folders else ():
+        # No playlist refers into an archive, so ignore the folders that contain the archive.
+        min_length = len(archive_and_member[0]) if (archive_and_member := split_member_path(folder)) else 0
+        ancestors = (
+            folder[:length] for length in range(min_length, len(folder) + 1) if folder[length : length + 1] in ("/", "")
+        )
+        if (top := next(filter(playlist_folders.__contains__, ancestors), None)) is not None:
+            groups[top].append((folder, folder_files))
     return groups
 
 
 def _note_gaps(contents: FolderContents, notes: list[str]) -> None:
+    """Add one note about the sources with missing files. It quotes the first of ``notes``, and counts them if there are
+    more.
+    """
     if notes:
         contents.notes.append(
             escape_non_utf8(notes[0]) + (f" ({len(notes):,} sources have gaps)" if len(notes) > 1 else "")

@@ -1,4 +1,8 @@
-"""What a walk finds."""
+"""Data structures for what a walk through the footage finds.
+
+A *source* is a video, a playlist, a sequence of frames or a photo. Its *key* is its path relative to the root of the
+walk, in which an archive appears as a folder with the archive's stem.
+"""
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
@@ -9,33 +13,49 @@ from faceloom.curation.manifest.adapters.entries import LeftOut
 
 @dataclass(slots=True)
 class FolderFiles:
-    """A folder. The keys of its files begin with ``prefix``, which is empty or ends with a slash."""
+    """The files of one folder.
+
+    Attributes:
+        prefix: What the keys of its files begin with. It is empty or ends with a slash.
+    """
 
     prefix: str
     names: list[str]
-    """Its files, except archives and whatever belongs to ``sources``. The survey shares the list: replace it."""
+    """The names of the files, except opened archives and the files that belong to ``sources``.
+
+    The listing cache may share this list, so replace it instead of modifying it in place.
+    """
     sources: dict[str, str] = field(default_factory=dict)
-    """Name → key, for the sources whose names are not those of videos."""
+    """Maps name to key for the sources without a video's suffix, such as playlists, frame sequences and photos."""
 
     @property
     def is_hidden(self) -> bool:
-        """Whether it lies in a folder such as ``.git``."""
+        """Whether the folder is, or lies in, a hidden folder such as ``.git``."""
         return is_hidden(self.prefix)
 
     def list_videos(self) -> Iterator[tuple[str, str]]:
-        """The name and the key of each source."""
+        """Yield ``(name, key)`` for each source: first the files with a video's suffix, and then the entries of
+        ``sources``.
+        """
         yield from ((name, self.prefix + name) for name in self.names if is_video(name) and not is_companion(name))
         yield from self.sources.items()
 
     def remove(self, names: Collection[str]) -> None:
-        """Take these out of ``names``."""
+        """Remove the given names from :attr:`names`, by replacing the list."""
         if names:
             self.names = [name for name in self.names if name not in names]
 
 
 @dataclass
 class FolderContents:
-    """The ``places`` below ``root`` by their paths; those in archives come last."""
+    """Everything that a walk found below one root.
+
+    Attributes:
+        root: The absolute path or URL at which the walk started.
+        places: The folders that had files, by path. Those inside archives come last.
+        left_out: The files and folders that are not used, with the reasons.
+        notes: Messages for the user about the listing as a whole.
+    """
 
     root: str
     places: dict[str, FolderFiles] = field(default_factory=dict)
@@ -43,8 +63,11 @@ class FolderContents:
     notes: list[str] = field(default_factory=list)
 
     def leave_out(self, path: str, reason: str) -> None:
-        """Report ``path``."""
-        below = path.startswith(f"{self.root}/")
+        """Report a path as left out, without removing it from ``places``.
+
+        It is named relative to the root, or by its last component if it is not below the root.
+        """
+        is_below_root = path.startswith(f"{self.root}/")
         self.left_out.append(
-            LeftOut(escape_non_utf8(path[len(self.root) + 1 :] if below else path.rpartition("/")[2]), reason)
+            LeftOut(escape_non_utf8(path[len(self.root) + 1 :] if is_below_root else path.rpartition("/")[2]), reason)
         )

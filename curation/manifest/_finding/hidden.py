@@ -1,4 +1,4 @@
-"""Leaves out what is hidden: deleted videos of phones, and the old versions that editors and sync tools keep."""
+"""Leave out hidden files, such as the deleted videos of phones and the old versions that editors and sync tools keep."""
 
 from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._finding.contents import FolderContents
@@ -6,15 +6,22 @@ from faceloom.curation.manifest._finding.names import is_companion, is_hidden, i
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import is_archive
 
-_HIDDEN = "hidden, since its name or a folder's begins with a dot; if it is footage, rename or move it"
+_HIDDEN_REASON = "hidden, since its name or a folder's begins with a dot; if it is footage, rename or move it"
 
 
 def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
-    """Forget all hidden files, and name those that would be footage. Companions of macOS have a reason of their own."""
-    for folder, place in contents.places.items():
-        names = place.names if place.is_hidden else filter(is_hidden, place.names)
-        hidden = {name for name in names if not is_companion(name)}
-        for name in sorted(hidden):
+    """Remove the hidden files from ``contents``, and report those that would otherwise be footage.
+
+    macOS's ``._NAME`` files stay, because they are reported later with a reason of their own.
+
+    Args:
+        contents: The folders, which are modified in place.
+        photos: Whether photos count as footage.
+    """
+    for folder, folder_files in contents.places.items():
+        names = folder_files.names if folder_files.is_hidden else filter(is_hidden, folder_files.names)
+        hidden_names = {name for name in names if not is_companion(name)}
+        for name in sorted(hidden_names):
             if is_video(name) or is_archive(name) or is_playlist(name) or (photos and is_photo(name)):
-                contents.leave_out(f"{folder}/{name}", _HIDDEN)
-        place.remove(hidden)
+                contents.leave_out(f"{folder}/{name}", _HIDDEN_REASON)
+        folder_files.remove(hidden_names)

@@ -1,7 +1,11 @@
-"""Lists a folder on S3. A cluster lists a large one by ranges of keys: a task reads some pages, and splits what is left.
+"""List a folder on S3, in parallel on a cluster if the folder is large.
 
-Each range must end at the very key after which the next begins. So a storage that orders its keys in another way, or ignores
-where to start, cannot lose a file: it is listed page by page.
+S3 returns keys in sorted pages, and a request can start after any key. The *driver*, which is the process that runs the
+command, reads the first pages and splits the remaining keys into ranges. A task then reads some pages of each range,
+and splits what is left of it again.
+
+Each range must end at exactly the key after which the next one begins. A storage that orders its keys differently, or
+that ignores the start key, fails this check and so cannot lose a file. The driver then lists it page by page.
 """
 
 import math
@@ -18,16 +22,24 @@ from faceloom.storage import transfers
 from faceloom.storage.location import location
 
 _PAGE_KEYS = 1000
+"""How many keys are requested per page."""
 _PAGES = 16
-"""So many are read by the driver, and then by each task."""
-_MOST_CUTS = 256
-_Range = tuple[str, str | None]
-"""The name before the first, and the last; None for the folder's end."""
+"""How many pages the driver, and then each task, reads before it splits the remaining keys into ranges."""
+_MAX_RANGES_PER_SPLIT = 256
+_KeyRange = tuple[str, str | None]
+"""A range ``(after, last)`` of relative names. ``after`` is excluded and ``last`` is included. None is the folder's end."""
 
 
 @dataclass
 class S3ListingPage:
-    """The relative ``names`` of files, two numbers of ``stamps`` for each, and ``folders``, which other pages may repeat."""
+    """One page of an S3 listing, or several consecutive pages joined together.
+
+    Attributes:
+        names: The paths of the files, relative to the listed folder.
+        stamps: The size and the version of each file, interleaved.
+        folders: The names of subfolders in a flat listing. Other pages may repeat them.
+        is_last: Whether the page reaches the end of the folder, or of the key range that it was read for.
+    """
 
     names: list[str] = field(default_factory=list)
     stamps: "array[int]" = field(default_factory=lambda: array("q"))
@@ -37,16 +49,27 @@ class S3ListingPage:
 
 @dataclass(frozen=True)
 class S3KeyLister:
-    """The files below the URL ``root``; if ``flat``, only its own files and folders. ``stamp`` gets S3's entry of a file."""
+    """Lists the files below one S3 folder.
+
+    Attributes:
+        root: The folder's URL, without a trailing slash.
+        stamp: Converts S3's entry for a file to its ``(size, version)``.
+        flat: List only the folder's own files and subfolders, instead of all files recursively.
+    """
 
     root: str
     stamp: Callable[[Mapping[str, Any]], tuple[int, int]]
     flat: bool = False
 
-    def list_pages(self, join: Callable[[], object], most: float = math.inf) -> Iterator[S3ListingPage]:
-        """Each file once, in any order. It may stop after more than ``most``. Raises ``OSError``.
+    def list_pages(self, join: Callable[[], object], max_files: float = math.inf) -> Iterator[S3ListingPage]:
+        """Yield pages that together hold each file once, in no particular order.
 
-        ``join`` is called for a large folder, and joins a running cluster.
+        Args:
+            join: Connects to a running cluster. It is called only for a large folder.
+            max_files: The listing may stop early once it has found more files than this.
+
+        Raises:
+            OSError: If the folder cannot be listed.
         """
         pages = self._read_pages()
         names = list[str]()
@@ -55,82 +78,108 @@ class S3KeyLister:
             if page.is_last:
                 return
             names += page.names
-        if 0 < len(names) < most and _ascends(names):
+
+        # The folder is large. If its keys arrive in order, a cluster can list the rest in ranges.
+        if 0 < len(names) < max_files and _is_strictly_ascending(names):
             join()
-            if is_connected() and (rest := self._list_rest(names, most)):
-                pages = (rest.pop() for _ in range(len(rest)))
+            if is_connected() and (remaining_pages := self._list_rest(names, max_files)):
+                pages = (remaining_pages.pop() for _ in range(len(remaining_pages)))
         yield from pages
 
-    def _list_rest(self, names: Sequence[str], most: float) -> list[S3ListingPage] | None:
-        """What follows ``names``; None if the driver must list that itself."""
-        found = []
-        try:
-            ranges = self._split(names, None)
-            while ranges:
-                answers = map_tasks(self._list_range, ranges, "key range")
-                ranges = []
-                for answer in answers:
-                    if answer is None:
-                        return None
-                    found.append(answer[0])
-                    ranges += answer[1]
-                    if (most := most - len(answer[0].names)) < 0:
-                        return found
-        except OSError:  # perhaps only the driver may list
-            return None
-        return found
+    def _list_rest(self, names: Sequence[str], max_files: float) -> list[S3ListingPage] | None:
+        """List the files that follow ``names`` in cluster tasks, stopping early once more than ``max_files`` were found.
 
-    def _list_range(self, bounds: _Range) -> tuple[S3ListingPage, list[_Range]] | None:
-        """The first files of a range, and the ranges of the others; None if the keys are not as expected."""
-        (after, last), whole = bounds, S3ListingPage()
-        for number, page in enumerate(self._read_pages(StartAfter=after), 1):
-            count = page.names.index(last) + 1 if last in page.names else len(page.names)
-            whole.names += page.names[:count]
-            whole.stamps += page.stamps[: 2 * count]
-            whole.folders += page.folders
-            whole.is_last = page.is_last if last is None else last in page.names
-            if whole.is_last or (number >= _PAGES and whole.names):
+        Returns:
+            The pages, or None if that failed and the driver must list the files itself.
+        """
+        pages = []
+        try:
+            ranges = self._split_remaining_keys(names, None)
+            while ranges:
+                results = map_tasks(self._list_range, ranges, "key range")
+                ranges = []
+                for result in results:
+                    if result is None:
+                        return None
+                    pages.append(result[0])
+                    ranges += result[1]
+                    if (max_files := max_files - len(result[0].names)) < 0:
+                        return pages
+        except OSError:  # Perhaps only the driver has permission to list.
+            return None
+        return pages
+
+    def _list_range(self, bounds: _KeyRange) -> tuple[S3ListingPage, list[_KeyRange]] | None:
+        """List the first pages of a key range.
+
+        Returns:
+            Those pages joined into one, and the ranges that cover the rest. None if the keys are out of order, or if
+            the range's last key did not appear where it should.
+        """
+        after, last = bounds
+        joined_page = S3ListingPage()
+        for page_number, page in enumerate(self._read_pages(StartAfter=after), 1):
+            num_in_range = page.names.index(last) + 1 if last in page.names else len(page.names)
+            joined_page.names += page.names[:num_in_range]
+            joined_page.stamps += page.stamps[: 2 * num_in_range]
+            joined_page.folders += page.folders
+            joined_page.is_last = page.is_last if last is None else last in page.names
+            if joined_page.is_last or (page_number >= _PAGES and joined_page.names):
                 break
         else:
             return None
-        if not _ascends([after, *whole.names]) or (last is not None and whole.names[-1] > last):
+        if not _is_strictly_ascending([after, *joined_page.names]) or (
+            last is not None and joined_page.names[-1] > last
+        ):
             return None
-        return whole, [] if whole.is_last else self._split(whole.names, last)
+        return joined_page, [] if joined_page.is_last else self._split_remaining_keys(joined_page.names, last)
 
-    def _split(self, names: Sequence[str], last: str | None) -> list[_Range]:
-        """Ranges from the end of ``names`` to ``last``. After 0000 to 0159, they begin at 0200, 0300, …, 1000, 2000, …"""
-        before = names[0]
+    def _split_remaining_keys(self, names: Sequence[str], last: str | None) -> list[_KeyRange]:
+        """Split the keys after ``names``, up to and including ``last``, into consecutive ranges.
+
+        The boundaries are existing keys, which are found by skipping ahead over ever shorter prefixes. After the names
+        0000 to 0159, for example, they are 0200, 0300, …, 1000, 2000, …
+        """
+        previous_cut = names[0]
         cuts = [names[-1]]
-        depth = len(names[-1])
-        while len(cuts) < _MOST_CUTS:
-            depth = min(depth, len(commonprefix([before, cuts[-1]])) + 1)  # noqa: RUF071 - by characters
-            before = cuts[-1]
-            found = next(self._read_pages(StartAfter=f"{before[:depth]}\U0010ffff", MaxKeys=1)).names
-            if not found or found[0] <= before or (last is not None and found[0] >= last):
+        prefix_length = len(names[-1])
+        while len(cuts) < _MAX_RANGES_PER_SPLIT:
+            prefix_length = min(prefix_length, len(commonprefix([previous_cut, cuts[-1]])) + 1)  # noqa: RUF071 - by characters
+            previous_cut = cuts[-1]
+
+            # U+10FFFF is the highest code point, so this asks for the first key beyond all those with the prefix.
+            next_names = next(self._read_pages(StartAfter=f"{previous_cut[:prefix_length]}\U0010ffff", MaxKeys=1)).names
+            if not next_names or next_names[0] <= previous_cut or (last is not None and next_names[0] >= last):
                 break
-            cuts.append(found[0])
+            cuts.append(next_names[0])
         return list(zip(cuts, [*cuts[1:], last], strict=True))
 
-    def _read_pages(self, **asked: Any) -> Iterator[S3ListingPage]:
+    def _read_pages(self, **request_args: Any) -> Iterator[S3ListingPage]:
+        """Yield pages in the storage's order, up to the end of the folder.
+
+        Args:
+            request_args: Overrides for ``list_objects_v2``. ``StartAfter`` is relative to the folder.
+        """
         folder: Any = location(f"{self.root}/")
         bucket, _, prefix = f"{folder.path.rstrip('/')}/".partition("/")
-        asked = {"Bucket": bucket, "Prefix": prefix, "MaxKeys": _PAGE_KEYS, **folder.fs.req_kw, **asked}
-        asked |= {"Delimiter": "/"} if self.flat else {}
-        start = {"StartAfter": prefix + asked.pop("StartAfter")} if "StartAfter" in asked else {}
+        request_args = {"Bucket": bucket, "Prefix": prefix, "MaxKeys": _PAGE_KEYS, **folder.fs.req_kw, **request_args}
+        request_args |= {"Delimiter": "/"} if self.flat else {}
+        position_args = {"StartAfter": prefix + request_args.pop("StartAfter")} if "StartAfter" in request_args else {}
         while True:
-            ask = partial(folder.fs.call_s3, "list_objects_v2", **asked, **start)
-            said = transfers.current().run(f"listing {folder}", ask)
-            files = said.get("Contents", ())
+            send_request = partial(folder.fs.call_s3, "list_objects_v2", **request_args, **position_args)
+            response = transfers.current().run(f"listing {folder}", send_request)
+            files = response.get("Contents", ())
             yield S3ListingPage(
-                [each["Key"].removeprefix(prefix) for each in files],
+                [entry["Key"].removeprefix(prefix) for entry in files],
                 array("q", chain.from_iterable(map(self.stamp, files))),
-                [each["Prefix"].removeprefix(prefix)[:-1] for each in said.get("CommonPrefixes", ())],
-                not said.get("IsTruncated"),
+                [entry["Prefix"].removeprefix(prefix)[:-1] for entry in response.get("CommonPrefixes", ())],
+                not response.get("IsTruncated"),
             )
-            if not said.get("IsTruncated"):
+            if not response.get("IsTruncated"):
                 return
-            start = {"ContinuationToken": said["NextContinuationToken"]}
+            position_args = {"ContinuationToken": response["NextContinuationToken"]}
 
 
-def _ascends(names: Sequence[str]) -> bool:
-    return all(one < other for one, other in pairwise(names))
+def _is_strictly_ascending(names: Sequence[str]) -> bool:
+    """Return whether the names are sorted and distinct."""
+    return all(name < next_name for name, next_name in pairwise(names))

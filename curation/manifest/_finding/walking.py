@@ -1,4 +1,11 @@
-"""Walks a folder or an archive, and finds the shapes of footage that the settings ask for."""
+"""Walk a folder or an archive, and find the kinds of footage that the listing settings ask for.
+
+Files with a video's suffix always count. Other *shapes* of footage need ``listing.all_shapes``: archives, HLS playlists
+and videos without a suffix. Numbered frames need ``listing.frames_fps``.
+
+In paths, ``talks.zip!`` is the root of an archive. A file's *key* is its path relative to the root of the walk, in
+which that archive appears as the folder ``talks/``.
+"""
 
 import os
 from collections import deque
@@ -27,142 +34,193 @@ from faceloom.storage._archives.names import get_archive_stem, is_archive, split
 from faceloom.storage.location import _is_url
 
 Skip = Callable[[str], bool]
-_SYSTEM_FOLDER = "a folder in which a NAS, macOS or Windows keeps previews, deleted files or snapshots"
+"""A predicate that gets a folder's name, and returns True if the folder should not be entered."""
+_SYSTEM_FOLDER_REASON = "a folder in which a NAS, macOS or Windows keeps previews, deleted files or snapshots"
 
 
 def skip_none(_name: str) -> bool:
-    """Enter every folder."""
+    """Return False for any folder name, so that a walk skips nothing."""
     return False
 
 
-def walk_footage(survey: ListingCache, root: str, listing: ListingConfig, skip: Skip = skip_none) -> FolderContents:
-    """What lies below the absolute ``root``, which may be ``ARCHIVE!``. Raises ``OSError`` if remote storage fails."""
+def walk_footage(
+    listing_cache: ListingCache, root: str, listing: ListingConfig, skip: Skip = skip_none
+) -> FolderContents:
+    """Return the files and sources below ``root``. The result is cached, and shared between callers.
+
+    Args:
+        listing_cache: Provides the listings, and says whether photos are sources.
+        root: An absolute path or a URL. It may be, or lie in, an archive, which implies ``listing.all_shapes``.
+        listing: Says which kinds of footage to read.
+        skip: Says by name which folders not to enter. It is also applied to the stems of archives.
+
+    Raises:
+        OSError: If remote storage fails, or if a playlist cannot be read.
+    """
     root = root.rstrip("/")
     if (
-        known := (root, listing.all_shapes, listing.frames_fps, listing.as_shown, survey.photos, skip)
-    ) in survey.contents:
-        return survey.contents[known]
+        cache_key := (root, listing.all_shapes, listing.frames_fps, listing.as_shown, listing_cache.photos, skip)
+    ) in listing_cache.contents:
+        return listing_cache.contents[cache_key]
+
     contents = FolderContents(root)
-    inside = split_member_path(root)
-    if inside and not inside[1]:
-        _add_archive(survey, contents, inside[0], "", skip, listing)
+    archive_and_member = split_member_path(root)
+    if archive_and_member and not archive_and_member[1]:
+        _add_archive(listing_cache, contents, archive_and_member[0], "", skip, listing)
     elif _is_url(root):
-        _add_listed(survey, contents, root, "", skip, listing)
+        _add_listed_folders(listing_cache, contents, root, "", skip, listing)
     else:
         contents.places = dict(iter_with_progress(_walk_local(contents, skip, listing), None, "folder"))
+
+    # Replace the archives with their contents, if they are wanted.
     archives = find_archives(contents)
     if listing.as_shown:
-        drop_hidden(contents, photos=survey.photos)
-        archives += find_parquets(survey, contents)
-    if all_shapes := listing.all_shapes or inside is not None:
+        drop_hidden(contents, photos=listing_cache.photos)
+        archives += find_parquets(listing_cache, contents)
+    if all_shapes := listing.all_shapes or archive_and_member is not None:
         archives = [path for path in archives if not skip(get_archive_stem(path.rpartition("/")[2]))]
-        survey.open_archives(archives)
-        opened = set(archives)
-        for folder, place in contents.places.items():
-            place.remove({name for name in place.names if is_archive(name) or f"{folder}/{name}" in opened})
+        listing_cache.open_archives(archives)
+        opened_archives = set(archives)
+        for folder, folder_files in contents.places.items():
+            folder_files.remove(
+                {name for name in folder_files.names if is_archive(name) or f"{folder}/{name}" in opened_archives}
+            )
         for archive in archives:
             folder, _, name = archive.rpartition("/")
             _add_archive(
-                survey, contents, archive, f"{contents.places[folder].prefix}{get_archive_stem(name)}/", skip, listing
+                listing_cache,
+                contents,
+                archive,
+                f"{contents.places[folder].prefix}{get_archive_stem(name)}/",
+                skip,
+                listing,
             )
         if archives and listing.as_shown:
-            drop_hidden(contents, photos=survey.photos)
-    playlists = 0
-    if any(is_playlist(name) or is_photo(name) for place in contents.places.values() for name in place.names):
+            drop_hidden(contents, photos=listing_cache.photos)
+
+    # Find playlists, frame sequences and photos. Each step removes the files that it uses, so the order matters.
+    num_playlists = 0
+    if any(
+        is_playlist(name) or is_photo(name) for folder_files in contents.places.values() for name in folder_files.names
+    ):
         from faceloom.curation.manifest._finding import composites, photos  # loads FFmpeg
 
-        playlists = composites.count_playlists(contents)
+        num_playlists = composites.count_playlists(contents)
         if all_shapes:
-            composites.add_playlists(survey, contents)
+            composites.add_playlists(listing_cache, contents)
         if listing.frames_fps is not None:
-            composites.add_frame_sequences(contents, listing.frames_fps, names_refused=not survey.photos)
-        photos.add_photos(survey, contents)
+            composites.add_frame_sequences(contents, listing.frames_fps, names_refused=not listing_cache.photos)
+        photos.add_photos(listing_cache, contents)
         if listing.as_shown:
-            photos.drop_animated(survey, contents)
+            photos.drop_animated(listing_cache, contents)
         if listing.frames_fps is None:
             composites.report_unread_frames(contents)
-    unsuffixed = find_unsuffixed_videos(survey, contents, listing)
+
+    # Add the videos without a suffix, or tell the user which shapes of footage were not read.
+    unsuffixed_videos = find_unsuffixed_videos(listing_cache, contents, listing)
     if all_shapes:
-        for folder, names in unsuffixed.items():
-            place = contents.places[folder]
-            place.sources |= {name: place.prefix + name for name in names}
-            place.remove(place.sources)
+        for folder, names in unsuffixed_videos.items():
+            folder_files = contents.places[folder]
+            folder_files.sources |= {name: folder_files.prefix + name for name in names}
+            folder_files.remove(folder_files.sources)
         if archives:
-            drop_unpacked(survey, contents)
-    elif archives or playlists or unsuffixed:
-        survey.may_hold_more = True
+            drop_unpacked(listing_cache, contents)
+    elif archives or num_playlists or unsuffixed_videos:
+        listing_cache.may_hold_more = True
         counts = (
             (len(archives), "archive", "archives"),
-            (playlists, "playlist", "playlists"),
-            (sum(map(len, unsuffixed.values())), "video without a suffix", "videos without a suffix"),
+            (num_playlists, "playlist", "playlists"),
+            (sum(map(len, unsuffixed_videos.values())), "video without a suffix", "videos without a suffix"),
         )
         contents.notes.append(
-            f"not read: {', '.join(pluralize(*each) for each in counts if each[0])}; {ALL_SHAPES_ADVICE}"
+            f"not read: {', '.join(pluralize(*count_and_nouns) for count_and_nouns in counts if count_and_nouns[0])}; "
+            f"{ALL_SHAPES_ADVICE}"
         )
-    survey.contents[known] = contents
+    listing_cache.contents[cache_key] = contents
     return contents
 
 
 def _add_archive(
-    survey: ListingCache, contents: FolderContents, archive: str, prefix: str, skip: Skip, listing: ListingConfig
+    listing_cache: ListingCache, contents: FolderContents, archive: str, prefix: str, skip: Skip, listing: ListingConfig
 ) -> None:
-    top = find_archive_root(survey, archive, listing)
-    _add_listed(survey, contents, top, prefix, skip, listing)
-    for folder, names in survey.walk(f"{archive}!", listing) if listing.as_shown and top != f"{archive}!" else ():
-        inside = f"{folder}/".removeprefix(f"{archive}!/")
-        if names and (not inside or inside.startswith(".")):  # hidden beside the top, and to be named
-            contents.places[folder] = FolderFiles(prefix + inside, names)
-    for name, problem in survey.problems[archive].items():
+    """Add an archive's folders to ``contents`` under the key prefix ``prefix``, and report its unreadable members."""
+    top = find_archive_root(listing_cache, archive, listing)
+    _add_listed_folders(listing_cache, contents, top, prefix, skip, listing)
+    for folder, names in (
+        listing_cache.walk(f"{archive}!", listing) if listing.as_shown and top != f"{archive}!" else ()
+    ):
+        relative_folder = f"{folder}/".removeprefix(f"{archive}!/")
+        # Hidden files may lie beside the archive's top folder. Add them, so that they are reported as left out.
+        if names and (not relative_folder or relative_folder.startswith(".")):
+            contents.places[folder] = FolderFiles(prefix + relative_folder, names)
+    for name, problem in listing_cache.problems[archive].items():
         if not any(is_system_folder(part) or is_companion(part) for part in name.split("/")):
             contents.leave_out(f"{archive}!/{name}" if name else archive, problem)
 
 
-def _add_listed(
-    survey: ListingCache, contents: FolderContents, top: str, prefix: str, skip: Skip, listing: ListingConfig
+def _add_listed_folders(
+    listing_cache: ListingCache, contents: FolderContents, top: str, prefix: str, skip: Skip, listing: ListingConfig
 ) -> None:
-    for folder, names in survey.walk(top, listing):
+    """Add the remote or archived folder ``top`` and its subfolders to ``contents``, under the key prefix ``prefix``.
+
+    System folders are reported as left out, and skipped folders are omitted silently.
+    """
+    for folder, names in listing_cache.walk(top, listing):
         parts = folder[len(top) :].split("/")[1:]
         if any(map(is_system_folder, parts[:-1])) or any(map(skip, parts)):
             continue
         if parts and is_system_folder(parts[-1]):
-            contents.leave_out(f"{folder}/", _SYSTEM_FOLDER)
+            contents.leave_out(f"{folder}/", _SYSTEM_FOLDER_REASON)
         elif names:
             contents.places[folder] = FolderFiles(prefix + "/".join([*parts, ""]), names)
 
 
 def _walk_local(contents: FolderContents, skip: Skip, listing: ListingConfig) -> Iterator[tuple[str, FolderFiles]]:
-    """Linked folders come last, and with ``as_shown`` hidden ones after them, since a link may show one."""
-    walked: set[tuple[int, int]] = set()
-    prefixes = [""]
-    links = deque[str]()
-    hidden = deque[str]()
-    while prefixes or links or hidden:
-        place = FolderFiles(prefixes.pop() if prefixes else (links or hidden).popleft(), [])
-        folder = f"{contents.root}/{place.prefix}"
+    """Yield ``(path, files)`` for each local folder at or below ``contents.root`` that has files, visiting each folder
+    once.
+
+    Linked folders come last, so that a folder is listed under its own path if possible. With ``listing.as_shown``,
+    hidden folders come after those, because a link may make one visible. System folders and unreadable folders are
+    reported in ``contents``.
+    """
+    visited_inodes: set[tuple[int, int]] = set()
+    pending_prefixes = [""]
+    linked_prefixes = deque[str]()
+    hidden_prefixes = deque[str]()
+    while pending_prefixes or linked_prefixes or hidden_prefixes:
+        folder_files = FolderFiles(
+            pending_prefixes.pop() if pending_prefixes else (linked_prefixes or hidden_prefixes).popleft(), []
+        )
+        folder = f"{contents.root}/{folder_files.prefix}"
         try:
             status = Path(folder).stat()
-            if (status.st_dev, status.st_ino) in walked:
+            if (status.st_dev, status.st_ino) in visited_inodes:
                 continue
-            walked.add((status.st_dev, status.st_ino))
-            with os.scandir(Path(folder)) as listed:
-                entries = sorted(listed, key=lambda entry: entry.name)
+            visited_inodes.add((status.st_dev, status.st_ino))
+            with os.scandir(Path(folder)) as scanned_entries:
+                entries = sorted(scanned_entries, key=lambda entry: entry.name)
             for entry in entries:
                 if not _is_folder(entry, listing):
-                    place.names.append(entry.name)
+                    folder_files.names.append(entry.name)
                 elif is_system_folder(entry.name):
-                    contents.leave_out(f"{folder}{entry.name}/", _SYSTEM_FOLDER)
+                    contents.leave_out(f"{folder}{entry.name}/", _SYSTEM_FOLDER_REASON)
                 elif listing.as_shown and is_hidden(entry.name):
-                    hidden.append(f"{place.prefix}{entry.name}/")
+                    hidden_prefixes.append(f"{folder_files.prefix}{entry.name}/")
                 elif not skip(entry.name):
-                    (links if entry.is_symlink() else prefixes).append(f"{place.prefix}{entry.name}/")
+                    (linked_prefixes if entry.is_symlink() else pending_prefixes).append(
+                        f"{folder_files.prefix}{entry.name}/"
+                    )
         except OSError as error:
             contents.leave_out(folder[:-1], f"{UNLISTED_REASON} ({error.strerror})")
-        if place.names:
-            yield folder[:-1], place
+        if folder_files.names:
+            yield folder[:-1], folder_files
 
 
 def _is_folder(entry: os.DirEntry[str], listing: ListingConfig) -> bool:
+    """Return whether a directory entry is a folder to enter. One with a video's name counts only with
+    ``listing.as_shown``.
+    """
     if not is_video(entry.name):
         return entry.is_dir()
-    # A bad link fails later, under its own name.
+    # A broken link counts as a file here, and fails later under its own name.
     return listing.as_shown and (os.path.isdir(entry) if entry.is_symlink() else entry.is_dir())  # noqa: PTH112
