@@ -1,1 +1,4 @@
-"""The parts of the adapter for lists of clips: which column is what, which span a row means, and where its video is."""
+"""Read a user's table of clips: decide what each column means, which time span a row gives, and where its video is.
+
+The project calls such a table a *list*. :mod:`faceloom.curation.manifest.adapters.clip_list` combines these modules.
+"""

@@ -1,4 +1,4 @@
-"""The column of a list that names each video's audio file."""
+"""Find and read the column of a clip list (a user's table of clips) that names each video's separate audio file."""
 
 from pathlib import Path, PurePosixPath
 
@@ -12,30 +12,48 @@ from faceloom.inputs.cell_values import file_path
 from faceloom.inputs.tables import Row, plain
 from faceloom.storage.storage_errors import scrubbed
 
-_NAMES = ("audio_path", "audio_file", "audio")
-_SUFFIXES = AUDIO_SUFFIXES | VIDEO_SUFFIXES
+_AUDIO_HEADINGS = ("audio_path", "audio_file", "audio")
+"""The headings that may hold audio files, in order of preference."""
+_MEDIA_SUFFIXES = AUDIO_SUFFIXES | VIDEO_SUFFIXES
 
 
-def find_audio_column(layout: ColumnLayout, sample: ColumnPreview) -> str | None:
-    """The heading that ``--column`` names, or else a known one above names of files: ``audio`` may also say yes or no."""
-    given = [heading for heading, meaning in layout.given.items() if meaning == "audio"]
-    known = [
+def find_audio_column(layout: ColumnLayout, preview: ColumnPreview) -> str | None:
+    """Return the heading of the column of audio files, or None if there is none.
+
+    A column that ``--column`` names wins. Otherwise a known heading counts if its values are mostly names of media
+    files, because a column ``audio`` may also just say yes or no.
+
+    Raises:
+        UserError: If ``--column`` names several audio columns.
+    """
+    explicit_headings = [heading for heading, meaning in layout.given.items() if meaning == "audio"]
+    detected_headings = [
         heading
-        for name in _NAMES
+        for name in _AUDIO_HEADINGS
         for heading in layout.unassigned_headings
         if plain(heading) == plain(name)
         and is_mostly_true(
-            PurePosixPath(get_cell_text(row, heading)).suffix.lower() in _SUFFIXES
-            for row in sample.get_filled_rows(heading)
+            PurePosixPath(get_cell_text(row, heading)).suffix.lower() in _MEDIA_SUFFIXES
+            for row in preview.get_filled_rows(heading)
         )
     ]
-    return layout._require_unique("audio", given) or next(iter(known), None)
+    return layout._require_unique("audio", explicit_headings) or next(iter(detected_headings), None)
 
 
-def read_audio_path(row: Row, heading: str, folder: Path, elsewhere: MisplacedFileFinder) -> str | None:
-    """The path in the cell. One that cannot be read does not cost the row: the build names it as missing."""
+def read_audio_path(row: Row, heading: str, folder: Path, file_finder: MisplacedFileFinder) -> str | None:
+    """Return the path of a row's audio file, or None if the cell is empty.
+
+    A path that cannot be resolved does not reject the row. It is returned without secrets, and the build reports it as
+    missing.
+
+    Args:
+        row: The row to read.
+        heading: The audio column.
+        folder: The list's folder, where relative paths start.
+        file_finder: Looks for a file that is not where the row says.
+    """
     text = get_cell_text(row, heading)
     try:
-        return (elsewhere.find(path := file_path(text, folder)) or str(path)) if text else None
+        return (file_finder.find(path := file_path(text, folder)) or str(path)) if text else None
     except (ValueError, UserError):
         return scrubbed(text)

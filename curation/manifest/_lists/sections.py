@@ -1,4 +1,7 @@
-"""Files of ``yt-dlp --download-sections``. They have a video's id in their name, but begin somewhere inside it."""
+"""Map time spans to the files that ``yt-dlp --download-sections`` writes.
+
+Such a file has the id of a whole video in its name, but holds only a *section* of it. Its ``.info.json`` says which.
+"""
 
 import json
 import math
@@ -6,24 +9,30 @@ from contextlib import suppress
 from pathlib import Path
 
 DownloadedSection = tuple[float, float]
-"""Start and end in the whole video, in seconds."""
-_ROUNDED_S = 0.05
+"""A section's ``(start, end)`` in seconds of the whole video. The end is infinite if none is stated."""
+_TOLERANCE_S = 0.05
+"""How many seconds a span may extend beyond a section, to allow for rounding."""
 
 
-def read_section(details: Path) -> DownloadedSection | None:
-    """From an ``.info.json``; None for a whole video, and if the file is missing or damaged."""
+def read_section(info_path: Path) -> DownloadedSection | None:
+    """Read the section from an ``.info.json``. Return None for a whole video, or if the file is missing or damaged."""
     with suppress(FileNotFoundError, ValueError, TypeError, AttributeError):
-        if b"section_" in (data := details.read_bytes()).replace(b"\0", b""):  # parsing all formats would take longer
+        # Search the bytes first, because parsing the file's list of all formats takes longer.
+        if b"section_" in (data := info_path.read_bytes()).replace(b"\0", b""):
             start, end = map(json.loads(data).get, ("section_start", "section_end"))
             return (float(start or 0), float(end or math.inf)) if start or end else None
     return None
 
 
 def shift_span(section: DownloadedSection, t0_s: float, t1_s: float | None) -> tuple[float, float | None] | None:
-    """A span of the whole video as a span of the file; None if the ``section`` lacks some of it. No span means all."""
+    """Convert a span of the whole video to seconds within a section's file, or return None if the section lacks some of
+    it.
+
+    An end of None stays None, and means the end of the file. The span ``(0, None)`` fits any section.
+    """
     start, end = section
     if (t0_s, t1_s) == (0, None):
         return 0.0, None
-    if t0_s < start - _ROUNDED_S or t0_s >= end or (t1_s or 0) > end + _ROUNDED_S:
+    if t0_s < start - _TOLERANCE_S or t0_s >= end or (t1_s or 0) > end + _TOLERANCE_S:
         return None
     return max(0.0, round(t0_s - start, 6)), t1_s and round(t1_s - start, 6)
