@@ -1,1 +1,4 @@
-"""Adapters: each turns the folder of a dataset, as its authors lay it out, into the clips of a manifest."""
+"""Dataset adapters. Each reads a dataset in the layout that its authors publish, and yields the clips for a manifest.
+
+A *manifest* is the Parquet file that lists the clips for a run to curate.
+"""

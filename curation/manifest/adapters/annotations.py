@@ -1,6 +1,6 @@
-"""Reads annotation files as they come, with byte-order marks, other encodings, ragged rows and list literals.
+"""Read datasets' annotation files, coping with byte-order marks, other encodings, ragged rows and list literals.
 
-Nothing in them is evaluated.
+A row that cannot be used is yielded as a :class:`LeftOut`, so that it is reported. Nothing in these files is executed.
 """
 
 import ast
@@ -19,43 +19,64 @@ UNREADABLE = "a row that cannot be read as CSV"
 
 
 def text_lines(path: AnyPath, name: str) -> Iterator[tuple[int, str] | LeftOut]:
-    """The lines of a text file that are not blank, with their numbers from 1. A line that is not UTF-8 is left out.
+    """Yield ``(line number, stripped text)`` for each non-blank line of a text file, counting from 1.
 
-    ``name`` is the file's name in a :class:`LeftOut`. Raises :class:`UserError` if the file cannot be read.
+    A line that is not valid UTF-8 yields a :class:`LeftOut` instead.
+
+    Args:
+        path: The file to read.
+        name: What a :class:`LeftOut` calls the file.
+
+    Raises:
+        UserError: If the file cannot be read.
     """
     path = location(path)
     try:
-        for number, line in enumerate(read_lines(path), 1):
+        for line_number, line in enumerate(read_lines(path), 1):
             if not is_text(line):
-                yield LeftOut(f"{name}:{number}", NOT_UTF8)
+                yield LeftOut(f"{name}:{line_number}", NOT_UTF8)
             elif line.strip():
-                yield number, line.strip()
+                yield line_number, line.strip()
     except OSError as error:
-        raise _cannot_read(path, error) from None
+        raise _make_read_error(path, error) from None
 
 
 def csv_rows(path: AnyPath, name: str, needed: Collection[str]) -> Iterator[tuple[int, dict[str, str]] | LeftOut]:
-    """The rows of a CSV file with a header, by column, with the number of the line on which each begins. Cells are stripped.
+    """Yield ``(line number, stripped cells by column)`` for each row of a CSV file with a header.
 
-    The columns of ``needed`` have these names, however the file spells them. A row that cannot be told apart from its
-    neighbours with certainty is left out. ``name`` is the file's name in a :class:`LeftOut`. Raises :class:`UserError` if the
-    file cannot be read, or if its header lacks a column of ``needed``.
+    The number is that of the line on which the row begins. A row yields a :class:`LeftOut` instead if it cannot be
+    separated from its neighbours with certainty, is not valid UTF-8, or has the wrong number of cells.
+
+    Args:
+        path: The file to read.
+        name: What a :class:`LeftOut` calls the file.
+        needed: The required columns. The rows use these names, whatever case and punctuation the file has.
+
+    Raises:
+        UserError: If the file cannot be read, or if its header lacks a required column.
     """
     path = location(path)
-    wanted = {plain(column): column for column in needed}
+    required_by_plain_name = {plain(column): column for column in needed}
     try:
         table = Delimited(
             path,
-            lambda headings: len(wanted) if wanted.keys() <= {plain(heading) for heading in headings} else 0,
+            lambda headings: (
+                len(required_by_plain_name)
+                if required_by_plain_name.keys() <= {plain(heading) for heading in headings}
+                else 0
+            ),
             strict=False,
         )
         if not table.headings:
-            found = {plain(heading) for heading in table.first.split(",")}
-            missing = ", ".join(column for key, column in wanted.items() if key not in found) or ", ".join(needed)
+            header_names = {plain(heading) for heading in table.first.split(",")}
+            missing_text = ", ".join(
+                column for key, column in required_by_plain_name.items() if key not in header_names
+            ) or ", ".join(needed)
             raise UserError(
-                f"{path} has no column {missing} (its header: {table.first[:120]!a}); download the file again"
+                f"{path} has no column {missing_text} (its header: {table.first[:120]!a}); download the file again"
             )
-        columns = [wanted.get(plain(heading), heading) for heading in table.headings]
+
+        columns = [required_by_plain_name.get(plain(heading), heading) for heading in table.headings]
         for line, cells in table.rows():
             if cells is None:
                 yield LeftOut(f"{name}:{line}", UNREADABLE)
@@ -66,11 +87,11 @@ def csv_rows(path: AnyPath, name: str, needed: Collection[str]) -> Iterator[tupl
             else:
                 yield line, dict(zip(columns, cells, strict=True))
     except OSError as error:
-        raise _cannot_read(path, error) from None
+        raise _make_read_error(path, error) from None
 
 
 def list_literal(text: str) -> list[object]:
-    """The list that a cell spells as a Python literal; no code is run. Raises ``ValueError`` if the cell is anything else."""
+    """Parse a cell as a Python list literal, without running any code. Raise ``ValueError`` if it is anything else."""
     try:
         value = ast.literal_eval(text)
     except (ValueError, SyntaxError, TypeError, MemoryError, RecursionError):
@@ -80,5 +101,6 @@ def list_literal(text: str) -> list[object]:
     return value
 
 
-def _cannot_read(path: Path, error: OSError) -> UserError:
+def _make_read_error(path: Path, error: OSError) -> UserError:
+    """Create the error for an annotation file that cannot be read."""
     return UserError(f"cannot read {path}: {error.strerror}; fix its permissions or download it again")

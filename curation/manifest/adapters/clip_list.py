@@ -1,4 +1,8 @@
-"""One's own list of clips: a table with a file in each row and, if it has them, a time span, a person and anything else."""
+"""The adapter for a user's own list of clips: a table with a video in each row, and optionally a time span and a person.
+
+Other columns become *labels*, which are passed on as a clip's metadata. The adapter yields *entries*: the clips, the
+rows that are left out, and notices that tell the user how the table was understood.
+"""
 
 import json
 import re
@@ -26,77 +30,105 @@ from faceloom.inputs.delimited import is_text
 from faceloom.inputs.tables import BadCell, NoHeader, Row, Table, _download_if_remote
 from faceloom.storage.location import AnyPath, location
 
-_TOLD = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
-_ABSENT_ROWS = 4096
-_REPEATED = "a row with the same file and time span as an earlier one"
+_UNIT_NAMES = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
+"""How the notice about the columns spells out each unit of time other than seconds."""
+_ABSENT_CLIPS_PER_BATCH = 4096
+"""How many clips with missing files are collected before they are converted to an Arrow batch."""
+_REPEATED_REASON = "a row with the same file and time span as an earlier one"
 
 
 def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
-    """One clip for each span in the table ``path``. What is no column of a clip becomes a label.
+    """Yield a clip for each time span in a table, along with the rows that are left out and notices for the user.
 
-    ``columns`` are the values of ``--column``: ``HEADING=MEANING``. The dataset has the name of the table, without suffix. A
-    key is the file's path relative to the table's folder or, if the file is elsewhere, its whole path. Raises
-    :class:`UserError` if the table cannot be read, or if a column looks like a time and is not understood.
+    Columns that are not fields of a clip become labels. Unless the table has columns for them, the dataset is named
+    after the table's stem, and a source key is the file's path relative to the table's folder, or its whole path if it
+    lies elsewhere.
+
+    Args:
+        path: The table.
+        columns: The values of ``--column``, each as ``HEADING=MEANING``.
+
+    Raises:
+        UserError: If the table cannot be read, or if a column's meaning is unclear, such as one that looks like a time.
     """
     path = location(path)
-    given = parse_column_options(columns)
-    headings, sample, rows = _open(path, given)
-    layout = ColumnLayout(path, headings, sample, given)
+    explicit_meanings = parse_column_options(columns)
+    headings, preview, rows = _open_table(path, explicit_meanings)
+    layout = ColumnLayout(path, headings, preview, explicit_meanings)
     layout.refuse_misspelt()
-    sample = layout.sample
+    preview = layout.sample
     folder = path.absolute().parent
-    unread = check_unused_time_columns(layout, sample)
-    used = _used(layout)
-    # The columns of a box are labels, too, as in released versions: queries may ask for them.
-    labels = [heading for heading in headings if heading not in used]
-    boxes = layout.boxes.columns
-    told = [*used.values(), *([f"box from {boxes}"] if boxes else [])]
-    audio = find_audio_column(layout, sample)
-    if audio is not None:
-        told.append(f"audio from {audio!r}")
+    time_warning = check_unused_time_columns(layout, preview)
+    used_columns = _describe_used_columns(layout)
+    # The columns of a box also remain labels, as in earlier releases, because queries may ask for them.
+    label_headings = [heading for heading in headings if heading not in used_columns]
+    box_columns = layout.boxes.columns
+    column_descriptions = [*used_columns.values(), *([f"box from {box_columns}"] if box_columns else [])]
+    audio_heading = find_audio_column(layout, preview)
+    if audio_heading is not None:
+        column_descriptions.append(f"audio from {audio_heading!r}")
     if "labels" in layout.named:
-        labels = [heading for heading in labels if heading != "audio_path"]
-    if boxes and "labels" in layout.named:
-        labels = [heading for heading in labels if heading != "box"]
-    yield Notice(f"{path.name}: {', '.join(told)}; labels: {', '.join(labels) or 'none'}")
+        label_headings = [heading for heading in label_headings if heading != "audio_path"]
+    if box_columns and "labels" in layout.named:
+        label_headings = [heading for heading in label_headings if heading != "box"]
+
+    # Tell the user how the columns were understood.
+    yield Notice(f"{path.name}: {', '.join(column_descriptions)}; labels: {', '.join(label_headings) or 'none'}")
     if layout.boxes.note:
         yield Notice(f"{path.name}: {layout.boxes.note}")
-    spans = RowSpanReader(layout)
-    of_spans = list[str]()
+    span_reader = RowSpanReader(layout)
+    per_span_headings = list[str]()
     if span := layout.times.get("span"):
-        of_spans = find_span_lists(sample, span.heading, [layout.named["path"]])
-    for part, parallel in (("video", layout.lists.parallel), ("span", of_spans)):
-        if parallel:
-            yield Notice(f"{path.name}: each {part} of a row has its own item of {', '.join(map(repr, parallel))}")
-    yield from (Notice(warning) for warning in (unread, spans.check_against_videos(sample)) if warning)
-    seen: set[int] = set()
-    people: dict[str, str] = {}
-    survey = get_listing_cache()
-    absent = list[Clip]()
-    captions = CaptionColumns(layout, sample, wanted=survey.captions, by_form=survey.by_form)
+        per_span_headings = find_span_lists(preview, span.heading, [layout.named["path"]])
+    for part, parallel_headings in (("video", layout.lists.parallel), ("span", per_span_headings)):
+        if parallel_headings:
+            yield Notice(
+                f"{path.name}: each {part} of a row has its own item of {', '.join(map(repr, parallel_headings))}"
+            )
+    yield from (Notice(warning) for warning in (time_warning, span_reader.check_against_videos(preview)) if warning)
+
+    seen_ids: set[int] = set()
+    person_spellings: dict[str, str] = {}
+    listing_cache = get_listing_cache()
+    absent_clips = list[Clip]()
+    captions = CaptionColumns(layout, preview, wanted=listing_cache.captions, by_form=listing_cache.by_form)
 
     def make_clips(row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
+        """Create the clips of one row, given a ``(path, start, end)`` for each. An already cropped video gets no box."""
         clips = []
-        stored = _stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
-        for at, own in enumerate(split_row(row, len(footage), of_spans)):
-            cells = stored | {heading: _label(own, heading) for heading in labels}
-            clip = _clip(own, footage[at], layout, captions.relabel(cells, own, row, at, len(footage)), folder, people)
-            clips.append(replace(clip, box=boxes.read_box(own)) if boxes and not is_cropped else clip)
+        stored_labels = _parse_stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
+        for span_index, span_row in enumerate(split_row(row, len(footage), per_span_headings)):
+            cells = stored_labels | {heading: _read_label(span_row, heading) for heading in label_headings}
+            clip = _make_clip(
+                span_row,
+                footage[span_index],
+                layout,
+                captions.relabel(cells, span_row, row, span_index, len(footage)),
+                folder,
+                person_spellings,
+            )
+            clips.append(replace(clip, box=box_columns.read_box(span_row)) if box_columns and not is_cropped else clip)
         return clips
 
     def note_absent(row: Row) -> None:
-        """Users delete footage to make room. Its rows still count for the samples that were made of it."""
+        """Record the clips of a failed row if its file is merely missing, and otherwise flag that a row was not read.
+
+        Users delete footage to free space. Its rows still apply to the samples that were made from it.
+        """
         with suppress(BadCell):
-            if survey.wants_absent and (file := layout.videos.get_missing_path(row)):
-                absent.extend(make_clips(row, [(file, *span) for span in spans.read_spans(row)], is_cropped=False))
-                if len(absent) >= _ABSENT_ROWS:
-                    survey.absent += record_batches(absent)
-                    absent.clear()
+            if listing_cache.wants_absent and (file := layout.videos.get_missing_path(row)):
+                absent_clips.extend(
+                    make_clips(row, [(file, *span) for span in span_reader.read_spans(row)], is_cropped=False)
+                )
+                if len(absent_clips) >= _ABSENT_CLIPS_PER_BATCH:
+                    listing_cache.absent += record_batches(absent_clips)
+                    absent_clips.clear()
                 return
-        survey.has_unread_rows = True
+        listing_cache.has_unread_rows = True
 
     def split_rows() -> Iterator[Row | BadCell]:
-        for row in map(flatten_row, rows) if sample.nested else rows:
+        """Yield one row per video, or the error for a row that cannot be split."""
+        for row in map(flatten_row, rows) if preview.nested else rows:
             try:
                 yield from layout.lists.split(row)
             except BadCell as error:
@@ -104,16 +136,16 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
 
     for row in split_rows():
         if isinstance(row, BadCell):
-            survey.has_unread_rows = True
+            listing_cache.has_unread_rows = True
             yield LeftOut(row.where, row.reason)
             continue
         try:
-            footage = [layout.videos.resolve_clip(row, *span) for span in spans.read_spans(row)]
-            is_cropped = bool(boxes) and layout.videos.is_cropped(row, Path(layout.videos.locate(footage[0][0])))
+            footage = [layout.videos.resolve_clip(row, *span) for span in span_reader.read_spans(row)]
+            is_cropped = bool(box_columns) and layout.videos.is_cropped(row, Path(layout.videos.locate(footage[0][0])))
             clips = make_clips(row, footage, is_cropped=is_cropped)
-            if audio is not None:
+            if audio_heading is not None:
                 clips = [
-                    replace(clip, audio_path=read_audio_path(row, audio, folder, layout.videos.elsewhere))
+                    replace(clip, audio_path=read_audio_path(row, audio_heading, folder, layout.videos.elsewhere))
                     for clip in clips
                 ]
         except BadCell as error:
@@ -121,95 +153,124 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             note_absent(row)
             continue
         for clip in clips:
-            identity = int(clip.clip_id, 16)
-            yield LeftOut(f"{path.name}:{row.line} {clip.source_key}", _REPEATED) if identity in seen else clip
-            seen.add(identity)
-    survey.absent += record_batches(absent)
+            clip_id = int(clip.clip_id, 16)
+            yield (
+                LeftOut(f"{path.name}:{row.line} {clip.source_key}", _REPEATED_REASON) if clip_id in seen_ids else clip
+            )
+            seen_ids.add(clip_id)
+    listing_cache.absent += record_batches(absent_clips)
     yield from (Notice(f"{path.name}: {note}") for note in captions.report())
     yield from layout.videos.elsewhere.report()
 
 
-def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], ColumnPreview, Iterable[Row]]:
-    """The headings, some rows, and all rows."""
+def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Sequence[str], ColumnPreview, Iterable[Row]]:
+    """Open a local or remote table, and return its headings, a preview of its columns, and an iterable of all rows.
+
+    Raises:
+        UserError: If the table is missing or unreadable, has no header, or repeats a heading.
+    """
     if not path.exists():
         raise UserError(f"{path} does not exist; give --table a list of clips")
-    local = _download_if_remote(path)
+    local_path = _download_if_remote(path)
     try:
-        table = Table(local, header_names(given), ["path"], "--table", by_heading=True)
+        table = Table(local_path, header_names(explicit_meanings), ["path"], "--table", by_heading=True)
     except NoHeader as error:
-        told = str(error).replace(str(local), str(path))
-        raise UserError(f"{told}; or name the column of the videos with --column HEADING=path") from None
+        message = str(error).replace(str(local_path), str(path))
+        raise UserError(f"{message}; or name the column of the videos with --column HEADING=path") from None
     if len(set(table.others)) < len(table.others):
         raise UserError(f"{path}: several columns have the same heading; give each its own")
-    if not local.is_file():  # a pipe cannot be read twice
+    if not local_path.is_file():  # A pipe cannot be read twice.
         rows = list(table)
         return table.others, ColumnPreview(table.others, rows), rows
-    sample = ColumnPreview(table.others, table)
+    preview = ColumnPreview(table.others, table)
     table.rewind()
-    return table.others, sample, table
+    return table.others, preview, table
 
 
-def _used(layout: ColumnLayout) -> dict[str, str]:
-    """The headings that are not labels, each with what it was taken for."""
-    times = {
-        column.heading: f"{part} from {column.heading!r} ({_TOLD.get(column.unit, 'seconds or hh:mm:ss')})"
+def _describe_used_columns(layout: ColumnLayout) -> dict[str, str]:
+    """Map the headings that do not become labels to a phrase that says what each is used for.
+
+    The path comes first. The frame rate is included only if a time column counts frames.
+    """
+    time_descriptions = {
+        column.heading: f"{part} from {column.heading!r} ({_UNIT_NAMES.get(column.unit, 'seconds or hh:mm:ss')})"
         for part, column in layout.times.items()
     }
-    in_frames = any(column.unit == "frame" for column in layout.times.values())
-    named = {
-        heading: f"{name} from {heading!r}" for name, heading in layout.named.items() if name != "fps" or in_frames
+    counts_frames = any(column.unit == "frame" for column in layout.times.values())
+    named_descriptions = {
+        heading: f"{name} from {heading!r}" for name, heading in layout.named.items() if name != "fps" or counts_frames
     }
-    return {layout.named["path"]: "", **times, **named}
+    return {layout.named["path"]: "", **time_descriptions, **named_descriptions}
 
 
-def _clip(
+def _make_clip(
     row: Row,
     footage: tuple[Path, float, float | None],
     layout: ColumnLayout,
     labels: Mapping[str, object],
     folder: Path,
-    people: dict[str, str],
+    person_spellings: dict[str, str],
 ) -> Clip:
-    named = layout.named
+    """Create the clip for one span of a row, without its box and its audio file.
 
-    def text(name: str) -> str:
-        return row.text(named[name]) if name in named else ""
+    Args:
+        row: The row, reduced to this span's items.
+        footage: The file, and the start and end within it in seconds.
+        layout: The meanings of the columns.
+        labels: The clip's labels.
+        folder: The table's folder, to which source keys are relative.
+        person_spellings: The first spelling of each person's name so far. It is updated.
+    """
+    heading_by_name = layout.named
+
+    def get_text(name: str) -> str:
+        return row.text(heading_by_name[name]) if name in heading_by_name else ""
 
     path, t0_s, t1_s = footage
     key = str(path).removeprefix(f"{str(folder).rstrip('/')}/")
     return Clip(
-        text("dataset") or row.table.path.stem,
-        text("source_key") or unicodedata.normalize("NFC", key),
+        get_text("dataset") or row.table.path.stem,
+        get_text("source_key") or unicodedata.normalize("NFC", key),
         layout.videos.locate(path),
         t0_s,
         t1_s,
-        person_id=_person(text("person"), people) or None,
-        may_show=_person(text("may_show"), people) or None,
-        licence=text("licence") or "unknown",
-        single_shot=row.read(named["single_shot"], truth) if "single_shot" in named else None,
+        person_id=_normalise_person(get_text("person"), person_spellings) or None,
+        may_show=_normalise_person(get_text("may_show"), person_spellings) or None,
+        licence=get_text("licence") or "unknown",
+        single_shot=row.read(heading_by_name["single_shot"], truth) if "single_shot" in heading_by_name else None,
         labels=label_text(**labels),
     )
 
 
-def _person(name: str, people: dict[str, str]) -> str:
-    """The first spelling of all names that look the same. ``people`` remembers it."""
-    if re.fullmatch(r"\d+\.0", name):  # pandas turns a column of whole numbers with gaps into one of fractions
+def _normalise_person(name: str, person_spellings: dict[str, str]) -> str:
+    """Return one spelling for all names that look the same, so that they count as one person.
+
+    Names may differ in Unicode form, invisible characters and spacing. ``person_spellings`` records the first one seen.
+    """
+    # pandas turns an integer column with missing values into floats.
+    if re.fullmatch(r"\d+\.0", name):
         return name.removesuffix(".0")
-    visible = "".join(c for c in unicodedata.normalize("NFC", name) if unicodedata.category(c) != "Cf")
-    return people.setdefault(" ".join(visible.split()), re.sub("[\u00a0\u2007\u202f]", " ", name))
+    visible_name = "".join(char for char in unicodedata.normalize("NFC", name) if unicodedata.category(char) != "Cf")
+    return person_spellings.setdefault(" ".join(visible_name.split()), re.sub("[\u00a0\u2007\u202f]", " ", name))
 
 
-def _stored_labels(cell: object) -> dict[str, Any]:
-    """The labels of a manifest that was saved as CSV."""
+def _parse_stored_labels(cell: object) -> dict[str, Any]:
+    """Parse the ``labels`` cell of a manifest that was saved as CSV. Anything but a JSON object becomes the label
+    ``labels``.
+    """
     try:
-        found = json.loads(cell) if isinstance(cell, str) and cell else cell
+        value = json.loads(cell) if isinstance(cell, str) and cell else cell
     except ValueError:
-        found = cell
-    return found if isinstance(found, dict) else {"labels": found or None}
+        value = cell
+    return value if isinstance(value, dict) else {"labels": value or None}
 
 
-def _label(row: Row, column: str) -> object:
-    """The cell as JSON can hold it; None if it has no value."""
+def _read_label(row: Row, column: str) -> object:
+    """Return a cell as a JSON-compatible value, or None if it has no value.
+
+    Raises:
+        BadCell: If the cell cannot be written as JSON, such as an infinite number or an unpaired surrogate.
+    """
     cell = row.cells.get(column)
     if isinstance(cell, str):
         cell = cell.strip()

@@ -1,4 +1,8 @@
-"""What an adapter reports: one entry for everything that it finds, so that nothing is skipped silently."""
+"""The entries that a dataset adapter yields.
+
+An adapter turns a dataset's folder into clips. It also accounts for everything else that it finds, so that nothing is
+skipped silently.
+"""
 
 from dataclasses import dataclass
 
@@ -9,8 +13,9 @@ from faceloom.curation.manifest.clips import Clip
 class LeftOut:
     """A video, or a row of an annotation file, that does not become a clip.
 
-    ``name`` is a file's path relative to the root, or ``file:line`` followed by the subject of the row. An adapter has only a
-    few different ``reason`` texts, because reports count by them.
+    Attributes:
+        name: The file's path relative to the dataset's folder, or ``file:line`` followed by the subject of the row.
+        reason: Why it is left out. An adapter uses only a few different texts, because reports group by them.
     """
 
     name: str
@@ -19,7 +24,11 @@ class LeftOut:
 
 @dataclass(frozen=True, slots=True)
 class Ignored:
-    """Files that are neither videos by their names nor annotations. ``suffix`` is in lower case, "" for none."""
+    """A number of files that, going by their names, are neither videos nor annotations.
+
+    Attributes:
+        suffix: Their suffix in lower case, or "" for none.
+    """
 
     suffix: str
     count: int = 1
@@ -27,9 +36,10 @@ class Ignored:
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """A message about a listing as a whole, with its remedy."""
+    """A message for the user about the listing as a whole, including any remedy."""
 
     text: str
 
 
 Entry = Clip | LeftOut | Ignored | Notice
+"""Anything that an adapter yields."""

@@ -1,7 +1,7 @@
-"""Any folder of videos: one clip per file, whatever its state.
+"""The adapter for any folder of videos, which lists one clip per file without checking that it can be decoded.
 
-Nothing with the name of a video is left out here, unless it is hidden or the audio of a download. An empty or broken
-file fails later under its own name, in the ledger, where it is counted.
+A file with a video's name is left out only for reasons such as being hidden, or being the audio stream of a download.
+An empty or broken file fails later under its own name, and is counted in the *ledger*, the table of per-clip results.
 """
 
 from collections.abc import Iterator
@@ -18,23 +18,31 @@ from faceloom.storage.location import AnyPath, location
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """One clip for every video below ``root``, with its relative path as source key.
+    """Yield one clip for each video below ``root``, and entries that report everything else.
 
-    The dataset is named after the folder. Raises :class:`UserError` if ``root`` is not a folder.
+    A clip's source key is its relative path, and the dataset is named after the folder.
+
+    Raises:
+        UserError: If ``root`` is neither a folder nor an archive.
     """
     yield from entries_of_tree(read_tree(location(root)))
 
 
 def entries_of_tree(tree: Tree) -> Iterator[Entry]:
-    """Like :func:`entries`, for a folder that has been walked."""
-    name = tree.root.name or str(tree.root).rstrip("/").rpartition("/")[2]  # the path of a bucket has no name
-    if (inside := split_member_path(str(tree.root))) and not inside[1]:
-        name = get_archive_stem(name.removesuffix("!"))
+    """Yield one clip for each video of an already walked folder, paired with its audio file, and the entries for the
+    report.
+    """
+    # The path of a bucket has no name, so take it from the URL.
+    dataset_name = tree.root.name or str(tree.root).rstrip("/").rpartition("/")[2]
+    if (archive_and_member := split_member_path(str(tree.root))) and not archive_and_member[1]:
+        dataset_name = get_archive_stem(dataset_name.removesuffix("!"))
+
     yield from map(Notice, tree._notes)
     pairs = pair_audio_files([*filterfalse(is_photo, tree.videos)], tree._audio)
     yield from pairs.adjust_report(tree.passed_over)
     if "://" in str(tree.root):
         yield Notice(f"files below {tree.root} were not compared: copies of one video are listed as separate clips")
+
     for key in filterfalse(pairs.audio_only_files.__contains__, tree.videos):
-        audio = tree._locate(pairs.audio[key]) if key in pairs.audio else None
-        yield Clip(name, key, tree._locate(key), licence=FOLDER.licence, audio_path=audio)
+        audio_path = tree._locate(pairs.audio[key]) if key in pairs.audio else None
+        yield Clip(dataset_name, key, tree._locate(key), licence=FOLDER.licence, audio_path=audio_path)

@@ -1,9 +1,11 @@
-"""Panda-70M: a CSV file with one row per source video, and those of its clips that were downloaded.
+"""The adapter for Panda-70M, which consists of a CSV file with one row per source video, and the downloaded clips.
 
-The files come from https://github.com/snap-research/Panda-70M, ``dataset_dataloading``. Its video2dataset numbers the rows:
-``00001/0000102_00003.mp4`` is clip 3 of row 102. The ``.json`` beside it has the address that it was downloaded from. Cells
-are Python literals, which are parsed here but never evaluated. Rows and shards are read once and in order, so neither has to
-fit into memory.
+The files come from ``dataset_dataloading`` in https://github.com/snap-research/Panda-70M. Its video2dataset numbers the
+rows, and writes the clips into numbered folders called *shards*: ``00001/0000102_00003.mp4`` is clip 3 of row 102. The
+``.json`` beside a clip has the URL that it was downloaded from.
+
+Cells are Python literals, which are parsed but never executed. Rows and shards are read once and in order, so that
+neither has to fit into memory.
 """
 
 import json
@@ -33,24 +35,35 @@ from faceloom.storage.location import AnyPath, location
 
 _SHARD_PATTERN = re.compile(r"\d{5}", re.ASCII)
 _VIDEO_NAME_PATTERN = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
+"""Matches a clip's file name. The groups are the row's number, the shard's name and the clip's index."""
 _REQUIRED_COLUMNS = ("videoID", "url", "timestamp")
-_LOOK_S = 60.0
-_LOW_PX = 480
+_PROBE_DEADLINE_S = 60.0
+"""How many seconds reading the height of one video may take."""
+_MIN_HEIGHT_PX = 480
+"""If the first clip is less high than this, the user is advised to download at a higher resolution."""
 
-_NO_SUCH_ROW = "the CSV file has no row with its number"
-_MISPLACED = "is not at SSSSS/SSSSSVV_CCCCC.mp4"
-_BAD_ROW = "its row of the CSV file cannot be used"
-_UNCHECKED = (
+_NO_SUCH_ROW_REASON = "the CSV file has no row with its number"
+_MISPLACED_REASON = "is not at SSSSS/SSSSSVV_CCCCC.mp4"
+_BAD_ROW_REASON = "its row of the CSV file cannot be used"
+_UNCHECKED_REASON = (
     "no .json file beside the clips says which video they are from: their row may be another's; download them again"
 )
 
-_URL = re.compile(rb'"url":\s*("(?:[^"\\]|\\.)*")')
+_URL_FIELD_PATTERN = re.compile(rb'"url":\s*("(?:[^"\\]|\\.)*")')
+"""Finds the field ``url`` in the bytes of a JSON file. The group is its value with the quotes."""
 _HEAD_BYTES = 1 << 14
+"""How many bytes at the start of a clip's ``.json`` are searched for the URL."""
 
 
 @dataclass(frozen=True)
-class _Video:
-    """The clips of one row that are on disk, by their numbers."""
+class _DownloadedVideo:
+    """The files on disk that belong to one row of the CSV file.
+
+    Attributes:
+        row: The row's index, counted from 0 after the header.
+        shard: The folder that holds the files.
+        clips: Maps each clip's index within the row to its file name.
+    """
 
     row: int
     shard: Path
@@ -58,8 +71,16 @@ class _Video:
 
 
 @dataclass(frozen=True)
-class _Row:
-    """One row of the CSV file with its lists parsed. Each list has one entry per clip."""
+class _ParsedRow:
+    """One row of the CSV file with its lists parsed. Each list has one entry per clip, or is None if its column is
+    absent.
+
+    Attributes:
+        spans: The column ``timestamp``.
+        scores: The column ``matching_score``.
+        desirable: The column ``desirable_filtering``.
+        shots: The column ``shot_boundary_detection``.
+    """
 
     video_id: str
     spans: list[object]
@@ -70,109 +91,124 @@ class _Row:
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """One clip per downloaded file, if the CSV file says that it is desirable and a single shot. Its key is its name.
+    """Yield a clip for each downloaded file that the CSV file marks as desirable and as a single shot, and report the
+    rest.
 
-    An older CSV file says neither. All clips are then listed, and it is unknown whether they are single shots. Raises
-    :class:`UserError` if ``root`` has no CSV file or several, or if a clip was downloaded with another one.
+    A clip's source key is its file's stem. Older CSV files lack these two columns. Their clips are listed without the
+    filters, and it is unknown whether they are single shots.
+
+    Raises:
+        UserError: If ``root`` has no CSV file or several, or if a clip was downloaded with a different one.
     """
     root = location(root)
     root = folder_of(root)
-    table, shards = yield from _top(root)
-    disk = _Disk(_videos(root, shards))
-    first: Path | None = None
-    chosen = True
-    for number, row in enumerate(csv_rows(table, table.name, _REQUIRED_COLUMNS)):
-        yield from disk.iter_entries_before(number)
-        video = disk.pop_video(number)
+    csv_path, shards = yield from _scan_root(root)
+    cursor = _ShardCursor(_scan_shards(root, shards))
+
+    first_clip_path: Path | None = None
+    has_filter_columns = True
+    for row_index, row in enumerate(csv_rows(csv_path, csv_path.name, _REQUIRED_COLUMNS)):
+        yield from cursor.iter_entries_before(row_index)
+        video = cursor.pop_video(row_index)
         if isinstance(row, LeftOut):
             yield row
-            yield from _all_left_out(video, _BAD_ROW)
+            yield from _leave_out_files(video, _BAD_ROW_REASON)
             continue
         line, cells = row
-        chosen = chosen and not {"desirable_filtering", "shot_boundary_detection"} - cells.keys()
-        where = f"{table.name}:{line} {cells['videoID'][:40]}"
+        has_filter_columns = (
+            has_filter_columns and not {"desirable_filtering", "shot_boundary_detection"} - cells.keys()
+        )
+        where = f"{csv_path.name}:{line} {cells['videoID'][:40]}"
         if video is None:
             yield LeftOut(where, "a row without a file on disk")
             continue
-        first = first or video.shard / min(video.clips.values())
-        if _is_of_row(video, cells["url"], table):
-            yield from _clips(video, cells, where)
+        first_clip_path = first_clip_path or video.shard / min(video.clips.values())
+        if _check_download_url(video, cells["url"], csv_path):
+            yield from _iter_row_entries(video, cells, where)
         else:
-            yield LeftOut(where, _UNCHECKED)
-            yield from _all_left_out(video, _UNCHECKED)
-    yield from disk.iter_entries_before(None)
-    if not chosen:
+            yield LeftOut(where, _UNCHECKED_REASON)
+            yield from _leave_out_files(video, _UNCHECKED_REASON)
+    yield from cursor.iter_entries_before(None)
+
+    if not has_filter_columns:
         yield Notice(
-            f"{table.name} lacks desirable_filtering or shot_boundary_detection, so clips are listed without that filter; "
+            f"{csv_path.name} lacks desirable_filtering or shot_boundary_detection, so clips are listed without that filter; "
             "the newer CSV files have both"
         )
-    if first is not None and (height := _height_px(first)) and height < _LOW_PX:
+    if first_clip_path is not None and (height := _height_px(first_clip_path)) and height < _MIN_HEIGHT_PX:
         yield Notice(
-            f"{first.name} is {height} px high (video2dataset's default is 360): few faces will be large enough; "
+            f"{first_clip_path.name} is {height} px high (video2dataset's default is 360): few faces will be large enough; "
             "download again with download_size: 720 or more in panda70m.yaml"
         )
 
 
-class _Disk:
-    """The videos on disk, read in step with the rows of the CSV file. Both are in ascending order."""
+class _ShardCursor:
+    """Steps through the videos on disk together with the rows of the CSV file. Both are in ascending order of rows."""
 
-    def __init__(self, entries: Iterator["_Video | Entry"]) -> None:
+    def __init__(self, entries: Iterator["_DownloadedVideo | Entry"]) -> None:
         self._entries = entries
-        self._next: _Video | None = None
+        self._next_video: _DownloadedVideo | None = None
+        """The video that has been read ahead, and has not been taken yet."""
 
     def iter_entries_before(self, row: int | None) -> Iterator[Entry]:
-        """Entries up to the videos of ``row``; None for all. Videos of earlier rows that were not taken have no row."""
-        while self._next is None or row is None or self._next.row < row:
-            if self._next is not None:
-                yield from _all_left_out(self._next, _NO_SUCH_ROW)
-                self._next = None
+        """Advance to the first video at or after ``row``, or to the end for None, and yield the report entries on the
+        way.
+
+        Videos that are passed without having been taken by :meth:`pop_video` are left out, because they have no row.
+        """
+        while self._next_video is None or row is None or self._next_video.row < row:
+            if self._next_video is not None:
+                yield from _leave_out_files(self._next_video, _NO_SUCH_ROW_REASON)
+                self._next_video = None
             entry = next(self._entries, None)
             if entry is None:
                 return
-            if isinstance(entry, _Video):
-                self._next = entry
+            if isinstance(entry, _DownloadedVideo):
+                self._next_video = entry
             else:
                 yield entry
 
-    def pop_video(self, row: int) -> "_Video | None":
-        """The video of ``row``, if there is one. It is returned only once."""
-        if self._next is None or self._next.row != row:
+    def pop_video(self, row: int) -> "_DownloadedVideo | None":
+        """Take and return the video at the cursor if it belongs to ``row``. Otherwise return None."""
+        if self._next_video is None or self._next_video.row != row:
             return None
-        video = self._next
-        self._next = None
+        video = self._next_video
+        self._next_video = None
         return video
 
 
-def _all_left_out(video: _Video | None, reason: str) -> Iterator[LeftOut]:
+def _leave_out_files(video: _DownloadedVideo | None, reason: str) -> Iterator[LeftOut]:
+    """Yield a :class:`LeftOut` for each file of a video, or nothing if the video is None."""
     if video is not None:
         yield from (LeftOut(f"{video.shard.name}/{name}", reason) for name in video.clips.values())
 
 
-def _clips(video: _Video, cells: Mapping[str, str], where: str) -> Iterator[Entry]:
-    """Every clip of a row, and every file of it, is either a clip or left out."""
+def _iter_row_entries(video: _DownloadedVideo, cells: Mapping[str, str], row_description: str) -> Iterator[Entry]:
+    """Yield the clips of one CSV row, and a :class:`LeftOut` for each of its clips and files that is not used."""
     try:
-        row = _parsed(cells)
+        row = _parse_row(cells)
     except ValueError:
-        yield LeftOut(where, "a row whose lists cannot be read, or have different lengths")
-        yield from _all_left_out(video, _BAD_ROW)
+        yield LeftOut(row_description, "a row whose lists cannot be read, or have different lengths")
+        yield from _leave_out_files(video, _BAD_ROW_REASON)
         return
-    for clip in range(len(row.spans)):
-        if clip not in video.clips:
-            yield LeftOut(f"{where} clip {clip}", "a clip without a file on disk")
-    for clip, name in sorted(video.clips.items()):
-        file = f"{video.shard.name}/{name}"
-        if clip >= len(row.spans):
-            yield LeftOut(file, "its row of the CSV file has fewer clips")
+    for clip_index in range(len(row.spans)):
+        if clip_index not in video.clips:
+            yield LeftOut(f"{row_description} clip {clip_index}", "a clip without a file on disk")
+    for clip_index, name in sorted(video.clips.items()):
+        relative_path = f"{video.shard.name}/{name}"
+        if clip_index >= len(row.spans):
+            yield LeftOut(relative_path, "its row of the CSV file has fewer clips")
             continue
-        desirable = row.desirable[clip] if row.desirable else "desirable"
-        shots = row.shots[clip] if row.shots else None
+        desirable = row.desirable[clip_index] if row.desirable else "desirable"
+        shots = row.shots[clip_index] if row.shots else None
         if desirable != "desirable":
-            known = isinstance(desirable, str) and re.fullmatch(r"\d_\w{1,40}", desirable, re.ASCII)
+            is_known_value = isinstance(desirable, str) and re.fullmatch(r"\d_\w{1,40}", desirable, re.ASCII)
             yield LeftOut(
-                file, f"desirable_filtering: {desirable if known else 'a value that the dataset does not have'}"
+                relative_path,
+                f"desirable_filtering: {desirable if is_known_value else 'a value that the dataset does not have'}",
             )
         elif shots is not None and not (isinstance(shots, list) and len(shots) == 1):
-            yield LeftOut(file, "shot_boundary_detection: not a single shot")
+            yield LeftOut(relative_path, "shot_boundary_detection: not a single shot")
         else:
             yield Clip(
                 PANDA70M.name,
@@ -182,21 +218,22 @@ def _clips(video: _Video, cells: Mapping[str, str], where: str) -> Iterator[Entr
                 single_shot=True if shots is not None else None,
                 labels=label_text(
                     youtube=row.video_id,
-                    span=row.spans[clip],
-                    caption=row.captions[clip] if row.captions else None,
-                    matching_score=row.scores[clip] if row.scores else None,
+                    span=row.spans[clip_index],
+                    caption=row.captions[clip_index] if row.captions else None,
+                    matching_score=row.scores[clip_index] if row.scores else None,
                 ),
             )
 
 
-def _parsed(cells: Mapping[str, str]) -> _Row:
-    """The row with its lists parsed.
+def _parse_row(cells: Mapping[str, str]) -> _ParsedRow:
+    """Parse the list literals in a row's cells.
 
-    Raises ``ValueError`` unless every cell is a list, all have the same length, and a label can hold their values.
+    Raises:
+        ValueError: If a cell is not a list, the lists differ in length, or a value cannot be stored in a clip's labels.
     """
     spans = list_literal(cells["timestamp"])
 
-    def other(column: str) -> list[object] | None:
+    def parse_optional_list(column: str) -> list[object] | None:
         if column not in cells:
             return None
         values = list_literal(cells[column])
@@ -204,13 +241,13 @@ def _parsed(cells: Mapping[str, str]) -> _Row:
             raise ValueError(column)
         return values
 
-    row = _Row(
+    row = _ParsedRow(
         video_id=cells["videoID"],
         spans=spans,
-        captions=other("caption"),
-        scores=other("matching_score"),
-        desirable=other("desirable_filtering"),
-        shots=other("shot_boundary_detection"),
+        captions=parse_optional_list("caption"),
+        scores=parse_optional_list("matching_score"),
+        desirable=parse_optional_list("desirable_filtering"),
+        shots=parse_optional_list("shot_boundary_detection"),
     )
     for span in spans:
         if not (isinstance(span, list) and len(span) == 2 and all(_is_text(time) for time in span)):
@@ -223,51 +260,59 @@ def _parsed(cells: Mapping[str, str]) -> _Row:
 
 
 def _is_text(value: object) -> bool:
-    """Whether the value is text that a file can hold: a literal can also spell half a character."""
+    """Return whether a value is a string that can be encoded as UTF-8. A literal can also spell an unpaired surrogate."""
     try:
         return isinstance(value, str) and value.encode() is not None
     except UnicodeEncodeError:
         return False
 
 
-def _top(root: Path) -> Generator[Entry, None, tuple[Path, list[Path]]]:
-    """The CSV file and the folders of the shards, in order. Everything else beside them is named or counted."""
-    tables: list[Path] = []
+def _scan_root(root: Path) -> Generator[Entry, None, tuple[Path, list[Path]]]:
+    """Find the CSV file and the shards in the dataset's folder, and yield entries that report everything else in it.
+
+    Returns:
+        The CSV file and the sorted shard folders, as the generator's return value.
+
+    Raises:
+        UserError: If the folder cannot be listed, or does not hold exactly one CSV file.
+    """
+    csv_paths: list[Path] = []
     shards: list[Path] = []
-    ignored: Counter[str] = Counter()
+    ignored_counts: Counter[str] = Counter()
     try:
-        with os.scandir(root) as listed:
-            found = sorted(listed, key=lambda entry: entry.name)
+        with os.scandir(root) as scanned_entries:
+            root_entries = sorted(scanned_entries, key=lambda entry: entry.name)
     except OSError as error:
         raise UserError(f"cannot list {root}: {error.strerror}; fix its permissions") from None
-    for entry in found:
+
+    for entry in root_entries:
         path = root / entry.name
         if path.suffix.lower() in VIDEO_SUFFIXES:
-            yield LeftOut(shown(path, root), COMPANION if is_companion(entry.name) else _MISPLACED)
+            yield LeftOut(shown(path, root), COMPANION if is_companion(entry.name) else _MISPLACED_REASON)
         elif entry.is_dir():
             if _SHARD_PATTERN.fullmatch(entry.name):
                 shards.append(path)
             else:
                 yield LeftOut(f"{shown(path, root)}/", "a folder that is not a shard (five digits)")
         elif path.suffix.lower() == ".csv" and not is_companion(entry.name):
-            tables.append(path)
+            csv_paths.append(path)
         else:
-            ignored[path.suffix.lower()] += 1
-    yield from (Ignored(suffix, count) for suffix, count in sorted(ignored.items()))
-    if len(tables) != 1:
-        names = ", ".join(shown(path, root) for path in tables[:5]) or "none"
+            ignored_counts[path.suffix.lower()] += 1
+    yield from (Ignored(suffix, count) for suffix, count in sorted(ignored_counts.items()))
+    if len(csv_paths) != 1:
+        names = ", ".join(shown(path, root) for path in csv_paths[:5]) or "none"
         raise UserError(
             f"{root} has to hold one CSV file, the one that its clips were downloaded with (found: {names}); "
             f"expected: {PANDA70M.layout}"
         )
-    return tables[0], shards
+    return csv_paths[0], shards
 
 
-def _videos(root: Path, shards: list[Path]) -> Iterator[_Video | Entry]:
-    """The contents of the shards, with rows in ascending order and one shard in memory."""
+def _scan_shards(root: Path, shards: list[Path]) -> Iterator[_DownloadedVideo | Entry]:
+    """Yield the downloaded videos in ascending order of rows, and report entries for other files, one shard at a time."""
     for shard in shards:
         clips: list[tuple[int, int, str]] = []
-        ignored: Counter[str] = Counter()
+        ignored_counts: Counter[str] = Counter()
         try:
             names = sorted(os.listdir(shard))  # noqa: PTH208 - only names: one object per file would cost more than all the rest
         except OSError as error:
@@ -281,55 +326,60 @@ def _videos(root: Path, shards: list[Path]) -> Iterator[_Video | Entry]:
             elif match and match[2] == shard.name:
                 clips.append((int(match[1]), int(match[3]), name))
             elif suffix in VIDEO_SUFFIXES:
-                yield LeftOut(shown(shard / name, root), _MISPLACED)
+                yield LeftOut(shown(shard / name, root), _MISPLACED_REASON)
             else:
-                ignored[suffix] += 1
-        yield from (Ignored(suffix, count) for suffix, count in sorted(ignored.items()))
+                ignored_counts[suffix] += 1
+        yield from (Ignored(suffix, count) for suffix, count in sorted(ignored_counts.items()))
         for row, group in groupby(sorted(clips), key=lambda clip: clip[0]):
-            yield _Video(row, shard, {clip: name for _, clip, name in group})
+            yield _DownloadedVideo(row, shard, {clip: name for _, clip, name in group})
 
 
-def _is_of_row(video: _Video, url: str, table: Path) -> bool:
-    """Whether the clips are from ``url``, the address in their row; False if no .json file says where they are from.
+def _check_download_url(video: _DownloadedVideo, url: str, csv_path: Path) -> bool:
+    """Check that a video's clips were downloaded from their row's ``url``. Otherwise only a number links files to rows.
 
-    Files match rows only by their number. Raises :class:`UserError` if a clip is from elsewhere.
+    Returns:
+        True if at least one ``.json`` file confirms the URL, and False if none states a URL.
+
+    Raises:
+        UserError: If a clip was downloaded from another URL.
     """
-    known = False
+    has_url = False
     for name in video.clips.values():
         sidecar = (video.shard / name).with_suffix(".json")
-        downloaded = _downloaded_from(sidecar)
-        if downloaded not in (None, url):
+        download_url = _read_download_url(sidecar)
+        if download_url not in (None, url):
             raise UserError(
-                f"{sidecar} was downloaded from {str(downloaded)[:80]!a}, but row {video.row} of {table.name} says "
+                f"{sidecar} was downloaded from {str(download_url)[:80]!a}, but row {video.row} of {csv_path.name} says "
                 f"{url[:80]!a}: the clips were downloaded with another CSV file; use that one instead"
             )
-        known = known or downloaded is not None
-    return known
+        has_url = has_url or download_url is not None
+    return has_url
 
 
-def _downloaded_from(sidecar: Path) -> object:
-    """The address in the .json file of a clip; None if it has none.
+def _read_download_url(sidecar: Path) -> object:
+    """Return the URL in a clip's ``.json`` file, or None if the file is unreadable or has none.
 
-    Only the beginning is read: after the address, the file repeats the subtitles of the whole video.
+    Only the beginning is read, because after the URL the file repeats the subtitles of the whole video.
     """
     try:
         with sidecar.open("rb") as file:
-            url = _URL.search(file.read(_HEAD_BYTES))
-        return json.loads(url[1]) if url else None
+            url_match = _URL_FIELD_PATTERN.search(file.read(_HEAD_BYTES))
+        return json.loads(url_match[1]) if url_match else None
     except (OSError, ValueError):
         return None
 
 
 def _height_px(path: Path) -> int | None:
-    """Height of the video; None if the file is not a video, which curation will report.
+    """Return a video's height in pixels, or None if the file is not a video, which curation will report.
 
-    Read in a process of its own, like all footage.
+    The file is opened in a separate process, like all footage.
     """
-    return next(apart(_read_height_px, [str(path)], workers=1, deadline_s=_LOOK_S))
+    return next(apart(_read_height_px, [str(path)], workers=1, deadline_s=_PROBE_DEADLINE_S))
 
 
 def _read_height_px(path: str) -> int | None:
-    import av  # slow to import, for one file
+    """Open a video in this process and return its height in pixels, or None if it cannot be read."""
+    import av  # This is slow to import, and is needed for only one file.
 
     from faceloom.curation.footage.containers import open_footage
 

@@ -1,7 +1,8 @@
-"""RAVDESS: the name of every file says what was spoken, how and by whom.
+"""The adapter for RAVDESS, in which the name of each file says what was spoken, how and by whom.
 
-Format: https://zenodo.org/records/1188976, "File naming convention". Modality 01 is audio and video, 02 is the same take
-without sound, and 03 is sound alone.
+A name is ``MM-VV-EE-II-SS-RR-AA``: modality, vocal channel, emotion, intensity, statement, repetition and actor. See
+"File naming convention" at https://zenodo.org/records/1188976. Each *take* (one recording) exists in three modalities:
+01 is audio and video, 02 is video alone, and 03 is audio alone.
 """
 
 import re
@@ -17,8 +18,9 @@ from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.storage.location import AnyPath, location
 
 _FILE_NAME_PATTERN = re.compile(r"(0[1-3])-(0[12])-(0[1-8])-(0[12])-(0[12])-(0[12])-(0[1-9]|1\d|2[0-4])", re.ASCII)
-# Archives of one actor hold equal folders. People rename them (Actor_01_speech), or macOS does (Actor_01 2).
-_FOLDER = re.compile(r"Actor_(\d\d)(?!\d).*", re.ASCII | re.IGNORECASE | re.DOTALL)
+# The speech and song archives of one actor hold folders with the same name. People rename them (Actor_01_speech), or
+# macOS does (Actor_01 2).
+_ACTOR_FOLDER_PATTERN = re.compile(r"Actor_(\d\d)(?!\d).*", re.ASCII | re.IGNORECASE | re.DOTALL)
 _CHANNELS = {"01": "speech", "02": "song"}
 _EMOTIONS = {
     "01": "neutral",
@@ -30,31 +32,36 @@ _EMOTIONS = {
     "07": "disgust",
     "08": "surprised",
 }
-_SUNG = frozenset({"01", "02", "03", "04", "05", "06"})
+_SUNG_EMOTIONS = frozenset({"01", "02", "03", "04", "05", "06"})
+"""The codes of the emotions that also exist as song."""
 _INTENSITIES = {"01": "normal", "02": "strong"}
 _STATEMENTS = {"01": "kids", "02": "dogs"}
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
-    """One clip per take: the files of modality 01, with their names as keys.
+    """Yield one clip per take, from the files with audio and video, and entries that report other files and missing
+    takes.
 
-    Raises :class:`UserError` if ``root`` is not a folder.
+    A clip's source key is its file's stem.
+
+    Raises:
+        UserError: If ``root`` is neither a folder nor an archive.
     """
     tree = read_tree(location(root))
     yield from tree.passed_over
-    takes = {PurePosixPath(key).stem for key in tree.videos}
-    listed: set[str] = set()
-    by_actor: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
+    stems_on_disk = {PurePosixPath(key).stem for key in tree.videos}
+    listed_stems: set[str] = set()
+    takes_by_channel_and_actor: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
     for key in tree.videos:
         name = PurePosixPath(key).stem
         match = _FILE_NAME_PATTERN.fullmatch(name) if key.lower().endswith(".mp4") else None
-        reason = _objection(key, match, takes, listed)
+        reason = _find_exclusion_reason(key, match, stems_on_disk, listed_stems)
         if match is None or reason:
             yield LeftOut(key, reason)
             continue
-        listed.add(name)
+        listed_stems.add(name)
         _, channel, emotion, intensity, statement, repetition, actor = match.groups()
-        by_actor[channel, actor].add(name)
+        takes_by_channel_and_actor[channel, actor].add(name)
         yield Clip(
             RAVDESS.name,
             name,
@@ -70,35 +77,50 @@ def entries(root: AnyPath) -> Iterator[Entry]:
                 repetition=int(repetition),
             ),
         )
-    for (channel, actor), found in sorted(by_actor.items()):
-        missing = sorted(_all_takes(channel, actor) - found)
-        if missing:
-            named = ", ".join(f"{take}.mp4" for take in missing[:3]) + (", …" if len(missing) > 3 else "")
-            yield Notice(f"Actor_{actor}, {_CHANNELS[channel]}: {len(missing)} takes are not on disk: {named}")
+
+    for (channel, actor), listed_takes in sorted(takes_by_channel_and_actor.items()):
+        missing_takes = sorted(_list_expected_takes(channel, actor) - listed_takes)
+        if missing_takes:
+            examples = ", ".join(f"{take}.mp4" for take in missing_takes[:3]) + (
+                ", …" if len(missing_takes) > 3 else ""
+            )
+            yield Notice(f"Actor_{actor}, {_CHANNELS[channel]}: {len(missing_takes)} takes are not on disk: {examples}")
 
 
-def _objection(key: str, match: "re.Match[str] | None", takes: set[str], listed: set[str]) -> str:
-    """Why the video ``key`` is left out; empty if it is listed."""
+def _find_exclusion_reason(
+    key: str, match: "re.Match[str] | None", stems_on_disk: set[str], listed_stems: set[str]
+) -> str:
+    """Return the reason why a video is left out, or "" if it becomes a clip.
+
+    Args:
+        key: The video's path relative to the dataset's folder.
+        match: The match of its stem with :data:`_FILE_NAME_PATTERN`, or None if it is not a well-named MP4 file.
+        stems_on_disk: The stems of all videos.
+        listed_stems: The stems of the videos that have become clips so far.
+    """
     if match is None:
         return "its name is not MM-VV-EE-II-SS-RR-AA.mp4 with numbers from RAVDESS"
     name = match.group()
     modality, channel, emotion, intensity, *_, actor = match.groups()
-    if (channel == "02" and emotion not in _SUNG) or (emotion == "01" and intensity == "02"):
+    if (channel == "02" and emotion not in _SUNG_EMOTIONS) or (emotion == "01" and intensity == "02"):
         return "RAVDESS has no such take (no strong neutral; no sung disgust or surprise): the file is misnamed"
-    folders = [folder[1] for part in PurePosixPath(key).parts[:-1] if (folder := _FOLDER.fullmatch(part))]
-    if folders and folders[-1] != actor:
+    folder_actors = [
+        folder[1] for part in PurePosixPath(key).parts[:-1] if (folder := _ACTOR_FOLDER_PATTERN.fullmatch(part))
+    ]
+    if folder_actors and folder_actors[-1] != actor:
         return "its name and its folder disagree about the actor"
     if modality == "02":
-        if f"01{name[2:]}" in takes:
+        if f"01{name[2:]}" in stems_on_disk:
             return "the take without sound; the file with sound is on disk too"
         return "the take without sound, and the file with sound is not on disk; unpack the archive again"
     if modality == "03":
         return "sound only"
-    return "another file has the same name" if name in listed else ""
+    return "another file has the same name" if name in listed_stems else ""
 
 
-def _all_takes(channel: str, actor: str) -> set[str]:
-    emotions = _EMOTIONS if channel == "01" else sorted(_SUNG)
+def _list_expected_takes(channel: str, actor: str) -> set[str]:
+    """Return the stems of all audio-and-video files that an actor should have for one vocal channel (speech or song)."""
+    emotions = _EMOTIONS if channel == "01" else sorted(_SUNG_EMOTIONS)
     return {
         f"01-{channel}-{emotion}-{intensity}-{statement}-{repetition}-{actor}"
         for emotion, intensity, statement, repetition in product(emotions, _INTENSITIES, _STATEMENTS, ("01", "02"))

@@ -1,6 +1,8 @@
-"""The datasets that ``faceloom ingest`` knows. To add one, add a row here and a module; no other code has to know.
+"""The registry of the datasets that ``faceloom ingest`` knows.
 
-Adapters are imported only when they are needed, because the command line reads this table to print its help.
+To add a dataset, define it here and write a module with its *adapter*, the function that lists its clips. No other code
+has to change. Adapters are imported only when they are needed, because the command line reads this registry to print
+its help.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -16,9 +18,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Dataset:
-    """A dataset: its name, its licence, where to get it, and the layout that its folder must have.
+    """A kind of dataset that can be ingested.
 
-    ``adapter`` is ``module:function``. The function takes the folder and yields an entry for everything that it finds there.
+    Attributes:
+        adapter: ``module:function``. The function takes the dataset's folder, and yields entries for everything in it.
+        summary: A short description for the user.
+        origin: Where to get the data.
+        layout: A description of what the dataset's folder must contain.
     """
 
     name: str
@@ -29,9 +35,14 @@ class Dataset:
     layout: str
 
     def entries(self, root: AnyPath, columns: Sequence[str] = ()) -> Iterable["Entry"]:
-        """The contents of ``root``, in the order of the manifest. Only a list takes ``columns``, the values of ``--column``.
+        """Run the adapter, and return its clips in the order of the manifest, together with its report entries.
 
-        Raises :class:`UserError` if the folder does not have the dataset's layout.
+        Args:
+            root: The dataset's folder, or the table file for a list of clips.
+            columns: The values of ``--column``. Only a list of clips accepts them.
+
+        Raises:
+            UserError: If the folder does not have the dataset's layout. This may happen only during iteration.
         """
         root = location(root)
         module, _, function = self.adapter.partition(":")
