@@ -1,1 +1,1 @@
-"""Reads and writes video files, for curation, animation and evaluation."""
+"""Read and write video files for curation, animation and evaluation."""

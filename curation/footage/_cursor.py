@@ -1,4 +1,7 @@
-"""A decoder that stays open between requests, so that reading on does not begin at a key frame again."""
+"""Keep a video decoder open between requests, so that reading further frames does not restart at a key frame.
+
+Frames are identified by their index in ``Probe.pts_s``. A :class:`Probe` holds the properties and frame times of a file.
+"""
 
 from collections.abc import Iterator
 
@@ -6,35 +9,55 @@ import av
 
 from faceloom.curation.footage.video import FrameReader, Probe
 
-_REACH = 4096  # frames behind the last one that is needed at first
+_LOOKAHEAD_FRAMES = 4096
+"""How many frames a cursor can continue beyond the last frame that was needed when it was created."""
 
 
 class DecoderCursor:
-    """Goes forward through the frames of ``probed``, from the first of those that are ``needed`` (ascending)."""
+    """An open decoder that moves forward through the frames of a video.
+
+    Args:
+        probed: The video. If it has a plan for repairing interlacing, the cursor can only reach the needed frames.
+        needed: The ascending indices of the frames that are needed so far. The cursor starts at the first one.
+    """
 
     def __init__(self, probed: Probe, needed: list[int]) -> None:
         self.position = needed[0]
-        """The first frame that has not gone by."""
-        every = range(needed[0], min(len(probed.pts_s), needed[-1] + _REACH))
-        coming = needed if probed._combing else [*every]  # repairing a frame costs more than decoding it
-        self._coming = {*coming}
-        self._needless = set[int]()
-        self._frames = FrameReader(probed)._decode_frames(coming, self._coming, self._needless)
+        """The index of the first frame that the cursor has not passed yet."""
+        all_indices = range(needed[0], min(len(probed.pts_s), needed[-1] + _LOOKAHEAD_FRAMES))
+        # Repairing an interlaced frame costs more than decoding it, so only the needed frames are produced then.
+        reachable_indices = needed if probed._combing else [*all_indices]
+        self._reachable_indices = {*reachable_indices}
+        self._skippable_indices = set[int]()
+        """The frames that the decoder may skip. The running decoder shares this set, so it is updated in place."""
+        self._frames = FrameReader(probed)._decode_frames(
+            reachable_indices, self._reachable_indices, self._skippable_indices
+        )
 
     def can_reach(self, index: int) -> bool:
-        """Whether that frame is still to come."""
-        return index >= self.position and index in self._coming
+        """Return whether the frame with this index is still ahead of the cursor and within its range."""
+        return index >= self.position and index in self._reachable_indices
 
     def skip_unneeded_frames(self, needed: list[int]) -> None:
-        """Up to the last of the ascending ``needed`` frames, decode only those others that they are made of."""
-        self._needless.clear()
-        self._needless |= {*range(self.position, needed[-1])}.difference(needed)
+        """Allow the decoder to skip the unneeded frames between the current position and the last needed frame.
 
-    def advance(self, last: int) -> Iterator[tuple[int, av.VideoFrame]]:
-        """The frames that are decoded on the way to ``last``, with their indices. Those that cannot be are left out."""
+        Frames from which others are predicted are still decoded.
+
+        Args:
+            needed: The ascending indices of the needed frames.
+        """
+        self._skippable_indices.clear()
+        self._skippable_indices |= {*range(self.position, needed[-1])}.difference(needed)
+
+    def advance(self, last_index: int) -> Iterator[tuple[int, av.VideoFrame]]:
+        """Yield ``(index, frame)`` for the frames that are decoded on the way to ``last_index``.
+
+        Frames that are skipped or cannot be decoded are left out. Iteration ends after the first frame at or beyond
+        ``last_index``, or when the decoder has no more frames.
+        """
         for index, frame in self._frames:
             self.position = index + 1
             yield index, frame
-            if index >= last:
+            if index >= last_index:
                 return
-        self._coming = set()
+        self._reachable_indices = set()

@@ -1,4 +1,8 @@
-"""How a stream is to be shown. NUT has no place for that, so a joined playlist carries it in a tag."""
+"""Read how a video stream should be displayed: its rotation, mirroring, pixel aspect ratio and colour properties.
+
+An HLS playlist is joined into one NUT file before it is read. NUT has no fields for these properties, so that file
+carries them in a metadata tag, which takes precedence here.
+"""
 
 import re
 from fractions import Fraction
@@ -8,46 +12,54 @@ import av
 import numpy as np
 from av.sidedata.sidedata import Type
 
-_TAG = "faceloom_display"
-_COLOURS = ("color_primaries", "color_trc", "colorspace", "color_range")
+_DISPLAY_TAG = "faceloom_display"
+"""The name of the metadata tag. Its value is eight integers: the rotation, the mirroring flag, the numerator and
+denominator of the pixel aspect ratio, and the four colour codes.
+"""
+_COLOUR_ATTRIBUTES = ("color_primaries", "color_trc", "colorspace", "color_range")
 
 
-def make_display_tag(stream: av.VideoStream, first: av.VideoFrame) -> dict[str, str]:
-    """The tag for a copy of ``stream``, which begins with the frame ``first``."""
+def make_display_tag(stream: av.VideoStream, first_frame: av.VideoFrame) -> dict[str, str]:
+    """Return the metadata tag that preserves the display properties of ``stream`` in a copy of it."""
     aspect = read_pixel_aspect(stream) or Fraction(0)
-    colours = (getattr(first, name) for name in _COLOURS)
-    numbers = *read_orientation(stream, first), aspect.numerator, aspect.denominator, *colours
-    return {_TAG: " ".join(str(int(each)) for each in numbers)}
+    colours = (getattr(first_frame, name) for name in _COLOUR_ATTRIBUTES)
+    numbers = *read_orientation(stream, first_frame), aspect.numerator, aspect.denominator, *colours
+    return {_DISPLAY_TAG: " ".join(str(int(number)) for number in numbers)}
 
 
-def read_orientation(stream: av.VideoStream, first: av.VideoFrame) -> tuple[int, bool]:
-    """The degrees to turn the pictures counter-clockwise, and whether they are mirrored."""
-    carried = _read_tag(stream)
-    return (carried[0] % 360, bool(carried[1])) if carried else (first.rotation % 360, _is_mirrored(first))
+def read_orientation(stream: av.VideoStream, first_frame: av.VideoFrame) -> tuple[int, bool]:
+    """Return the counter-clockwise rotation in degrees that displays the frames upright, and whether they are mirrored."""
+    tag_values = _read_display_tag(stream)
+    return (
+        (tag_values[0] % 360, bool(tag_values[1]))
+        if tag_values
+        else (first_frame.rotation % 360, _is_mirrored(first_frame))
+    )
 
 
 def read_pixel_aspect(stream: av.VideoStream) -> Fraction | None:
-    """The width of a pixel over its height, if it is stated."""
-    carried = _read_tag(stream)
-    return (Fraction(carried[2], carried[3] or 1) if carried else stream.sample_aspect_ratio) or None
+    """Return the width of a pixel divided by its height, or None if the stream does not state it."""
+    tag_values = _read_display_tag(stream)
+    return (Fraction(tag_values[2], tag_values[3] or 1) if tag_values else stream.sample_aspect_ratio) or None
 
 
 def restore_colours(stream: av.VideoStream) -> None:
-    """Tell the decoder what the original's container said."""
-    for name, code in zip(_COLOURS, _read_tag(stream)[4:], strict=False):
+    """Pass the colour properties from the stream's display tag to its decoder. Do nothing if there is no such tag."""
+    for name, code in zip(_COLOUR_ATTRIBUTES, _read_display_tag(stream)[4:], strict=False):
         setattr(stream.codec_context, name, code)
 
 
-def _read_tag(stream: av.VideoStream) -> list[int]:
-    text = stream.metadata.get(_TAG, "")
+def _read_display_tag(stream: av.VideoStream) -> list[int]:
+    """Return the eight integers of the stream's display tag, or an empty list if the tag is missing or malformed."""
+    text = stream.metadata.get(_DISPLAY_TAG, "")
     return [*map(int, text.split())] if re.fullmatch(r"(\d{1,9} ){7}\d", text) else []
 
 
 def _is_mirrored(frame: av.VideoFrame) -> bool:
-    """Whether the display matrix reverses the picture, as those of selfies do: its determinant is negative."""
+    """Return whether the frame's display matrix mirrors the image, as in selfies. Its determinant is then negative."""
     try:
-        data: Any = frame.side_data
-        matrix = data.get(Type.DISPLAYMATRIX)
+        side_data: Any = frame.side_data
+        matrix = side_data.get(Type.DISPLAYMATRIX)
     except ValueError:  # PyAV does not know all types of side data
         return False
     if matrix is None:

@@ -1,4 +1,7 @@
-"""What a local video says of itself. A file can crash these functions, so call them in another process."""
+"""Read the size, duration, frame rate and timecodes that a local video file states.
+
+A malformed file can crash FFmpeg, so call these functions in a separate process.
+"""
 
 from pathlib import Path
 
@@ -8,13 +11,13 @@ from faceloom.curation.footage.containers import open_footage
 
 
 def read_display_size(path: str) -> tuple[float, float] | None:
-    """Width and height in px, as the video is shown; None if it is missing or broken."""
+    """Return the displayed width and height of a video in pixels, or None if the file is missing or unreadable."""
     try:
         if not Path(path).is_file():  # opening a pipe would wait forever
             return None
         with open_footage(path) as container:
             stream = container.streams.video[0]
-            frame = next(container.decode(stream))  # only a frame tells its rotation
+            frame = next(container.decode(stream))  # the rotation is only available from a decoded frame
             width = frame.width * float(stream.sample_aspect_ratio or 1)
             height = frame.height
             return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
@@ -23,7 +26,12 @@ def read_display_size(path: str) -> tuple[float, float] | None:
 
 
 def read_header_times(path: str) -> tuple[float | None, float | None, list[str]] | None:
-    """The duration in seconds, the frame rate and the timecodes, as far as they are stated; None for a bad file."""
+    """Return the duration in seconds, the frame rate and the timecodes that a video file states.
+
+    Returns:
+        None if the file is missing or unreadable. Otherwise the three values; the duration and the frame rate are None
+        if the file does not state them.
+    """
     try:
         if not Path(path).is_file():
             return None
@@ -33,7 +41,7 @@ def read_header_times(path: str) -> tuple[float | None, float | None, list[str]]
             return (
                 container.duration / av.time_base if container.duration else None,
                 float(rate) if rate else None,
-                [value for each in tags for key, value in each.items() if key.lower() == "timecode"],
+                [value for metadata in tags for key, value in metadata.items() if key.lower() == "timecode"],
             )
     except (av.FFmpegError, OSError, ValueError, IndexError):
         return None

@@ -1,4 +1,7 @@
-"""How long a video in remote storage or in an archive is, from a few ranges of its bytes."""
+"""Measure the duration of a video in remote storage or in an archive, by reading a few byte ranges of it.
+
+A *member* is a file inside an archive. These functions run in helper processes while a run is being planned.
+"""
 
 import io
 from typing import Any
@@ -15,45 +18,70 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts, plain
 
 _RANGE_BYTES = 256 << 10
+"""The block size of range requests."""
 
 
 class NoRangeSupport:
-    """In place of a length: the server sends only whole files."""
+    """A marker that is returned instead of a duration if the server only sends whole files."""
 
 
 class StorageUnreachable(NoRangeSupport):
-    """In place of a length: an object store has failed. This process is in no run, so only its parent can wait."""
+    """A marker that is returned instead of a duration if an object store has failed.
+
+    The helper process is not part of a run, so only its parent process can wait for the outage to end.
+    """
 
 
 def read_remote_duration_s(
-    asked: tuple[str, MemberCache | None], storage: StorageConfig, trusted_below_s: float
+    request: tuple[str, MemberCache | None], storage: StorageConfig, trusted_below_s: float
 ) -> float | NoRangeSupport | None:
-    """As :func:`read_video_duration_s`, for a path and the shelf for a member; None for any fault of the file or a web server."""
+    """Return the duration in seconds of a remote video or an archive member.
+
+    Args:
+        request: The path of the video, and an optional cache. An archive member that was expensive to fetch is stored
+            in that cache for the workers.
+        storage: The storage settings. A file that exceeds ``source_mib`` and would have to be fetched gives None.
+        trusted_below_s: An MP4 header that states a shorter duration is trusted. See :func:`read_video_duration_s`.
+
+    Returns:
+        The duration, a :class:`NoRangeSupport` or :class:`StorageUnreachable` marker, or None if the file or a web
+        server is at fault.
+    """
     with collect_outage_errors() as failures:
-        found = _read_length_s(*asked, storage, trusted_below_s)
-    return StorageUnreachable() if found is None and failures else found
+        result = _read_duration_s(*request, storage, trusted_below_s)
+    return StorageUnreachable() if result is None and failures else result
 
 
-def _read_length_s(
-    url: str, shelf: MemberCache | None, storage: StorageConfig, trusted_below_s: float
+def _read_duration_s(
+    url: str, member_cache: MemberCache | None, storage: StorageConfig, trusted_below_s: float
 ) -> float | NoRangeSupport | None:
+    """Return the duration in seconds of a playlist, frame sequence, archive member or remote file.
+
+    Returns None if it cannot be read, and :class:`NoRangeSupport` if the server only sends whole files.
+    """
     try:
         with attempts(storage) as transfers:
             if is_composite(url):
                 return measure_length_s(url)
             if split_member_path(url):
-                return _of_member(location(url), storage, trusted_below_s, shelf)
-            return transfers.run(f"reading {url}", lambda: _by_ranges(location(url), storage, trusted_below_s))
+                return _read_member_duration_s(location(url), storage, trusted_below_s, member_cache)
+            return transfers.run(
+                f"reading {url}", lambda: _read_duration_by_ranges(location(url), storage, trusted_below_s)
+            )
     except (*BAD_FILE_ERRORS, UserError):
         return None
 
 
-class _EndingAtFault(io.BufferedReader):
-    """FFmpeg reads on after an error, and PyAV would print a traceback for each further one."""
+class _EofOnErrorReader(io.BufferedReader):
+    """A reader that reports the end of the file from its first ``OSError`` on, and records that in ``has_failed``.
+
+    FFmpeg keeps reading after an error, and PyAV would print a traceback for each further one.
+    """
 
     has_failed = False
 
     def read(self, size: int | None = -1) -> bytes:
+        """Read up to ``size`` bytes. Return no bytes if this read or an earlier one has failed."""
         try:
             return b"" if self.has_failed else super().read(size)
         except OSError:
@@ -61,31 +89,44 @@ class _EndingAtFault(io.BufferedReader):
             return b""
 
 
-def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf: MemberCache | None) -> float | None:
-    member = where.open("rb").detach()
-    with _EndingAtFault(member, _RANGE_BYTES // 2) as file:
+def _read_member_duration_s(
+    path: Any, storage: StorageConfig, trusted_below_s: float, member_cache: MemberCache | None
+) -> float | None:
+    """Return the duration in seconds of a video in an archive, or None if it is too large or reading it fails.
+
+    If much of the member had to be fetched, it is stored in ``member_cache``.
+    """
+    member = path.open("rb").detach()
+    with _EofOnErrorReader(member, _RANGE_BYTES // 2) as file:
         if is_too_large(member.index, member.entry, storage.source_mib << 20):
             return None
         seconds = read_video_duration_s(file, trusted_below_s)
         if file.has_failed:
             return None
-        if shelf is not None:
-            shelf.keep_if_costly(member)
+        if member_cache is not None:
+            member_cache.keep_if_costly(member)
         return seconds
 
 
-def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> float | NoRangeSupport | None:
-    with where.fs.open(where.path, "rb", block_size=_RANGE_BYTES, **plain(where.fs)) as file:
+def _read_duration_by_ranges(
+    path: Any, storage: StorageConfig, trusted_below_s: float
+) -> float | NoRangeSupport | None:
+    """Return the duration in seconds of a remote file, using range requests.
+
+    Returns None if the file is too large or has no frames, and :class:`NoRangeSupport` if the server only sends whole
+    files.
+    """
+    with path.fs.open(path.path, "rb", block_size=_RANGE_BYTES, **plain(path.fs)) as file:
         size = getattr(file, "size", None)
         if size is None or not file.seekable():
             return NoRangeSupport()
         if size > storage.source_mib << 20:
             return None
-        if "https" in where.fs.protocol:
+        if "https" in path.fs.protocol:
             try:
                 file.seek(max(0, size - 1))
                 file.read(1)
-            except ValueError:  # fsspec's answer if a range comes back as the whole file
+            except ValueError:  # fsspec raises this if the server answers a range request with the whole file
                 return NoRangeSupport()
             file.seek(0)
         return read_video_duration_s(file, trusted_below_s)

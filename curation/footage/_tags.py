@@ -1,4 +1,4 @@
-"""What a video's tags say about all of it: its speed, whether it is 3D, and whether it is generated."""
+"""Derive statistics from a video's metadata tags: its playback speed, whether it is 3D, and whether it is generated."""
 
 from contextlib import suppress
 from typing import Any
@@ -10,46 +10,75 @@ from av.sidedata.sidedata import Type
 from faceloom.curation.footage._provenance import declares_generated
 
 GENERATED_STATISTIC = "declared_generated"
-_CAPTURE_FPS = "com.android.capture.fps"
-_USUAL_FPS = 23, 61
-_DRIFT, _MOST_CONVERTED = 1.45, 2.9  # ratios of two rates
-_PACKED = range(1, 8)  # AVStereo3DType, from side by side to columns
+"""The name of the statistic that is 1 if a file's metadata declares it as generated, and 0 otherwise."""
+_CAPTURE_FPS_TAG = "com.android.capture.fps"
+_USUAL_FPS_RANGE = 23, 61
+"""The exclusive bounds of the capture rates of ordinary recordings."""
+_MAX_DRIFT_RATIO = 1.45
+"""A smaller ratio between the capture rate and the playback rate is normal drift, not a change of speed."""
+_MAX_CONVERSION_RATIO = 2.9
+"""In a file with audio and a usual capture rate, a smaller ratio between the two rates is put down to a conversion."""
+_PACKED_STEREO_TYPES = range(1, 8)
+"""The values of AVStereo3DType that pack both views into one frame, from side by side to interleaved columns."""
 
 
-def read_tags(stream: av.VideoStream, first: av.VideoFrame, pts_s: np.ndarray) -> dict[str, float]:
-    """The statistics of a local file's ``stream``, whose frames begin with ``first`` and are shown at ``pts_s[N]``."""
+def read_tags(stream: av.VideoStream, first_frame: av.VideoFrame, pts_s: np.ndarray) -> dict[str, float]:
+    """Return the statistics that follow from the metadata of a local video file.
+
+    Args:
+        stream: The video stream.
+        first_frame: Its first decoded frame.
+        pts_s: The presentation time of each frame in seconds, ``[N]``.
+
+    Returns:
+        The factors ``slowed_by`` and ``sped_up_by``, which are at least 1, and the flags ``stereo_3d`` and
+        ``declared_generated``, which are 0 or 1.
+    """
     container = stream.container
-    named = [*container.metadata.items(), *stream.metadata.items()]
-    tags = {name.lower(): value for name, value in named}
+    tag_items = [*container.metadata.items(), *stream.metadata.items()]
+    tags = {name.lower(): value for name, value in tag_items}
     speed = 1.0
     with suppress(KeyError, ValueError):
-        speed = _find_speed(float(tags[_CAPTURE_FPS]), np.diff(pts_s), bool(container.streams.audio))
+        speed = _find_speed(float(tags[_CAPTURE_FPS_TAG]), np.diff(pts_s), bool(container.streams.audio))
     return {
         "slowed_by": max(1.0, 1 / speed),
         "sped_up_by": max(1.0, speed),
-        "stereo_3d": float(_has_two_views(first, tags.get("stereo_mode"))),
-        GENERATED_STATISTIC: float(declares_generated(container.name, named)),
+        "stereo_3d": float(_has_two_views(first_frame, tags.get("stereo_mode"))),
+        GENERATED_STATISTIC: float(declares_generated(container.name, tag_items)),
     }
 
 
-def _find_speed(capture_fps: float, steps_s: np.ndarray, has_audio: bool) -> float:
-    """Exactly 1, unless the rates differ by more than those of an ordinary recording do."""
-    if not 1e-6 < capture_fps < 1e6 or not len(steps_s := steps_s[steps_s > 0]):
+def _find_speed(capture_fps: float, intervals_s: np.ndarray, has_audio: bool) -> float:
+    """Return the playback speed relative to real time: below 1 for slow motion, and above 1 for time-lapse.
+
+    The result is exactly 1 unless the capture and playback rates differ by more than they do in ordinary recordings.
+
+    Args:
+        capture_fps: The capture rate that the file's tag states.
+        intervals_s: The times between consecutive frames.
+        has_audio: Whether the file has an audio track.
+    """
+    if not 1e-6 < capture_fps < 1e6 or not len(intervals_s := intervals_s[intervals_s > 0]):
         return 1.0
-    fastest_fps, fps = (1 / np.percentile(steps_s, [10, 50])).tolist()
+    fastest_fps, fps = (1 / np.percentile(intervals_s, [10, 50])).tolist()
     ratio = max(capture_fps / fastest_fps, fps / capture_fps)
-    # The tag is the rate that was asked for. Phones fall to half of it in dim light, and it survives some conversions.
-    is_usual = _USUAL_FPS[0] < capture_fps < _USUAL_FPS[1]
-    is_explained = is_usual and (fps < _USUAL_FPS[0] or (has_audio and ratio < _MOST_CONVERTED))
-    return 1.0 if ratio < _DRIFT or is_explained else fps / capture_fps
+    # The tag holds the requested capture rate. Phones drop to half of it in dim light, and the tag survives some
+    # conversions to another frame rate.
+    is_usual = _USUAL_FPS_RANGE[0] < capture_fps < _USUAL_FPS_RANGE[1]
+    is_explained = is_usual and (fps < _USUAL_FPS_RANGE[0] or (has_audio and ratio < _MAX_CONVERSION_RATIO))
+    return 1.0 if ratio < _MAX_DRIFT_RATIO or is_explained else fps / capture_fps
 
 
-def _has_two_views(frame: av.VideoFrame, mode: str | None) -> bool:
-    """A second view in a layer of its own, as on a Blu-ray or from an iPhone, is never decoded and does no harm."""
-    if mode:
-        return not mode.startswith(("mono", "block"))
+def _has_two_views(frame: av.VideoFrame, stereo_mode: str | None) -> bool:
+    """Return whether the frames hold both views of a 3D video, according to the ``stereo_mode`` tag or else the side
+    data.
+
+    A second view in a separate layer, as on a Blu-ray or from an iPhone, does not count, because it is never decoded.
+    """
+    if stereo_mode:
+        return not stereo_mode.startswith(("mono", "block"))
     with suppress(ValueError):  # PyAV does not know all types of side data
-        data: Any = frame.side_data
-        if (stereo := data.get(Type.STEREO3D)) is not None:
-            return int(np.frombuffer(stereo, np.int32, 1)[0]) in _PACKED
+        side_data: Any = frame.side_data
+        if (stereo := side_data.get(Type.STEREO3D)) is not None:
+            return int(np.frombuffer(stereo, np.int32, 1)[0]) in _PACKED_STEREO_TYPES
     return False

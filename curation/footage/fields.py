@@ -1,4 +1,7 @@
-"""Deinterlaces frames: camcorders, DVDs and broadcasts store two moments in one frame, every other line each."""
+"""Deinterlace frames that are flagged as interlaced, and build the FFmpeg filter graphs for that.
+
+Camcorders, DVDs and broadcasts store two moments in one frame. Each moment, called a *field*, takes every other line.
+"""
 
 import itertools
 from collections.abc import Iterable, Iterator
@@ -9,12 +12,15 @@ from av.filter import Graph
 
 
 def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
-    """``frames``, in order of presentation, with the same times. Progressive ones are given on as they are.
+    """Yield the frames in the same order and with the same times, deinterlacing those that are flagged as interlaced.
 
-    An interlaced one keeps the lines of its earlier moment. bwdif fills in the others, also from the frames before and after
-    it. If ``frames`` raises an error, all frames before it are given first.
+    An interlaced frame keeps its earlier field. FFmpeg's bwdif filter fills in the other lines, also using the previous
+    and the next frame. If the input raises an FFmpeg error, all frames before the error are yielded first.
+
+    Args:
+        frames: Decoded frames in presentation order.
     """
-    bwdif: _Bwdif | None = None
+    bwdif: _BwdifFilter | None = None
     try:
         for frame in frames:
             if bwdif is not None and bwdif.shape != _format_buffer_args(frame):
@@ -23,7 +29,7 @@ def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
             if bwdif is not None:
                 yield from bwdif(frame)
             elif frame.interlaced_frame:
-                bwdif = _Bwdif(frame)
+                bwdif = _BwdifFilter(frame)
             else:
                 yield frame
     except av.FFmpegError:
@@ -35,20 +41,31 @@ def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
 
 
 def _format_buffer_args(frame: av.VideoFrame) -> str:
+    """Return a frame's size and pixel format as arguments for FFmpeg's ``buffer`` filter."""
     return f"video_size={frame.width}x{frame.height}:pix_fmt={frame.format.name}"
 
 
-def _build_filter_graph(like: av.VideoFrame, *filters: str) -> Graph:
-    """A chain of ``filters``, each ``name=arguments``, for frames ``like`` this one."""
-    base = like.time_base or Fraction(1, 1000)
+def _build_filter_graph(template_frame: av.VideoFrame, *filters: str) -> Graph:
+    """Build a single-threaded FFmpeg graph that applies a chain of filters.
+
+    Args:
+        template_frame: A frame with the size, pixel format and time base of the input.
+        *filters: The filters in order, each written as ``name`` or ``name=arguments``.
+    """
+    time_base = template_frame.time_base or Fraction(1, 1000)
     graph = Graph()
     graph.threads = 1
-    chain = f"buffer={_format_buffer_args(like)}:time_base={base.numerator}/{base.denominator}", *filters, "buffersink"
-    graph.link_nodes(*(graph.add(*each.split("=", 1)) for each in chain)).configure()
+    chain = (
+        f"buffer={_format_buffer_args(template_frame)}:time_base={time_base.numerator}/{time_base.denominator}",
+        *filters,
+        "buffersink",
+    )
+    graph.link_nodes(*(graph.add(*filter_spec.split("=", 1)) for filter_spec in chain)).configure()
     return graph
 
 
 def _drain_filter_graph(graph: Graph) -> Iterator[av.VideoFrame]:
+    """Yield the frames that a filter graph has ready, until it needs more input or has ended."""
     while True:
         try:
             frame = graph.pull()
@@ -58,25 +75,31 @@ def _drain_filter_graph(graph: Graph) -> Iterator[av.VideoFrame]:
         yield frame
 
 
-class _Bwdif:
-    """FFmpeg's filter for frames of one size, from ``first`` on. It gives a frame when it has the next one."""
+class _BwdifFilter:
+    """FFmpeg's bwdif deinterlacer for frames of one size and format. It outputs a frame once it has received the next
+    one.
 
-    def __init__(self, first: av.VideoFrame) -> None:
-        self.shape = _format_buffer_args(first)
-        self._graph = _build_filter_graph(first, "bwdif=mode=send_frame:deint=interlaced")
-        self._first: av.VideoFrame | None = first
+    Args:
+        first_frame: The first frame to deinterlace. Pass only the later ones when calling the filter.
+    """
+
+    def __init__(self, first_frame: av.VideoFrame) -> None:
+        self.shape = _format_buffer_args(first_frame)
+        self._graph = _build_filter_graph(first_frame, "bwdif=mode=send_frame:deint=interlaced")
+        self._first_frame: av.VideoFrame | None = first_frame
 
     def __call__(self, frame: av.VideoFrame | None) -> Iterator[av.VideoFrame]:
-        """The frames that are finished now that ``frame`` has come; None is the end."""
-        given = [frame]
-        surplus = 0
-        if self._first is not None and frame is None:
-            given = [self._first, None]
-        elif self._first is not None:
-            # Alone, the filter would suppose that nothing moved before the first frame, and leave its moments mixed.
-            given = [frame, self._first, frame]
-            surplus = 1
-        self._first = None
-        for each in given:
-            self._graph.push(each)
-        yield from itertools.islice(_drain_filter_graph(self._graph), surplus, None)
+        """Feed the next frame to the filter, and yield the frames that are now finished. Pass None to flush it."""
+        input_frames = [frame]
+        num_discarded = 0
+        if self._first_frame is not None and frame is None:
+            input_frames = [self._first_frame, None]
+        elif self._first_frame is not None:
+            # Without a predecessor, the filter would assume that nothing moved before the first frame, and leave its
+            # fields mixed. So feed the second frame as a stand-in predecessor, and discard the output for it.
+            input_frames = [frame, self._first_frame, frame]
+            num_discarded = 1
+        self._first_frame = None
+        for input_frame in input_frames:
+            self._graph.push(input_frame)
+        yield from itertools.islice(_drain_filter_graph(self._graph), num_discarded, None)

@@ -1,4 +1,7 @@
-"""Decodes chosen pictures of an H.264 stream, and of the others only those that are needed for them."""
+"""Decode selected frames of an H.264 stream quickly, by skipping the other frames unless they are reference frames.
+
+A *tick* is a timestamp in the stream's time base.
+"""
 
 from collections import deque
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -9,52 +12,71 @@ from faceloom.curation.footage.containers import packets_of
 from faceloom.curation.footage.seeking import _SEEK_LEADS_S, settling_s
 
 SPARING_CODEC = "h264"
-"""Others do not say as surely that no picture is made of another: HEVC's upper temporal layers may need those below."""
+"""The only codec whose frames are skipped. Other codecs do not mark non-reference frames as reliably. In HEVC, for
+example, upper temporal layers may need the layers below them.
+"""
 
 
 def chosen_pictures(
     container: av.container.InputContainer, stream: av.VideoStream, ticks: Sequence[int], *, seek: bool
 ) -> Iterator[av.VideoFrame]:
-    """The pictures shown at ``ticks`` (ascending, in the stream's time base), after a ``seek`` or from the start.
+    """Yield the frames with the given presentation timestamps, skipping unneeded non-reference frames.
 
-    It ends early at one that is not there, cannot be decoded or is interlaced, or if the seek missed its key frame. Where
-    there are B-frames, this takes a quarter to a half less time than decoding all pictures.
+    If the stream has B-frames, this takes a quarter to a half less time than decoding all frames. Iteration ends early
+    if a frame is missing, undecodable or interlaced, or if the seek misses its key frame.
+
+    Args:
+        container: The open file.
+        stream: Its H.264 stream.
+        ticks: The ascending timestamps, in the stream's time base.
+        seek: Seek to the key frame before the first timestamp, instead of reading from the start.
     """
-    yield from (picture for _, picture in _decode_chosen(container, stream, dict(enumerate(ticks)), (), seek=seek))
+    yield from (frame for _, frame in _decode_chosen(container, stream, dict(enumerate(ticks)), (), seek=seek))
 
 
 def _decode_chosen(
     container: av.container.InputContainer,
     stream: av.VideoStream,
     ticks: Mapping[int, int],
-    needless: Container[int],
+    skippable_keys: Container[int],
     *,
     seek: bool,
 ) -> Iterator[tuple[int, av.VideoFrame]]:
-    """As :func:`chosen_pictures`, each with its key in ``ticks``. Those that are ``needless`` may be left out."""
+    """Yield ``(key, frame)`` for the frames with the given timestamps, skipping unneeded non-reference frames.
+
+    Iteration ends early if a frame is missing, undecodable or interlaced, or if the seek misses its key frame or gives
+    unreliable timestamps.
+
+    Args:
+        container: The open file.
+        stream: Its H.264 stream.
+        ticks: Maps the caller's key for each frame to its presentation timestamp, in ascending order.
+        skippable_keys: The keys of the frames that may be left out to save time.
+        seek: Seek to the key frame before the first timestamp, instead of reading from the start.
+    """
     if seek and settling_s(container):
         return
-    coming = deque(ticks.items())
-    exact = not seek
-    spared = set[int]()
-    keys = {tick: key for key, tick in coming}
+    pending = deque(ticks.items())
+    has_clean_start = not seek
+    skipped_keys = set[int]()
+    key_by_tick = {tick: key for key, tick in pending}
     try:
-        for packet in _seek_packets(container, stream, coming[0][1]) if seek else packets_of(container, stream):
-            needed = packet.pts is None or packet.pts in keys
-            if needed and packet.pts is not None and keys[packet.pts] in needless:
-                needed = False
-                spared.add(keys[packet.pts])
-            stream.codec_context.skip_frame = "DEFAULT" if needed else "NONREF"
-            for picture in stream.decode(packet):
-                if picture.pts is None or picture.interlaced_frame:
+        for packet in _seek_packets(container, stream, pending[0][1]) if seek else packets_of(container, stream):
+            is_needed = packet.pts is None or packet.pts in key_by_tick
+            if is_needed and packet.pts is not None and key_by_tick[packet.pts] in skippable_keys:
+                is_needed = False
+                skipped_keys.add(key_by_tick[packet.pts])
+            stream.codec_context.skip_frame = "DEFAULT" if is_needed else "NONREF"
+            for frame in stream.decode(packet):
+                if frame.pts is None or frame.interlaced_frame:
                     return
-                while picture.pts > coming[0][1]:
-                    if coming.popleft()[0] not in spared or not coming:
+                while frame.pts > pending[0][1]:
+                    if pending.popleft()[0] not in skipped_keys or not pending:
                         return
-                exact = exact or bool(picture.key_frame)
-                if exact and picture.pts == coming[0][1]:
-                    yield coming.popleft()[0], picture
-                    if not coming:
+                has_clean_start = has_clean_start or bool(frame.key_frame)
+                if has_clean_start and frame.pts == pending[0][1]:
+                    yield pending.popleft()[0], frame
+                    if not pending:
                         return
     except av.FFmpegError:
         return
@@ -63,9 +85,10 @@ def _decode_chosen(
 def _seek_packets(
     container: av.container.InputContainer, stream: av.VideoStream, tick: int
 ) -> Iterator["av.Packet[av.VideoStream]"]:
-    """The packets from the last key frame by ``tick`` on, if that is found.
+    """Seek to the last key frame at or before ``tick``, and yield the packets from there on.
 
-    A transport stream has no index. There, the packets before ``tick`` are searched, which is far cheaper than decoding them.
+    A transport stream has no index, so the packets before ``tick`` are searched for the key frame, which is far cheaper
+    than decoding them. Nothing is yielded if that search fails.
     """
     if container.format.name != "mpegts":
         container.seek(tick, stream=stream)
@@ -75,15 +98,15 @@ def _seek_packets(
     for lead_s in filter(None, _SEEK_LEADS_S):
         container.seek(tick - round(lead_s / stream.time_base), stream=stream)
         packets = packets_of(container, stream)
-        held: list[av.Packet[av.VideoStream]] = []
+        buffered_packets: list[av.Packet[av.VideoStream]] = []
         for packet in packets:
             if packet.is_keyframe and packet.pts is not None and packet.pts <= tick:
-                held = [packet]
-            elif held:
-                held.append(packet)
+                buffered_packets = [packet]
+            elif buffered_packets:
+                buffered_packets.append(packet)
             if packet.dts is None or packet.dts >= tick:
                 break
-        if held:
-            yield from held
+        if buffered_packets:
+            yield from buffered_packets
             yield from packets
             return

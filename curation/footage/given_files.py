@@ -1,4 +1,4 @@
-"""Reads pictures and videos that a user has named, and names them in errors."""
+"""Read images that a user has named, check output paths, and word errors so that they name the file and the option."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,47 +12,68 @@ from faceloom.curation.footage.video import VideoError
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 
-Picture = np.ndarray  # uint8 RGB [H, W, 3]
+Picture = np.ndarray
+"""An image as uint8 RGB ``[H, W, 3]``."""
 
 MAX_IMAGE_PIXELS = MAX_PHOTO_PIXELS
-"""Maximum number of pixels in a picture: more than phones take, unless asked to. A header of a few bytes can ask for
-a thousand times as much memory."""
+"""The maximum number of pixels in an image, which is more than phones capture by default. Without a limit, a header of
+a few bytes could request a thousand times as much memory.
+"""
 
 
 def read_image(path: AnyPath, option: str = "portrait") -> Picture:
-    """The picture in ``path`` as it is meant to be seen: uint8 RGB ``[H, W, 3]``.
+    """Read an image as it is meant to be seen, as uint8 RGB ``[H, W, 3]``.
 
-    It is rotated as its Exif tag says. Colours in another profile, or in CMYK, are converted to sRGB. Transparent parts show
-    white. If the file has several pictures, this is the first. Raises :class:`UserError`, naming the file and the remedy, for
-    a file that cannot be read or that has more than :data:`MAX_IMAGE_PIXELS`. ``option`` is the one that gave the file.
+    The image is rotated according to its Exif tag. Colours in another profile, or in CMYK, are converted to sRGB, and
+    transparent parts become white. If the file holds several images, the first is returned.
+
+    Args:
+        path: The image file.
+        option: The command-line option (without dashes) that named the file, for error messages.
+
+    Raises:
+        UserError: If the file cannot be read or has more than :data:`MAX_IMAGE_PIXELS`. The message names the file and
+            the remedy.
     """
     path = location(path)
-    with _opened(path, option) as image:
+    with _open_user_image(path, option) as image:
         return decode_image(image)
 
 
 def image_size(path: AnyPath) -> tuple[int, int]:
-    """Width and height of the picture in ``path``, read from its header alone. Raises the errors of :func:`read_image`."""
+    """Return the width and height that an image's header states, without decoding its pixels.
+
+    Raises:
+        UserError: If the file cannot be opened as an image or has more than :data:`MAX_IMAGE_PIXELS`.
+    """
     path = location(path)
-    with _opened(path) as image:
+    with _open_user_image(path) as image:
         return image.size
 
 
 @contextmanager
 def naming(path: AnyPath, option: str) -> Iterator[None]:
-    """Make errors name the user's file ``path``, and the ``option`` (without dashes) with which to give another one."""
+    """Re-raise a :class:`UserError` or :class:`VideoError` from the ``with`` block as a user error about an input file.
+
+    Args:
+        path: The user's file, which the message names.
+        option: The command-line option (without dashes) with which the user can pass another file.
+    """
     path = location(path)
     try:
         yield
     except UserError as error:
         raise UserError(f"{path}: {error}; give another file with --{option}") from None
     except VideoError as error:
-        # The text before the last semicolon says what is wrong. The remedy after it is about manifests.
+        # The text before the last semicolon says what is wrong. The remedy after it refers to manifests, so replace it.
         raise UserError(f"{str(error).rpartition(';')[0]}; give another file with --{option}") from None
 
 
 def check_writable(out: AnyPath, option: str = "out") -> None:
-    """Raise :class:`UserError` unless a file ``out`` can be written: its folder must exist, and ``out`` must not be one."""
+    """Raise :class:`UserError` if the output path ``out`` is a folder, or if its parent folder does not exist.
+
+    The message advises passing another path with the command-line ``option``, which is written without dashes.
+    """
     out = location(out)
     if out.is_dir():
         raise UserError(f"cannot write {out}: it is a folder; name a file in it with --{option}")
@@ -63,8 +84,11 @@ def check_writable(out: AnyPath, option: str = "out") -> None:
 
 
 @contextmanager
-def _opened(path: Path, option: str = "portrait") -> Iterator[Image.Image]:
-    """The picture in ``path``, not decoded yet. Errors in the block are reported like those of opening it."""
+def _open_user_image(path: Path, option: str = "portrait") -> Iterator[Image.Image]:
+    """Open an image file for use in a ``with`` block, without decoding it yet.
+
+    Errors from opening it, and from decoding it in the block, become a :class:`UserError`.
+    """
     try:
         data = path.read_bytes()
     except OSError as error:

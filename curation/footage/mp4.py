@@ -1,4 +1,7 @@
-"""Writes pictures and sound into an MP4 (H.264 and AAC), one picture at a time. Equal input gives equal bytes."""
+"""Write video and audio into an MP4 file (H.264 and AAC), one frame at a time.
+
+The output is reproducible: the same input gives the same bytes.
+"""
 
 import platform
 from collections.abc import Iterator
@@ -16,22 +19,24 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 
 AUDIO_RATE = 48_000
-_BLOCK = 1024  # samples that AAC encodes at a time
+"""The default audio sample rate in Hz."""
+_AAC_BLOCK_SAMPLES = 1024
+"""The number of samples that AAC encodes at a time."""
 # ITU-T H.273 code point for BT.601, to which an RGB frame of this size is converted.
 _BT601 = 6
-# With AVX-512, x264 gives other bytes from run to run (its macroblock tree; seen with core 165). Limited to SSE4.2, it
-# repeats bit for bit, gives the same bytes as with AVX2, and takes no longer.
+# With AVX-512, x264's macroblock tree gives different bytes from run to run (seen with core 165). Limited to SSE4.2,
+# x264 is reproducible, gives the same bytes as with AVX2, and is no slower.
 _X264_PARAMS = "threads=1" + (":asm=sse4.2" if platform.machine() in {"x86_64", "AMD64"} else "")
 # The preset ultrafast turns these off, but they save many bytes for little time.
 _CHEAP_X264_PARAMS = ":cabac=1:8x8dct=1:subme=1"
 
 
 def is_video(path: AnyPath) -> bool:
-    """Whether the local file is a video that a command made with :class:`Mp4Writer`.
+    """Return whether a local file is a video that a Faceloom command wrote with :class:`Mp4Writer`.
 
-    The file has no mark, but no other program leaves this combination: it names no program, states BT.601 three times, and
-    has one x264 thread. The video of a sample does not count, because a user may have taken it out of a shard as a driving
-    video.
+    Such a file has no explicit mark. It is recognised by a combination that no other program produces: its tags name no
+    program, all three colour properties are BT.601, and x264 ran with one thread. The video of a training sample does
+    not count, because a user may have extracted it from a shard to use as a driving video.
     """
     path = location(path)
     try:
@@ -40,56 +45,76 @@ def is_video(path: AnyPath) -> bool:
             context = video.codec_context
             packet = next(packets_of(container, video))
             colours = context.colorspace, context.color_primaries, context.color_trc
-            named = container.metadata.keys() - {"major_brand", "minor_version", "compatible_brands"}
-            ours = (
-                not named and colours == (_BT601,) * 3 and b"x264" in bytes(packet) and b" threads=1 " in bytes(packet)
+            custom_tags = container.metadata.keys() - {"major_brand", "minor_version", "compatible_brands"}
+            has_our_settings = (
+                not custom_tags
+                and colours == (_BT601,) * 3
+                and b"x264" in bytes(packet)
+                and b" threads=1 " in bytes(packet)
             )
-            sample = (context.width, context.height) == (WIDTH, HEIGHT) and not _is_faststart(path)
-            return ours and not sample
+            is_sample = (context.width, context.height) == (WIDTH, HEIGHT) and not _is_faststart(path)
+            return has_our_settings and not is_sample
     except (av.FFmpegError, ValueError, StopIteration):
         return False
 
 
 def _is_faststart(path: Path) -> bool:
+    """Return whether an MP4 file has its ``moov`` box (the index) at the start."""
     with path.open("rb") as stream:
         return b"moov" in stream.read(64)
 
 
 def _write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str) -> None:
-    """Write the pictures of the MP4 ``video`` as they are encoded, with ``sound`` in place of its own, if it has any.
+    """Copy the video stream of an MP4 file without re-encoding it, and replace its audio, if it has any.
 
-    ``sound`` is float32 ``[1 or 2, N]`` at 48 kHz, and begins at ``start_s`` on the clock of the pictures.
+    Args:
+        video: The path of the source file.
+        sound: The new audio at 48 kHz, float32 ``[1 or 2, N]``.
+        start_s: The time at which the audio starts, on the video's clock.
+        target: The path of the file to write.
     """
     with open_footage(video) as source, av.open(target, "w", format="mp4", options={"movflags": "+faststart"}) as out:
-        pictures = _find_video_stream(source)
-        assert pictures is not None
-        copy = out.add_stream_from_template(pictures, opaque=True)
+        video_stream = _find_video_stream(source)
+        assert video_stream is not None
+        video_copy = out.add_stream_from_template(video_stream, opaque=True)
         layout = "mono" if len(sound) == 1 else "stereo"
-        audio = out.add_stream("aac", rate=AUDIO_RATE, layout=layout, options={"aac_coder": "fast"})
-        block = av.AudioFrame.from_ndarray(np.ascontiguousarray(sound, np.float32), format="fltp", layout=layout)
-        block.sample_rate, block.time_base = AUDIO_RATE, Fraction(1, AUDIO_RATE)
-        block.pts = round(start_s * AUDIO_RATE)
-        out.mux([*audio.encode(block), *audio.encode(None)])
-        for packet in source.demux(pictures):
+        audio_stream = out.add_stream("aac", rate=AUDIO_RATE, layout=layout, options={"aac_coder": "fast"})
+        audio_frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(sound, np.float32), format="fltp", layout=layout)
+        audio_frame.sample_rate = AUDIO_RATE
+        audio_frame.time_base = Fraction(1, AUDIO_RATE)
+        audio_frame.pts = round(start_s * AUDIO_RATE)
+        out.mux([*audio_stream.encode(audio_frame), *audio_stream.encode(None)])
+        for packet in source.demux(video_stream):
             if packet.size:
-                packet.stream = copy
+                packet.stream = video_copy
                 out.mux(packet)
 
 
 def _as_frame(pixels: np.ndarray | av.VideoFrame) -> av.VideoFrame:
+    """Wrap an RGB array in a video frame. A video frame is returned unchanged."""
     if isinstance(pixels, av.VideoFrame):
         return pixels
     return av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")
 
 
 class Mp4Writer:
-    """Writes frames, uint8 RGB ``[H, W, 3]`` with even sides, and their sound. Use it in a ``with`` statement.
+    """A writer of MP4 files, for use in a ``with`` statement.
 
-    ``target`` is a path or a seekable stream. ``crf`` and ``preset`` are x264's. ``sound`` yields blocks float32
-    ``[1 or 2, n]`` at ``sound_rate`` that begin with the first frame. They are taken as frames are added, and the rest at the
-    end. Without a block, there is no audio track. The encoder has one thread and writes no version strings. With
-    ``faststart``, which needs a path, a player can begin before it has the whole file. ``quick`` selects FFmpeg's fast AAC
-    coder.
+    Frames are uint8 RGB ``[H, W, 3]`` with even sides. The encoder uses one thread and writes no version strings.
+
+    Args:
+        target: A path or a seekable stream.
+        fps: The frame rate.
+        sound: Audio blocks, float32 ``[1 or 2, n]``, starting at the time of the first frame. They are consumed as
+            frames are added, and the rest at the end. If there are none, the file has no audio track.
+        crf: x264's constant rate factor.
+        preset: x264's preset.
+        faststart: Put the index first, so that a player can start before it has the whole file. This needs a path as
+            the target.
+        sound_rate: The sample rate of the audio in Hz.
+        quick: Use FFmpeg's fast AAC coder.
+        _layout: The pixel format to encode.
+        _constant_qp: Use the value of ``crf`` as a constant quantiser instead.
     """
 
     def __init__(
@@ -111,34 +136,43 @@ class Mp4Writer:
         self._container = av.open(target, "w", format="mp4", options=options)
         self._video = self._container.add_stream("libx264", rate=self._rate)
         self._video.codec_context.pix_fmt = self._layout = _layout
-        rate = "qp" if _constant_qp else "crf"
+        rate_control = "qp" if _constant_qp else "crf"
         params = _X264_PARAMS + _CHEAP_X264_PARAMS * (_constant_qp and preset == "ultrafast")
-        self._video.codec_context.options = {rate: str(crf), "preset": preset, "x264-params": params}
+        self._video.codec_context.options = {rate_control: str(crf), "preset": preset, "x264-params": params}
         self._video.codec_context.thread_count = 1
         self._video.codec_context.colorspace = _BT601
         self._video.codec_context.color_primaries = _BT601
         self._video.codec_context.color_trc = _BT601
         self._video.codec_context.flags |= av.codec.context.Flags.bitexact
-        self._converter = VideoReformatter()  # the encoder's own starts a thread for each core
+        self._converter = VideoReformatter()  # The encoder's own converter would start a thread for each core.
         self._frames = 0
+        """The number of frames that have been added."""
         self._sound = sound
         self._sound_rate = sound_rate
         self._pending = next(sound, np.zeros((0, 0), np.float32))
+        """The audio that has been taken from the input but not encoded yet, ``[channels, n]``."""
         self._samples = 0
+        """The number of audio samples that have been encoded."""
         self._audio = None
         if len(self._pending):
             layout = "mono" if len(self._pending) == 1 else "stereo"
             self._audio = self._container.add_stream("aac", rate=sound_rate, layout=layout)
-            # FFmpeg 9.1 has another default than twoloop, and it can loop forever where a voice follows silence.
+            # Always name the coder. The default of FFmpeg 9.1 is not twoloop, and can loop forever where a voice
+            # follows silence.
             self._audio.codec_context.options = {"aac_coder": "fast" if quick else "twoloop"}
             self._audio.codec_context.flags |= av.codec.context.Flags.bitexact
 
     def add(self, pixels: np.ndarray | av.VideoFrame) -> None:
-        """Add the next frame, which may also be ``yuv420p`` in BT.601. All frames have the size of the first."""
+        """Encode the next frame, and the audio up to its end.
+
+        The frame is an RGB array, or a video frame, which may also be ``yuv420p`` in BT.601. All frames must have the
+        same size.
+        """
         frame = self._converter.reformat(_as_frame(pixels), format=self._layout, threads=1)
         if not self._frames:
             self._video.codec_context.height, self._video.codec_context.width = frame.height, frame.width
-        frame.pts, frame.time_base = self._frames, 1 / self._rate
+        frame.pts = self._frames
+        frame.time_base = 1 / self._rate
         self._container.mux(self._video.encode(frame))
         self._frames += 1
         self._encode_sound(until=int(self._frames / self._rate * self._sound_rate))
@@ -157,22 +191,23 @@ class Mp4Writer:
             self._container.close()
 
     def _encode_sound(self, until: int | None) -> None:
-        """Encode whole blocks up to the sample ``until``; if it is None, everything that is left."""
+        """Encode whole AAC blocks until the sample index ``until`` is reached. If it is None, encode the rest and flush."""
         if self._audio is None:
             return
         while until is None or self._samples < until:
-            while self._pending.shape[1] < _BLOCK and (more := next(self._sound, None)) is not None:
-                self._pending = np.concatenate([self._pending, more], axis=1)
-            samples = self._pending[:, :_BLOCK]
-            self._pending = self._pending[:, _BLOCK:]
+            while self._pending.shape[1] < _AAC_BLOCK_SAMPLES and (next_block := next(self._sound, None)) is not None:
+                self._pending = np.concatenate([self._pending, next_block], axis=1)
+            samples = self._pending[:, :_AAC_BLOCK_SAMPLES]
+            self._pending = self._pending[:, _AAC_BLOCK_SAMPLES:]
             if not samples.shape[1]:
                 break
-            block = av.AudioFrame.from_ndarray(
+            audio_frame = av.AudioFrame.from_ndarray(
                 np.ascontiguousarray(samples), format="fltp", layout=self._audio.codec_context.layout.name
             )
-            block.sample_rate, block.pts = self._sound_rate, self._samples
-            block.time_base = Fraction(1, self._sound_rate)
-            self._container.mux(self._audio.encode(block))
+            audio_frame.sample_rate = self._sound_rate
+            audio_frame.pts = self._samples
+            audio_frame.time_base = Fraction(1, self._sound_rate)
+            self._container.mux(self._audio.encode(audio_frame))
             self._samples += samples.shape[1]
         if until is None:
             self._container.mux(self._audio.encode(None))

@@ -1,4 +1,7 @@
-"""The video of a sample: 49 frames, H.264 in MP4, with the clip's sound if it has any."""
+"""Encode the video of a training sample, and read the source audio that goes with it.
+
+A sample's video is 49 frames of H.264 in an MP4 file, with the clip's audio if it has any.
+"""
 
 import io
 from collections.abc import Iterable, Iterator
@@ -15,7 +18,8 @@ from faceloom.curation.footage._soundtrack.sound import iter_padded_blocks, iter
 from faceloom.curation.footage.containers import open_footage
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 
-_FAINT = 0.01  # of full scale; a track that stays below it may hold only the hiss of an unused input
+_MAX_FAINT_AMPLITUDE = 0.01
+"""A track that stays below this fraction of full scale may hold only the hiss of an unused input."""
 
 
 class SampleVideoConfig(Section):
@@ -35,17 +39,23 @@ class SampleVideoConfig(Section):
 
     @property
     def _writer_options(self) -> dict[str, Any]:
-        """For :class:`Mp4Writer`."""
+        """These settings as keyword arguments of :class:`Mp4Writer`."""
         return {"crf": self.crf, "preset": self.preset, "quick": self.quick, "_constant_qp": self.constant_qp}
 
 
 def encode_sample(
     frames: Iterable[np.ndarray | av.VideoFrame], fps: float, sound: np.ndarray | None, config: SampleVideoConfig
 ) -> bytes:
-    """MP4 bytes of ``frames`` (uint8 RGB ``[H, W, 3]`` each) at ``fps``, with ``sound[channels, N]`` (float32, 48 kHz).
+    """Encode frames and optional audio, and return the bytes of the MP4 file.
 
-    There must be at least one frame, and all must have the same size. Frames are taken one at a time, so a long video need
-    not fit into memory. One encoder thread and no version strings: equal input gives equal bytes.
+    Frames are consumed one at a time, so a long video need not fit into memory. The encoder uses one thread and writes
+    no version strings, so the same input gives the same bytes.
+
+    Args:
+        frames: At least one frame, as uint8 RGB ``[H, W, 3]``. All must have the same size.
+        fps: The frame rate.
+        sound: The audio at 48 kHz, float32 ``[channels, N]``, or None for a file without audio.
+        config: The compression settings.
     """
     buffer = io.BytesIO()
     blocks = iter(() if sound is None else (sound,))
@@ -63,7 +73,10 @@ def read_sound(
     rate: int = AUDIO_RATE,
     most_channels: Literal[1, 2] = 2,
 ) -> np.ndarray | None:
-    """The blocks of :func:`sound_blocks` in one array; None if the file has no sound there."""
+    """Return a time span of a file's audio as float32 ``[1 or 2, N]``, or None if the file has no audio there.
+
+    This concatenates the blocks of :func:`sound_blocks`, which describes the arguments.
+    """
     blocks = list(sound_blocks(path, start_s, duration_s, joined, rate, most_channels))
     return np.concatenate(blocks, axis=1) if blocks else None
 
@@ -78,13 +91,24 @@ def sound_blocks(
     *,
     salvage: bool = False,
 ) -> Iterator[np.ndarray]:
-    """Sound of ``[start_s, start_s + duration_s)`` in the container's clock, in blocks float32 ``[1 or 2, n]``.
+    """Yield the audio of ``[start_s, start_s + duration_s)`` in consecutive blocks, float32 ``[1 or 2, n]``.
 
-    Silence fills the gaps where the track begins late, pauses or ends early. Yields no block if the file has no sound there.
-    There are ``rate`` samples a second. More than ``most_channels`` are mixed down, at the level of the source.
-    If the track that players play is silent there, another one is taken.
-    ``joined`` is that of the file's :class:`faceloom.curation.footage.video.Probe`.
-    Raises ``av.FFmpegError`` if the audio cannot be decoded; with ``salvage``, only if none of it can.
+    Silence fills the gaps where the track begins late, pauses or ends early. Nothing is yielded if the file has no
+    audio in the span. If the default track is silent there, another track is used.
+
+    Args:
+        path: The local file.
+        start_s: The start of the span, on the container's clock.
+        duration_s: The length of the span.
+        joined: Whether the file consists of several concatenated recordings, as its
+            :class:`faceloom.curation.footage.video.Probe` says.
+        rate: The sample rate of the result in Hz.
+        most_channels: The maximum number of channels. Further channels are mixed down, preserving the level of the
+            source.
+        salvage: Continue past audio packets that cannot be decoded.
+
+    Raises:
+        av.FFmpegError: If the audio cannot be decoded; when salvaging, only if none of it can.
     """
     with open_footage(path, salvage=salvage) as container:
         tracks = list_audio_tracks(container)
@@ -92,20 +116,27 @@ def sound_blocks(
             if container.streams.audio:
                 raise av.DecoderNotFoundError(0, "no decoder for its sound", path)
             return
-        track = tracks[_audible(path, len(tracks), start_s, duration_s, joined, salvage) if len(tracks) > 1 else 0]
+        track = tracks[
+            _choose_audible_track(path, len(tracks), start_s, duration_s, joined, salvage) if len(tracks) > 1 else 0
+        ]
         yield from iter_padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most_channels)
 
 
-def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: bool, salvage: bool) -> int:
-    """The number of the first of the ``tracks`` that is more than faint in this time, or else of the loudest."""
-    count = round(duration_s * AUDIO_RATE)
-    peaks = [SILENCE_AMPLITUDE] * tracks
-    for number in range(tracks):
+def _choose_audible_track(
+    path: str, num_tracks: int, start_s: float, duration_s: float, joined: bool, salvage: bool
+) -> int:
+    """Return the index of the first audio track that is more than faint in a time span, or else of the loudest track.
+
+    The index refers to the list from :func:`list_audio_tracks`.
+    """
+    num_samples = round(duration_s * AUDIO_RATE)
+    peaks = [SILENCE_AMPLITUDE] * num_tracks
+    for track_index in range(num_tracks):
         with open_footage(path, salvage=salvage) as container, suppress(av.FFmpegError):
             for _, block in iter_track_blocks(
-                container, list_audio_tracks(container)[number], start_s, count, joined, AUDIO_RATE, 2
+                container, list_audio_tracks(container)[track_index], start_s, num_samples, joined, AUDIO_RATE, 2
             ):
-                peaks[number] = max(peaks[number], peak_amplitude(block))
-                if peaks[number] > _FAINT:
-                    return number
+                peaks[track_index] = max(peaks[track_index], peak_amplitude(block))
+                if peaks[track_index] > _MAX_FAINT_AMPLITUDE:
+                    return track_index
     return peaks.index(max(peaks))

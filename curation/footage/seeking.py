@@ -1,7 +1,8 @@
-"""Begins to decode in the middle of a file, with the same pixels and times as from its start.
+"""Start decoding in the middle of a file, with the same pixels and timestamps as when decoding from its start.
 
-A seek need not end at a key frame. Transport streams have no index, and the index of H.264 with intra refresh lists frames
-that are predicted from earlier ones. Decoders then make up what they lack, and report no error.
+A seek need not land on a key frame. Transport streams have no index, and the index of H.264 with intra refresh lists
+frames that are predicted from earlier ones. Decoders then make up the missing data without reporting an error. So
+frames are discarded after a seek until a real key frame arrives.
 """
 
 import itertools
@@ -13,15 +14,19 @@ import numpy as np
 from faceloom.curation.footage.containers import frames_of
 
 SAME_INSTANT_S = 1e-4
+"""Two frame times that differ by no more than this many seconds count as equal."""
 
 _SEEK_LEADS_S = (0.0, 2.0, 12.0)
-"""How long before a frame its key frame is looked for, in turn. x264 writes one at least every 250 frames by default."""
+"""How many seconds before a frame to seek in search of its key frame, tried in turn. By default, x264 writes a key
+frame at least every 250 frames.
+"""
 
 
 def settling_s(container: av.container.InputContainer) -> float:
-    """For how long after a seek the times of frames may be wrong.
+    """Return for how many seconds after a seek the timestamps of frames may be wrong.
 
-    MPEG program streams state the times of some frames only. Up to the next of those, FFmpeg's guesses can be frames off.
+    MPEG program streams store timestamps for some frames only. Until the next of those, FFmpeg's guesses can be off by
+    several frames.
     """
     return 1.0 if container.format.name == "mpeg" else 0.0
 
@@ -34,9 +39,17 @@ def frames_from(
     *,
     as_stored: bool = False,
 ) -> Iterator[av.VideoFrame] | None:
-    """The frames from a key frame on, which is frame ``index`` or an earlier one. ``pts_s[N]`` are the times of all frames.
+    """Seek to a key frame at or before a given frame, and return an iterator over the frames from there on.
 
-    Returns None if no such key frame is found. The file must then be decoded from its start.
+    Args:
+        container: The open file.
+        stream: Its video stream.
+        pts_s: The presentation times of all frames in seconds, ``[N]``.
+        index: The frame that must be reached.
+        as_stored: Do not deinterlace the frames.
+
+    Returns:
+        None if no such key frame is found. The file must then be decoded from its start.
     """
     assert stream.time_base
     latest_s = float(pts_s[index]) - settling_s(container)
@@ -46,17 +59,18 @@ def frames_from(
         try:
             container.seek(round((latest_s - lead_s) / float(stream.time_base)), stream=stream)
             frames = frames_of(container, stream, as_stored=as_stored)
-            key = _key_frame(frames, latest_s)
+            key_frame = _skip_to_key_frame(frames, latest_s)
         except av.FFmpegError:
             continue
-        # At any other time, decoding began at the second field of a frame, so that fields of different frames are paired.
-        if key is not None and np.abs(pts_s - key.time).min() <= SAME_INSTANT_S:
-            return itertools.chain([key], frames)
+        # If the key frame's time is not a known frame time, decoding began at the second field of a frame, and would
+        # pair fields of different frames.
+        if key_frame is not None and np.abs(pts_s - key_frame.time).min() <= SAME_INSTANT_S:
+            return itertools.chain([key_frame], frames)
     return None
 
 
-def _key_frame(frames: Iterator[av.VideoFrame], latest_s: float) -> av.VideoFrame | None:
-    """Takes ``frames`` up to the first key frame and returns it; None if there is none by ``latest_s``."""
+def _skip_to_key_frame(frames: Iterator[av.VideoFrame], latest_s: float) -> av.VideoFrame | None:
+    """Consume frames up to the first key frame and return it, or return None if there is none by the time ``latest_s``."""
     for frame in frames:
         if frame.time is None or frame.time > latest_s + SAME_INSTANT_S:
             break
