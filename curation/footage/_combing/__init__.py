@@ -1,1 +1,1 @@
-"""Finds combing and telecine in the picture, and removes them."""
+"""Detect interlacing artefacts (combing) and telecine from the pixels of a video, and remove them."""
