@@ -1,1 +1,1 @@
-"""Sources that are made of several files: HLS playlists, and folders of numbered frames."""
+"""Read composite sources, which are videos made of several files: HLS playlists, and folders of numbered frames."""

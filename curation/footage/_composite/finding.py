@@ -1,4 +1,8 @@
-"""Finds the composite sources among the files of a folder. A key is a path relative to that folder."""
+"""Find the composite sources among the files of a folder: HLS playlists, and sequences of numbered frames.
+
+A *key* is a path relative to that folder. A *pattern* is a file name with ``{n}`` in place of the frame number. A
+master playlist lists several *variants*, which are encodings of the same video.
+"""
 
 import posixpath
 import re
@@ -14,14 +18,22 @@ from faceloom.curation.footage._composite.playlists import NotVideo, Playlist
 from faceloom.curation.footage._composite.reading import Unusable, read_ahead
 from faceloom.storage.location import location
 
-_OF_CAMERA = re.compile(r"(IMG_E?|_MG_|_?DSC[_FN]?|DJI_|GOPR|PICT|IMGP|SAM_|P|PXL_)[0-9_]*\{n\}[0-9_]*\.(?i:jpe?g)")
+_CAMERA_PHOTO_PATTERN = re.compile(
+    r"(IMG_E?|_MG_|_?DSC[_FN]?|DJI_|GOPR|PICT|IMGP|SAM_|P|PXL_)[0-9_]*\{n\}[0-9_]*\.(?i:jpe?g)"
+)
+"""Matches the patterns of the names that cameras give to photos. These are numbered, but are not frames of a video."""
 
 
 @dataclass(frozen=True)
 class CompositeSource:
-    """The source ``key``, whose path is ``name`` below the folder. It is made of ``files``.
+    """A video that is made of several files.
 
-    ``unused`` are the files of its other variants, and ``note`` is a sentence about what it lacks.
+    Attributes:
+        key: The key that identifies the source.
+        name: Its path relative to the folder. For numbered frames, this is their pattern with the frame rate appended.
+        files: The keys of the files that it is made of.
+        unused: The keys of the files of its other variants and audio tracks.
+        note: A sentence for the user about what the source lacks, or an empty string.
     """
 
     key: str
@@ -33,34 +45,46 @@ class CompositeSource:
 
 @dataclass(frozen=True)
 class RefusedComposite:
-    """What looks like a source, but is not read. ``reason`` goes on from the ``key``."""
+    """Files that look like a composite source, but cannot be used.
+
+    Attributes:
+        key: The key that the source would have.
+        reason: The rest of a sentence that begins with the key.
+    """
 
     key: str
     reason: str
 
 
 def find_playlists(
-    root: Path, keys: Iterable[str], has: Callable[[str], bool] | None = None
+    root: Path, keys: Iterable[str], has_file: Callable[[str], bool] | None = None
 ) -> Iterator[CompositeSource | RefusedComposite]:
-    """The sources among the playlists ``keys``. ``has`` says whether a key exists; by default the storage is asked.
+    """Yield the usable playlists as sources, and then those that are refused.
 
-    A playlist is left out if a larger one has all its segments, as a master playlist has.
+    A playlist is left out if larger ones already cover all its segments, as a master playlist does for its variants.
+    Playlists that are not videos are left out too.
+
+    Args:
+        root: The folder to which the keys are relative.
+        keys: The playlist files.
+        has_file: Returns whether a key exists. By default, the storage is queried.
     """
-    read = list(read_ahead(root, partial(_read_playlist, root, has), sorted(keys)))
-    taken: set[str] = set()
-    sources = (each for each in read if isinstance(each, CompositeSource))
-    for found in sorted(sources, key=lambda each: -len(each.files) - len(each.unused)):
-        if not all(key in taken or is_playlist(key) for key in found.files):
-            taken.update(found.files, found.unused)
-            yield found
-    yield from (each for each in read if isinstance(each, RefusedComposite) and each.key not in taken)
+    results = list(read_ahead(root, partial(_read_playlist, root, has_file), sorted(keys)))
+    claimed_keys: set[str] = set()
+    sources = (result for result in results if isinstance(result, CompositeSource))
+    for source in sorted(sources, key=lambda result: -len(result.files) - len(result.unused)):
+        if not all(key in claimed_keys or is_playlist(key) for key in source.files):
+            claimed_keys.update(source.files, source.unused)
+            yield source
+    yield from (result for result in results if isinstance(result, RefusedComposite) and result.key not in claimed_keys)
 
 
 def _read_playlist(
-    root: Path, has: Callable[[str], bool] | None, key: str
+    root: Path, has_file: Callable[[str], bool] | None, key: str
 ) -> CompositeSource | RefusedComposite | None:
+    """Parse the playlist ``key``, and return it as a source or a refusal. Return None if it is not a video."""
     to_key = partial(posixpath.join, posixpath.dirname(key))
-    playlist = Playlist(location(str(root / key)), None if has is None else lambda name: has(to_key(name)))
+    playlist = Playlist(location(str(root / key)), None if has_file is None else lambda name: has_file(to_key(name)))
     try:
         stream = playlist.choose_stream()
     except NotVideo:
@@ -69,27 +93,36 @@ def _read_playlist(
         return RefusedComposite(key, str(error))
     except PermissionError:
         return RefusedComposite(key, "is not readable by this user; fix its permissions")
-    missing = [name for name in stream.names if not playlist.has(name)]
-    note = f"{key} lacks {len(missing)} of its files, such as {missing[0]}; the rest is used" if missing else ""
+    missing_names = [name for name in stream.names if not playlist.has(name)]
+    note = (
+        f"{key} lacks {len(missing_names)} of its files, such as {missing_names[0]}; the rest is used"
+        if missing_names
+        else ""
+    )
     if playlist.lacks_audio:
         note = f"{key} names audio tracks, but none in its folder can be read; download one"
     files = filter(playlist.has, stream.names)
-    unused = sorted(playlist.named.difference(stream.names))
-    return CompositeSource(key, key, tuple(map(to_key, files)), tuple(map(to_key, unused)), note)
+    unused_names = sorted(playlist.named.difference(stream.names))
+    return CompositeSource(key, key, tuple(map(to_key, files)), tuple(map(to_key, unused_names)), note)
 
 
 def has_numbered_frames(keys: Iterable[str]) -> bool:
-    """Whether some of the pictures ``keys`` are named like the frames of a video."""
-    return any(not _OF_CAMERA.fullmatch(pattern) for _, groups in _group(keys) for pattern in groups)
+    """Return whether some of these image files are named like the frames of a video, and not like a camera's photos."""
+    return any(
+        not _CAMERA_PHOTO_PATTERN.fullmatch(pattern) for _, groups in _group_by_folder(keys) for pattern in groups
+    )
 
 
 def find_frame_sequences(keys: Iterable[str], fps: float) -> Iterator[CompositeSource | RefusedComposite]:
-    """The sources among the pictures ``keys``. Their keys do not depend on ``fps``."""
-    for folder, groups in _group(keys):
+    """Yield a source or a refusal for each sequence of numbered images among ``keys``.
+
+    The frame rate ``fps`` becomes part of a source's name, but not of its key.
+    """
+    for folder, groups in _group_by_folder(keys):
         to_key = partial(posixpath.join, folder)
         for pattern, names in sorted(groups.items()):
             key = folder if folder and len(groups) == 1 else to_key(pattern)
-            if _OF_CAMERA.fullmatch(pattern):
+            if _CAMERA_PHOTO_PATTERN.fullmatch(pattern):
                 yield RefusedComposite(
                     key, f"has a camera's photos, such as {min(names)}; if they are frames, rename them"
                 )
@@ -99,15 +132,16 @@ def find_frame_sequences(keys: Iterable[str], fps: float) -> Iterator[CompositeS
             except Unusable as error:
                 yield RefusedComposite(key, str(error))
                 continue
-            missing = max(frames) + 1 - len(frames)
-            note = f"{key} lacks {missing} of its frames; the rest is used" if missing else ""
+            num_missing = max(frames) + 1 - len(frames)
+            note = f"{key} lacks {num_missing} of its frames; the rest is used" if num_missing else ""
             yield CompositeSource(
                 key, add_fps_suffix(to_key(pattern), fps), tuple(map(to_key, frames.values())), note=note
             )
 
 
-def _group(keys: Iterable[str]) -> Iterator[tuple[str, dict[str, list[str]]]]:
-    folders = defaultdict(list)
+def _group_by_folder(keys: Iterable[str]) -> Iterator[tuple[str, dict[str, list[str]]]]:
+    """Return each folder, in sorted order, with the names of its numbered images grouped by pattern."""
+    names_by_folder = defaultdict(list)
     for folder, name in map(posixpath.split, keys):
-        folders[folder].append(name)
-    return ((folder, group_frames(names)) for folder, names in sorted(folders.items()))
+        names_by_folder[folder].append(name)
+    return ((folder, group_frames(names)) for folder, names in sorted(names_by_folder.items()))

@@ -1,4 +1,8 @@
-"""Numbered pictures as the frames of a video. PNG and JPEG files become its packets as they are."""
+"""Treat numbered images as the frames of a video, and assemble them into one file.
+
+PNG and JPEG files become the packets of that file without being re-encoded. A *pattern* is a file name with ``{n}`` in
+place of the frame number, such as ``frame_{n}.png``.
+"""
 
 import io
 import re
@@ -23,27 +27,31 @@ from faceloom.storage._whole_files import file_names
 from faceloom.storage.transfers import TooLarge
 
 MIN_FRAMES = 16
-"""Fewer numbered pictures are not taken for a video."""
-_Form = tuple[str, int, int]  # codec, width and height
+"""The minimum number of numbered images that count as a video."""
+_FrameFormat = tuple[str, int, int]
+"""The codec, width and height of a frame."""
 _DIGITS = re.compile(r"[0-9]+")
 _FORMATS = ("PNG", "JPEG", "WEBP", "BMP", "TIFF")
-_FAULTS = (
+_PILLOW_ERRORS = (
     OSError,
     SyntaxError,
     ValueError,
     EOFError,
     IndexError,
     Image.DecompressionBombError,
-)  # as Pillow raises them
-_LONGEST_GAP = 10_000  # frames; a stray number must not add days to a video
+)
+"""The exceptions that Pillow raises for damaged or oversized images."""
+_MAX_GAP_FRAMES = 10_000
+"""The maximum distance between two consecutive frames, so that a stray number cannot add days to a video."""
 
 
 def group_frames(names: Iterable[str]) -> dict[str, list[str]]:
-    """The numbered pictures among the ``names`` of one folder, by their pattern.
+    """Group the numbered images among the file names of one folder by their pattern.
 
-    The last number that changes counts the frames: ``take2_{n}_512.png``.
+    If names hold several numbers, the frame number is the last one that takes at least :data:`MIN_FRAMES` values, as in
+    ``take2_{n}_512.png``. Groups with fewer than :data:`MIN_FRAMES` images are left out.
     """
-    shapes = defaultdict(list)
+    names_by_template = defaultdict(list)
     for name in names:
         if (
             has_image_suffix(name)
@@ -51,98 +59,136 @@ def group_frames(names: Iterable[str]) -> dict[str, list[str]]:
             and FRAME_NUMBER_PLACEHOLDER not in name
             and _DIGITS.search(name)
         ):
-            shapes[_DIGITS.sub("0", name)].append(name)
+            names_by_template[_DIGITS.sub("0", name)].append(name)
     groups = defaultdict(list)
-    for alike in shapes.values():
-        counts = [len(set(column)) for column in zip(*map(_DIGITS.findall, alike), strict=True)]
-        place = max(range(len(counts)), key=lambda at: (counts[at] >= MIN_FRAMES, at))
-        for name in alike:
-            start, stop = list(_DIGITS.finditer(name))[place].span()
+    for similar_names in names_by_template.values():
+        num_distinct_values = [len(set(column)) for column in zip(*map(_DIGITS.findall, similar_names), strict=True)]
+        counter_index = max(
+            range(len(num_distinct_values)), key=lambda index: (num_distinct_values[index] >= MIN_FRAMES, index)
+        )
+        for name in similar_names:
+            start, stop = list(_DIGITS.finditer(name))[counter_index].span()
             groups[name[:start] + FRAME_NUMBER_PLACEHOLDER + name[stop:]].append(name)
-    return {pattern: own for pattern, own in groups.items() if len(own) >= MIN_FRAMES}
+    return {pattern: frame_names for pattern, frame_names in groups.items() if len(frame_names) >= MIN_FRAMES}
 
 
 def order_frames(pattern: str, names: Iterable[str]) -> dict[int, str]:
-    """The ``names`` that fit ``pattern``, by their place in the video, from 0. The usual step of the numbers is one frame.
+    """Map frame indices, counted from 0, to the names that match ``pattern``.
 
-    Raises :class:`Unusable` if the numbers do not count frames.
+    The median step between the numbers counts as one frame. A larger step leaves a gap in the indices.
+
+    Raises:
+        Unusable: If two names have the same number, or if the steps are too uneven for the numbers to count frames.
     """
-    fits = re.compile("([0-9]+)".join(map(re.escape, pattern.split(FRAME_NUMBER_PLACEHOLDER, 1))))
-    numbered = sorted((int(found[1]), name) for name in names if (found := fits.fullmatch(name)))
-    steps = [after[0] - before[0] for before, after in pairwise(numbered)]
-    usual = max(1, median_low(steps or [1]))
-    frames = dict(enumerate(name for _, name in numbered[:1]))
-    place = 0
-    for step, (_, name) in zip(steps, numbered[1:], strict=True):
+    name_regex = re.compile("([0-9]+)".join(map(re.escape, pattern.split(FRAME_NUMBER_PLACEHOLDER, 1))))
+    numbered_names = sorted((int(match[1]), name) for name in names if (match := name_regex.fullmatch(name)))
+    steps = [after[0] - before[0] for before, after in pairwise(numbered_names)]
+    usual_step = max(1, median_low(steps or [1]))
+    frames = dict(enumerate(name for _, name in numbered_names[:1]))
+    frame_index = 0
+    for step, (_, name) in zip(steps, numbered_names[1:], strict=True):
         if not step:
-            raise Unusable(f"has two frames with one number, {frames[place]} and {name}; remove one")
-        # Rounded, since the numbers may be milliseconds.
-        place += min(max(1, round(Fraction(step, usual))), _LONGEST_GAP)
-        frames[place] = name
-    if 4 * sum(4 * abs(step - usual) > usual for step in steps) > len(steps):
+            raise Unusable(f"has two frames with one number, {frames[frame_index]} and {name}; remove one")
+        # Round the step, because the numbers may be milliseconds.
+        frame_index += min(max(1, round(Fraction(step, usual_step))), _MAX_GAP_FRAMES)
+        frames[frame_index] = name
+
+    # Refuse the sequence if more than a quarter of the steps differ from the usual one by more than a quarter.
+    if 4 * sum(4 * abs(step - usual_step) > usual_step for step in steps) > len(steps):
         raise Unusable("is not numbered in even steps; if these pictures are frames, number them without gaps")
     return frames
 
 
 def list_frames(pattern: Path) -> dict[int, str]:
-    """As :func:`order_frames`, for the files that are there. Raises ``FileNotFoundError`` if there is none."""
+    """Map frame indices, counted from 0, to the names of the existing files that match a pattern.
+
+    Raises:
+        FileNotFoundError: If no file matches.
+        Unusable: If the numbers do not count frames.
+    """
     folder = pattern.parent
-    names = {each.name for each in folder.iterdir()} if split_member_path(str(pattern)) else file_names(folder)
+    names = {path.name for path in folder.iterdir()} if split_member_path(str(pattern)) else file_names(folder)
     if frames := order_frames(pattern.name, names):
         return frames
     raise FileNotFoundError(pattern)
 
 
 def to_exact_fps(fps: float) -> Fraction:
-    """``fps`` as a fraction. 29.97 and 23.98 mean the rates of NTSC."""
-    ntsc = Fraction(round(fps) * 1000, 1001)
-    return ntsc if round(fps) % 6 == 0 and abs(ntsc - fps) < 0.005 else Fraction(fps).limit_denominator(1000)
+    """Return a frame rate as a fraction. Values such as 29.97 and 23.98 become the exact NTSC rates."""
+    ntsc_fps = Fraction(round(fps) * 1000, 1001)
+    return ntsc_fps if round(fps) % 6 == 0 and abs(ntsc_fps - fps) < 0.005 else Fraction(fps).limit_denominator(1000)
 
 
 def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_bytes: int) -> None:
-    """Write the frames into ``target``. A damaged one leaves a gap. Raises :class:`Unusable` and :class:`TooLarge`."""
+    """Assemble numbered images into one video file. A damaged image leaves a gap.
+
+    Args:
+        pattern: The path of the images, with ``{n}`` for the frame number.
+        fps: The frame rate.
+        target: The file to write.
+        scratch: A folder for temporary files.
+        max_bytes: The size limit, both for the images and for the packets that are made from them.
+
+    Raises:
+        Unusable: If the images do not form a video.
+        TooLarge: If the size limit is exceeded.
+    """
     frames = list_frames(pattern)
     rate = to_exact_fps(fps)
-    tally = ContentChecksum(max_bytes)
-    files = read_ahead(pattern.parent, read_file, (pattern.parent / name for name in frames.values()))
-    kept: list[tuple[int, int, int, _Form]] = []
-    # The tags are written first, but known last.
+    checksum = ContentChecksum(max_bytes)
+    file_contents = read_ahead(pattern.parent, read_file, (pattern.parent / name for name in frames.values()))
+    spooled_frames: list[tuple[int, int, int, _FrameFormat]] = []
+    # The container's tags must be written first, but are only known after all frames have been read. So spool the
+    # packets to a file, and record the frame index, offset, size and format of each.
     with (scratch / "frames").open("w+b") as spool:
-        for place, data in zip(frames, files, strict=True):
-            tally.add(data, f"{place / rate}")
-            if packed := pack_frame(data):
-                kept.append((place, spool.tell(), spool.write(packed[0]), packed[1]))
+        for frame_index, data in zip(frames, file_contents, strict=True):
+            checksum.add(data, f"{frame_index / rate}")
+            if packed_frame := pack_frame(data):
+                spooled_frames.append((frame_index, spool.tell(), spool.write(packed_frame[0]), packed_frame[1]))
             if spool.tell() > max_bytes:
                 raise TooLarge
-        form = _choose_form(Counter(each[3] for each in kept))
-        kept = [each for each in kept if each[3] == form]
-        gaps = [(one / rate, other / rate) for one, other in pairwise(each[0] for each in kept) if other > one + 1]
-        with create_scratch_container(target, tally.identity, gaps) as out:
-            stream = out.add_mux_stream(form[0], rate=rate, width=form[1], height=form[2])
+        frame_format = _choose_frame_format(Counter(frame[3] for frame in spooled_frames))
+        spooled_frames = [frame for frame in spooled_frames if frame[3] == frame_format]
+        gaps = [
+            (before / rate, after / rate)
+            for before, after in pairwise(frame[0] for frame in spooled_frames)
+            if after > before + 1
+        ]
+        with create_scratch_container(target, checksum.identity, gaps) as container:
+            stream = container.add_mux_stream(frame_format[0], rate=rate, width=frame_format[1], height=frame_format[2])
             stream.time_base = 1 / rate
-            for place, start, size, _ in kept:
+            for frame_index, start, size, _ in spooled_frames:
                 spool.seek(start)
                 packet = av.Packet(spool.read(size))
-                packet.stream, packet.time_base, packet.is_keyframe = stream, 1 / rate, True
-                packet.pts = place
-                packet.dts = place
+                packet.stream = stream
+                packet.time_base = 1 / rate
+                packet.is_keyframe = True
+                packet.pts = frame_index
+                packet.dts = frame_index
                 packet.duration = 1
-                out.mux(packet)
+                container.mux(packet)
 
 
-def _choose_form(forms: Counter[_Form]) -> _Form:
-    if not forms:
+def _choose_frame_format(format_counts: Counter[_FrameFormat]) -> _FrameFormat:
+    """Return the most common frame format. Raise :class:`Unusable` if there is none, or if under 90% of the frames have
+    it.
+    """
+    if not format_counts:
         raise Unusable(f"has no picture that can be read and has at most {MAX_PIXELS / 1e6:.0f} million pixels")
-    form, count = forms.most_common(1)[0]
-    if count < 0.9 * forms.total():
+    frame_format, count = format_counts.most_common(1)[0]
+    if count < 0.9 * format_counts.total():
         raise Unusable("has pictures of different sizes or formats; put the frames of each video into their own folder")
-    return form
+    return frame_format
 
 
-def pack_frame(data: bytes) -> tuple[bytes, _Form] | None:
-    """The packet for a picture file, and its form; None if it is damaged or too large."""
+def pack_frame(data: bytes) -> tuple[bytes, _FrameFormat] | None:
+    """Return the video packet for an image file's bytes, with its codec, width and height.
+
+    PNG and JPEG data is returned unchanged, and other formats are converted to PNG. Returns None if the image is
+    damaged or too large.
+    """
     with (
-        suppress(*_FAULTS),
+        suppress(*_PILLOW_ERRORS),
         warnings.catch_warnings(action="ignore"),
         Image.open(io.BytesIO(data), formats=_FORMATS) as image,
     ):
@@ -153,9 +199,10 @@ def pack_frame(data: bytes) -> tuple[bytes, _Form] | None:
             image.verify()
             return data, ("png", width, height)
         if image.format in ("JPEG", "MPO"):
-            is_whole = data.rfind(b"\xff\xd9") > data.rfind(b"\xff\xda")  # the end comes after the last scan
-            return (data, ("mjpeg", width, height)) if is_whole else None
-        plain = image if image.mode in ("RGB", "L", "I;16", "I;16B") else image.convert("RGBA")
-        plain.save(packet := io.BytesIO(), "PNG", compress_level=1)
-        return packet.getvalue(), ("png", plain.width, plain.height)
+            # In a complete JPEG file, the end marker comes after the start of the last scan.
+            is_complete = data.rfind(b"\xff\xd9") > data.rfind(b"\xff\xda")
+            return (data, ("mjpeg", width, height)) if is_complete else None
+        converted_image = image if image.mode in ("RGB", "L", "I;16", "I;16B") else image.convert("RGBA")
+        converted_image.save(packet := io.BytesIO(), "PNG", compress_level=1)
+        return packet.getvalue(), ("png", converted_image.width, converted_image.height)
     return None

@@ -1,4 +1,6 @@
-"""Reads the files of a composite source, here or in remote storage, within limits."""
+"""Read the files of a composite source (an HLS playlist or numbered frames) from local or remote storage, with size
+limits.
+"""
 
 import os
 from collections import deque
@@ -17,53 +19,68 @@ from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import TooLarge, current
 
 MAX_FILE_BYTES = 256 << 20
-"""Of one segment or frame, which is held in memory."""
-_CONNECTIONS = 4
+"""The size limit for one segment or frame, which is held in memory."""
+_NUM_CONNECTIONS = 4
+"""The number of concurrent requests to remote storage."""
 _T = TypeVar("_T")
 _R = TypeVar("_R")
 
 
 class Unusable(ValueError):
-    """The files make no video. The message goes on from the source's name."""
+    """The files do not form a usable video. The message is the rest of a sentence that begins with the source's name."""
 
 
 class ContentChecksum:
-    """The size and the checksum of what has been read."""
+    """The running size and checksum of the files of a composite source, with a limit of ``max_bytes`` on their total
+    size.
+    """
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
         self._size = 0
         self._checksum = google_crc32c.Checksum()
 
-    def add(self, data: bytes, place: str) -> None:
-        """Count ``data``, whose ``place`` says when it is shown. Raises :class:`TooLarge`."""
+    def add(self, data: bytes, timing: str) -> None:
+        """Add the contents of a file, and raise :class:`TooLarge` if the size limit is now exceeded.
+
+        Args:
+            data: The file's bytes.
+            timing: A text that says when the data is shown. It affects the checksum, but not the size.
+        """
         self._size += len(data)
         if self._size > self._max_bytes:
             raise TooLarge
-        self._checksum.update(place.encode())
+        self._checksum.update(timing.encode())
         self._checksum.update(data)
 
     @property
     def identity(self) -> str:
-        """``size:crc32c``, as for a single file."""
+        """The total size and the checksum as ``size:crc32c``, the same form that identifies a single file."""
         return f"{self._size}:{self._checksum.digest().hex()}"
 
 
 def is_file(path: Path) -> bool:
-    """Whether a regular file is there. A failure of remote storage is raised, since it must not pass for a gap."""
+    """Return whether a regular file exists. A failure of remote storage is raised, so that it is not mistaken for a gap."""
     if not is_remote(path):
-        return os.path.isfile(path)  # noqa: PTH113 - also takes names that no file can have
+        return os.path.isfile(path)  # noqa: PTH113 - also accepts names that no file can have
     if split_member_path(str(path)):
         return path.is_file()
-    remote: Any = path
+    remote_path: Any = path
     try:
-        return bool(current().run(f"reading {path}", lambda: remote.fs.info(remote.path))["type"] == "file")
+        return bool(current().run(f"reading {path}", lambda: remote_path.fs.info(remote_path.path))["type"] == "file")
     except FileNotFoundError:
         return False
 
 
 def read_file(path: Path, start: int = 0, size: int | None = None, most: int = MAX_FILE_BYTES) -> bytes:
-    """``size`` bytes from ``start`` on, or all. Empty if the file is missing. Raises :class:`Unusable` above ``most``."""
+    """Return ``size`` bytes of a file from offset ``start`` on, or all the rest. A missing file gives no bytes.
+
+    Args:
+        most: The maximum number of bytes to return.
+
+    Raises:
+        Unusable: If the result would exceed that maximum.
+    """
     if not is_remote(path) and not is_file(path):
         return b""
     try:
@@ -73,21 +90,21 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
     except OSError:
         if not is_remote(path) or path.stat().st_size > start:
             raise
-        return b""  # S3 refuses a range behind the end
+        return b""  # S3 refuses a range that starts after the end of the file
     if len(data) > most:
         raise Unusable(f"is not read, because {path.name} has more than {most >> 20} MiB")
     return data
 
 
 def read_ahead(folder: Path, read: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[_R]:
-    """``map(read, items)``, with a few requests under way if ``folder`` is behind a network."""
+    """Yield ``read(item)`` for each item in order, running a few reads concurrently if ``folder`` is a URL."""
     if "://" not in str(folder):
         yield from map(read, items)
         return
-    with ThreadPoolExecutor(_CONNECTIONS) as pool:
-        asked: deque[Future[_R]] = deque()
+    with ThreadPoolExecutor(_NUM_CONNECTIONS) as pool:
+        pending_futures: deque[Future[_R]] = deque()
         for item in items:
-            asked.append(pool.submit(copy_context().run, read, item))
-            if len(asked) == _CONNECTIONS:
-                yield asked.popleft().result()
-        yield from (each.result() for each in asked)
+            pending_futures.append(pool.submit(copy_context().run, read, item))
+            if len(pending_futures) == _NUM_CONNECTIONS:
+                yield pending_futures.popleft().result()
+        yield from (future.result() for future in pending_futures)

@@ -1,4 +1,8 @@
-"""Copies the segments of a playlist into runs: local files of segments that follow each other without a break."""
+"""Copy the segments of an HLS playlist into *runs*: local files of segments that follow each other without a break.
+
+A new run starts after a missing segment, at a discontinuity, and where the format or the header changes. *Packed audio*
+is a segment of raw audio frames without a container, whose start time is stored in an ID3 tag.
+"""
 
 import re
 from dataclasses import dataclass, field
@@ -11,17 +15,32 @@ from faceloom.curation.footage._composite.reading import ContentChecksum, Unusab
 from faceloom.curation.footage._timeline import TICKS_PER_SECOND
 
 MAX_RUNS = 2000
-_PACKET_BYTES = 188
-_PACKETS = re.compile(rb"(?:G.{187}){4}G|\A(?:G.{187})+\Z", re.DOTALL)
-_DISGUISE_BYTES = 1 << 16  # some sites put a small picture in front of each segment
-_PADDING_BYTES = 16  # as decryption leaves them
-_BOXES = (b"ftyp", b"styp", b"sidx", b"moof", b"moov", b"emsg", b"prft", b"free", b"uuid")
+_TS_PACKET_BYTES = 188
+_TS_PACKETS = re.compile(rb"(?:G.{187}){4}G|\A(?:G.{187})+\Z", re.DOTALL)
+"""Matches the start of a transport stream: five sync bytes (``G``) one packet apart, or data that consists of whole
+packets.
+"""
+_DISGUISE_BYTES = 1 << 16
+"""How far into a segment its transport packets are searched for. Some sites put a small image in front of each segment."""
+_PADDING_BYTES = 16
+"""The number of trailing bytes that are tolerated after the last MP4 box, because decryption leaves such padding."""
+_MP4_BOX_TYPES = (b"ftyp", b"styp", b"sidx", b"moof", b"moov", b"emsg", b"prft", b"free", b"uuid")
+"""The types of the boxes with which an MP4 segment may begin."""
 _AUDIO_CLOCK = re.compile(rb"com\.apple\.streaming\.transportStreamTimestamp\0(.{8})", re.DOTALL)
+"""Matches the ID3 frame that holds the start time of packed audio, in MPEG ticks."""
 
 
 @dataclass
 class SegmentRun:
-    """``file`` holds the segments from ``start_s`` to ``stop_s`` of the playlist. Packed audio begins at ``clock_s``."""
+    """A local file that holds consecutive segments of a playlist.
+
+    Attributes:
+        kind: The format of the segments: ``mp4``, ``ts`` (transport stream) or ``audio`` (packed audio).
+        first: The first segment.
+        start_s: The time in the playlist at which the run starts.
+        stop_s: The time in the playlist at which it ends.
+        clock_s: The stated start time of packed audio, and otherwise 0.
+    """
 
     file: Path
     kind: str
@@ -30,23 +49,32 @@ class SegmentRun:
     stop_s: Fraction
     clock_s: Fraction
     joints: list[int] = field(default_factory=list)
-    """The byte at which each segment begins."""
+    """The byte offset in the file at which each segment begins."""
 
 
 def copy_segment_runs(
-    folder: Path, segments: list[PlaylistSegment], scratch: Path, tally: ContentChecksum
+    folder: Path, segments: list[PlaylistSegment], scratch: Path, checksum: ContentChecksum
 ) -> list[SegmentRun]:
-    """The runs of ``segments``, in the new folder ``scratch``. One that is cut off or holds no media counts as missing."""
+    """Copy segments into one local file per run, and return the runs.
+
+    A segment that is truncated or holds no media counts as missing.
+
+    Args:
+        folder: The folder to which the names of the segments are relative.
+        segments: The segments in playlist order.
+        scratch: The folder to create for the runs.
+        checksum: Receives the data that is read, and enforces the size limit.
+    """
     scratch.mkdir()
     read = partial(read_extent, folder)
     read_header = lru_cache(1)(read)
     runs: list[SegmentRun] = []
     run = None
     stop_s = Fraction()
-    for segment, data in zip(segments, read_ahead(folder, read, (each.media for each in segments)), strict=True):
+    for segment, data in zip(segments, read_ahead(folder, read, (segment.media for segment in segments)), strict=True):
         start_s = stop_s
         stop_s = stop_s + Fraction(round(segment.seconds * TICKS_PER_SECOND), TICKS_PER_SECOND)
-        tally.add(data, "")
+        checksum.add(data, "")
         kind, begin, end = _find_media(data)
         if not end:
             run = None
@@ -58,10 +86,10 @@ def copy_segment_runs(
         ):
             if len(runs) == MAX_RUNS:
                 raise Unusable(f"has more than {MAX_RUNS} gaps and discontinuities; split it")
-            clock = _AUDIO_CLOCK.search(data, 0, begin) if kind == "audio" else None
-            clock_s = Fraction(int.from_bytes(clock[1]) if clock else 0, TICKS_PER_SECOND)
+            clock_match = _AUDIO_CLOCK.search(data, 0, begin) if kind == "audio" else None
+            clock_s = Fraction(int.from_bytes(clock_match[1]) if clock_match else 0, TICKS_PER_SECOND)
             runs.append(run := SegmentRun(scratch / str(len(runs)), kind, segment, start_s, stop_s, clock_s))
-            tally.add(header := read_header(segment.header), f"{start_s} {segment.period}")
+            checksum.add(header := read_header(segment.header), f"{start_s} {segment.period}")
             run.file.write_bytes(header)
         run.stop_s = stop_s
         with run.file.open("ab") as file:
@@ -71,24 +99,29 @@ def copy_segment_runs(
 
 
 def read_extent(folder: Path, extent: FileExtent | None) -> bytes:
-    """Its bytes; empty if the file is missing."""
+    """Return the bytes of a file extent in ``folder``, or no bytes if the extent is None or its file is missing."""
     return read_file(folder / extent.name, extent.start, extent.size) if extent else b""
 
 
 def _find_media(data: bytes) -> tuple[str, int, int]:
-    """The kind of a segment, and where its media begin and end. The end is 0 if it has none, or is cut off."""
-    if data[4:8] in _BOXES:
+    """Return the format of a segment, and the byte offsets at which its media data begins and ends.
+
+    The end is 0 if the segment holds no media or is truncated.
+    """
+    if data[4:8] in _MP4_BOX_TYPES:
         end = 0
         while len(data) - end > _PADDING_BYTES:
             size = int.from_bytes(data[end : end + 4])
             end += max(8, int.from_bytes(data[end + 8 : end + 16]) if size == 1 else size or len(data) - end)
         return "mp4", 0, end if end <= len(data) else 0
+
+    # Skip any ID3 tags. Each has a header of 10 bytes, which stores the size with 7 bits per byte.
     begin = 0
     while data.startswith(b"ID3", begin):
-        begin += 10 + sum(byte << 7 * place for place, byte in enumerate(reversed(data[begin + 6 : begin + 10])))
+        begin += 10 + sum(byte << 7 * position for position, byte in enumerate(reversed(data[begin + 6 : begin + 10])))
     if begin and not data.startswith(b"G", begin):
         return "audio", begin, len(data)
-    if (packets := _PACKETS.search(data, begin, begin + _DISGUISE_BYTES)) is None:
+    if (packets_match := _TS_PACKETS.search(data, begin, begin + _DISGUISE_BYTES)) is None:
         return "", 0, 0
-    end = len(data) - (len(data) - packets.start()) % _PACKET_BYTES
-    return "ts", packets.start(), 0 if data.startswith(b"G", end) else end
+    end = len(data) - (len(data) - packets_match.start()) % _TS_PACKET_BYTES
+    return "ts", packets_match.start(), 0 if data.startswith(b"G", end) else end

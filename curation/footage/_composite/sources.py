@@ -1,4 +1,4 @@
-"""What is asked of a composite source: its length, and one local file with all of it."""
+"""Measure and assemble composite sources, which are videos made of several files: HLS playlists and numbered frames."""
 
 import tempfile
 from itertools import dropwhile
@@ -18,38 +18,53 @@ from faceloom.storage.location import location
 
 
 def measure_length_s(path: str) -> float | None:
-    """Seconds from the first file that is there to the end of the last, without reading them. None for any fault."""
+    """Return the seconds from a composite source's first existing segment or frame to the end of its last.
+
+    The media files themselves are not read. Returns None if the source is unreadable or unusable.
+    """
     try:
-        if frames := split_fps_suffix(path):
-            return float((max(list_frames(location(frames[0]))) + 1) / to_exact_fps(frames[1]))
+        if pattern_and_fps := split_fps_suffix(path):
+            return float((max(list_frames(location(pattern_and_fps[0]))) + 1) / to_exact_fps(pattern_and_fps[1]))
         playlist = Playlist(location(path))
         segments = playlist.choose_stream().video
         while not playlist.has_segment_files(segments[-1]):
             segments.pop()
-        return sum(each.seconds for each in dropwhile(lambda each: not playlist.has_segment_files(each), segments))
+        return sum(
+            segment.seconds for segment in dropwhile(lambda segment: not playlist.has_segment_files(segment), segments)
+        )
     except (OSError, Unusable, UserError):
         return None
 
 
 def read_first_media(path: str) -> bytes:
-    """The first frame, or the first segment with its header. Raises ``ValueError`` and ``OSError``."""
-    if frames := split_fps_suffix(path):
-        pattern = location(frames[0])
+    """Return the bytes of a composite source's first frame, or of its first existing segment with its header.
+
+    Raises:
+        ValueError: If the source is unusable.
+        OSError: If its files cannot be read.
+    """
+    if pattern_and_fps := split_fps_suffix(path):
+        pattern = location(pattern_and_fps[0])
         return read_file(pattern.parent / list_frames(pattern)[0])
     playlist = Playlist(location(path))
-    first = next(filter(playlist.has_segment_files, playlist.choose_stream().video))
-    return read_extent(playlist.folder, first.header) + read_extent(playlist.folder, first.media)
+    first_segment = next(filter(playlist.has_segment_files, playlist.choose_stream().video))
+    return read_extent(playlist.folder, first_segment.header) + read_extent(playlist.folder, first_segment.media)
 
 
 def assemble_composite(path: str, target: Path, max_bytes: int) -> None:
-    """Write the source into the local file ``target``, in place. Meanwhile, as much room again is taken beside it.
+    """Assemble a composite source into the local file ``target``, which is written in place.
 
-    Raises ``FileNotFoundError``, ``TooLarge`` above ``max_bytes``, :class:`UnreadableVideoError`, and the storage's errors.
+    Meanwhile, temporary files in the same folder take about as much space again. Errors of the storage propagate.
+
+    Raises:
+        FileNotFoundError: If the source does not exist.
+        TooLarge: If its files exceed ``max_bytes``.
+        UnreadableVideoError: If they cannot be joined into a video.
     """
     try:
         with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
-            if frames := split_fps_suffix(path):
-                join_frames(location(frames[0]), frames[1], target, Path(scratch), max_bytes)
+            if pattern_and_fps := split_fps_suffix(path):
+                join_frames(location(pattern_and_fps[0]), pattern_and_fps[1], target, Path(scratch), max_bytes)
             elif is_file(playlist := location(path)):
                 join_playlist(playlist, target, Path(scratch), max_bytes)
             else:
@@ -57,7 +72,7 @@ def assemble_composite(path: str, target: Path, max_bytes: int) -> None:
     except Unusable as error:
         raise UnreadableVideoError(f"{path} {error}") from None
     except OSError:
-        raise  # also FFmpeg's, if the disk is full
+        raise  # includes FFmpeg's error for a full disk, which the next clause would otherwise catch
     except (av.FFmpegError, ValueError, OverflowError) as error:
         reason = getattr(error, "strerror", error)
         raise UnreadableVideoError(f"{path}: its files cannot be joined ({reason}); re-encode or remove it") from None
