@@ -1,1 +1,1 @@
-"""Finds the damaged seconds of a file: from its packets when it is probed, and from decoding a clip's frames."""
+"""Find the damaged time spans of a video file, from its packets when it is probed, and by decoding a clip's frames."""

@@ -1,4 +1,12 @@
-"""The damage that shows without decoding: the demuxer's flags and complaints, zeroed sectors, and a missing end."""
+"""Find the damage in a video that shows without decoding it.
+
+The signs are packets that the demuxer flags as corrupt, errors in its log, zeroed disk sectors, and a missing end of
+the file. Packets are identified by their index in decoding order, and a *tick* is a timestamp in the stream's time
+base.
+
+A transport stream consists of small *transport packets*, each with a continuity counter that reveals losses. Where
+segments were concatenated, at a *joint*, this counter may restart although nothing is lost.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -12,17 +20,26 @@ from faceloom.curation.footage._composite.assembled import read_gaps
 from faceloom.curation.footage._damage.log import FfmpegLogLines
 from faceloom.curation.footage._damage.packets import USUAL_REORDER_FRAMES, VideoPacketIndex
 
-_OPENING = 64  # packets that FFmpeg may read while it opens a file
+_OPENING_PACKETS = 64
+"""How many packets FFmpeg may read while it opens a file."""
 _ZEROS = bytes(16)
-_SYNC = 0x47
-_TS_BYTES = 188
-_TS_FORMS = ((188, 0), (192, 4), (204, 0))
-"""The bytes of a transport packet, and how many of them lie in front of its sync byte."""
-_MOST_BYTES = 1 << 24  # of a frame in a transport stream
+"""A run of zero bytes that indicates a zeroed sector if it occurs inside a slice."""
+_TS_SYNC_BYTE = 0x47
+_TS_PACKET_BYTES = 188
+_TS_LAYOUTS = ((188, 0), (192, 4), (204, 0))
+"""For each variant of transport stream, the size of a transport packet and the number of bytes before its sync byte."""
+_MAX_TS_FRAME_BYTES = 1 << 24
+"""The limit on the size of a frame whose transport packets are examined."""
 
 
 class PacketDamageScanner:
-    """Looks at all packets of ``stream``. FFmpeg's errors arrive in ``log``, also from opening the file."""
+    """Collects the signs of damage from all packets of a video stream, which must be added in file order.
+
+    Args:
+        container: The open file.
+        stream: Its video stream.
+        log: The list in which FFmpeg's errors arrive, including those from opening the file. The scanner empties it.
+    """
 
     def __init__(self, container: av.container.InputContainer, stream: av.VideoStream, log: FfmpegLogLines) -> None:
         self._container = container
@@ -30,133 +47,184 @@ class PacketDamageScanner:
         self._log = log
         self._format = container.format.name
         self._codec = stream.codec_context.name
-        self._has_lengths = (stream.codec_context.extradata or b"").startswith(b"\1")
-        self._complained_at_first = self._has_complained()
+        self._has_length_prefixes = (stream.codec_context.extradata or b"").startswith(b"\1")
+        """Whether each NAL unit in a packet is preceded by its length, and not by a start code."""
+        self._had_error_on_opening = self._take_demuxer_error()
         self._ticks: list[int | None] = []
         self._keys: list[bool] = []
         self._positions: list[int] = []
-        self._flagged: list[int] = []
-        self._zeroed: list[int] = []
+        self._flagged_packets: list[int] = []
+        self._zeroed_packets: list[int] = []
         self._broken: set[int] = set()
-        # AVI has no times, so every frame behind a lost one would come too early for its audio.
-        self._sizes = {each.timestamp: each.size for each in stream.index_entries} if self._format == "avi" else {}
-        self._astray: int | None = None
+        # AVI has no timestamps, so every frame after a lost one would come too early for its audio. Such a loss is
+        # found by comparing the packet sizes with the index.
+        self._sizes = {entry.timestamp: entry.size for entry in stream.index_entries} if self._format == "avi" else {}
+        self._first_misplaced_packet: int | None = None
+        """The first packet of an AVI file whose size does not match the index."""
 
     @property
     def has_lost_times(self) -> bool:
-        """Whether only damage has left packets without a time."""
-        return self._format == "mpegts" and self._ticks.count(None) <= len(self._flagged) + len(self._zeroed)
+        """Whether this is a transport stream in which damage can account for all packets that lack a timestamp."""
+        return self._format == "mpegts" and self._ticks.count(None) <= len(self._flagged_packets) + len(
+            self._zeroed_packets
+        )
 
-    def find_first_tick(self, decoded: int) -> int:
-        """The tick of the first key frame, if it is damaged and so earlier than the first frame that was ``decoded``."""
+    def find_first_tick(self, first_decoded_tick: int) -> int:
+        """Return the tick at which the video starts.
+
+        This is the tick of the first frame that could be decoded, unless the file begins with an earlier, damaged key
+        frame.
+        """
         if "mp4" in self._format and len(entries := self._stream.index_entries):
-            self._keys[0] |= entries[0].is_keyframe  # the parser does not recognise what is left of it
+            # Trust the index, because the parser may not recognise the remains of a key frame.
+            self._keys[0] |= entries[0].is_keyframe
         tick = self._ticks[0]
         is_key = self._keys[0] or 0 in self._broken
-        return min(tick, decoded) if is_key and tick is not None else decoded
+        return min(tick, first_decoded_tick) if is_key and tick is not None else first_decoded_tick
 
     def add(self, packet: "av.Packet[Any]") -> None:
-        """Look at the next packet that is not empty."""
-        number = len(self._keys)
+        """Inspect the stream's next non-empty packet."""
+        packet_index = len(self._keys)
         self._ticks.append(packet.pts)
         self._keys.append(packet.is_keyframe)
         self._positions.append(packet.pos or 0)
         if packet.is_corrupt:
-            self._flagged.append(number)
-        if packet.opaque:  # see drop_strays
-            self._broken.add(number)
-        if self._has_complained():
-            self._broken.add(number - 1)
-        if self._astray is None and self._sizes.get(packet.dts or 0, packet.size) != packet.size:
-            self._astray = number
+            self._flagged_packets.append(packet_index)
+        if packet.opaque:  # set by drop_stray_packets if it dropped the next packet
+            self._broken.add(packet_index)
+        if self._take_demuxer_error():
+            self._broken.add(packet_index - 1)
+        if self._first_misplaced_packet is None and self._sizes.get(packet.dts or 0, packet.size) != packet.size:
+            self._first_misplaced_packet = packet_index
         if self._codec in ("h264", "hevc") and _ZEROS in (data := bytes(packet)):
             if not data.strip(b"\0"):
-                self._broken.add(number)
-            elif any(_ZEROS in each.rstrip(b"\0") for each in self._slices(data)):  # both standards forbid three
-                self._zeroed.append(number)
+                self._broken.add(packet_index)
+            elif any(_ZEROS in slice_data.rstrip(b"\0") for slice_data in self._iter_slices(data)):
+                # H.264 and HEVC both forbid even three consecutive zero bytes inside a slice.
+                self._zeroed_packets.append(packet_index)
 
     def finish(self, pts_s: np.ndarray, *, timed: bool, interlaced: bool, incomplete: bool) -> VideoPacketIndex:
-        """The packets of a file with frames at ``pts_s[N]``, which is ``incomplete`` if its table promises more."""
-        numbers = np.arange(len(self._keys))
-        last = len(self._keys) - 1
-        times_s = pts_s.take(numbers, mode="clip")
-        keys = np.array(self._keys)
+        """Return the index of all packets, with the damage that was found.
+
+        Args:
+            pts_s: The ascending times of the file's frames in seconds, ``[N]``.
+            timed: Whether the file states presentation times.
+            interlaced: Whether the video is interlaced.
+            incomplete: Whether the file holds fewer frames than it declares.
+        """
+        packet_indices = np.arange(len(self._keys))
+        last_packet = len(self._keys) - 1
+        times_s = pts_s.take(packet_indices, mode="clip")
+        is_key = np.array(self._keys)
         if timed:
             stated_s = np.array(self._ticks, np.float64) * float(self._stream.time_base or 0)
-            times_s = np.nan_to_num(stated_s[np.maximum.accumulate(np.where(np.isnan(stated_s), 0, numbers))])
-            keys &= np.isin(stated_s, pts_s) | (stated_s < pts_s[0])  # not the second field of a frame
-        # An interlaced frame is completed from its neighbours. Without times, the order of the frames is a guess.
+            times_s = np.nan_to_num(stated_s[np.maximum.accumulate(np.where(np.isnan(stated_s), 0, packet_indices))])
+            # The second field of a frame does not count as a key frame.
+            is_key &= np.isin(stated_s, pts_s) | (stated_s < pts_s[0])
+        # Damage also costs a margin of frames on each side: deinterlacing uses a frame's neighbours, and without
+        # timestamps the order of the frames is a guess.
         margin = int(interlaced) + (0 if timed else USUAL_REORDER_FRAMES)
-        packets = VideoPacketIndex(pts_s, times_s, keys, margin, [after_s for _, after_s in read_gaps(self._container)])
-        broken = self._broken | {*self._blame_flags(packets)}
-        if len(self._zeroed) < len(keys) / 2:  # else it is a habit of the encoder
-            broken.update(self._zeroed)
-        if self._complained_at_first:
-            broken.update(packets.before_gaps[packets.before_gaps < _OPENING].tolist())
-        if incomplete and self._astray is not None:
-            broken.update(range(self._astray, last))
-        complained = self._has_complained() or (self._complained_at_first and last < _OPENING)
-        if incomplete or complained or last in broken or (self._format == "mpegts" and not self._ends_whole()):
-            return replace(packets, broken=frozenset({*broken, last}), stated_end_s=self._read_end_s())
+        packets = VideoPacketIndex(
+            pts_s, times_s, is_key, margin, [after_s for _, after_s in read_gaps(self._container)]
+        )
+        broken = self._broken | {*self._iter_corrupt_packets(packets)}
+        # If half of the packets or more have zeros, that is a habit of the encoder and not damage.
+        if len(self._zeroed_packets) < len(is_key) / 2:
+            broken.update(self._zeroed_packets)
+        if self._had_error_on_opening:
+            broken.update(packets.before_gaps[packets.before_gaps < _OPENING_PACKETS].tolist())
+        if incomplete and self._first_misplaced_packet is not None:
+            broken.update(range(self._first_misplaced_packet, last_packet))
+        has_logged_error = self._take_demuxer_error() or (self._had_error_on_opening and last_packet < _OPENING_PACKETS)
+        if (
+            incomplete
+            or has_logged_error
+            or last_packet in broken
+            or (self._format == "mpegts" and not self._ends_with_complete_packet())
+        ):
+            return replace(packets, broken=frozenset({*broken, last_packet}), stated_end_s=self._read_end_s())
         return replace(packets, broken=frozenset(broken))
 
-    def _has_complained(self) -> bool:
-        """Whether the demuxer has skipped bytes since the last call. Other demuxers also log what does no harm."""
+    def _take_demuxer_error(self) -> bool:
+        """Clear the log, and return whether the Matroska demuxer had reported an error, which means that it skipped
+        bytes.
+
+        Other demuxers are ignored, because they also log harmless problems.
+        """
         names = {name for _, name, _ in self._log}
         self._log.clear()
         return "matroska,webm" in names
 
-    def _slices(self, data: bytes) -> Iterator[bytes]:
-        units = [] if self._has_lengths else [data]
-        at = 0
-        while self._has_lengths and 0 < (size := int.from_bytes(data[at : at + 4])) <= len(data) - at - 4:
-            units.append(data[at + 4 : at + 4 + size])
-            at += 4 + size
-        for unit in (each for joined in units for each in joined.split(b"\0\0\1")):
+    def _iter_slices(self, data: bytes) -> Iterator[bytes]:
+        """Yield the NAL units of an H.264 or HEVC packet that hold slices, which are the coded image data."""
+        units = [] if self._has_length_prefixes else [data]
+        offset = 0
+        while (
+            self._has_length_prefixes
+            and 0 < (size := int.from_bytes(data[offset : offset + 4])) <= len(data) - offset - 4
+        ):
+            units.append(data[offset + 4 : offset + 4 + size])
+            offset += 4 + size
+        for unit in (part for joined_units in units for part in joined_units.split(b"\0\0\1")):
             if unit and (unit[0] & 31 in (1, 5) if self._codec == "h264" else unit[0] < 64):
                 yield unit
 
-    def _blame_flags(self, packets: VideoPacketIndex) -> Iterator[int]:
-        """In a transport stream, the parser gives a frame away with the flag of the next one."""
-        if self._format != "mpegts":
-            yield from self._flagged
-            return
-        for number in self._flagged:
-            if not self._is_joint(number + 2, packets):
-                yield min(number + 1, len(self._keys) - 1)
+    def _iter_corrupt_packets(self, packets: VideoPacketIndex) -> Iterator[int]:
+        """Yield the indices of the packets that the demuxer's corruption flags refer to.
 
-    def _is_joint(self, number: int, packets: VideoPacketIndex) -> bool:
-        """Whether the continuity counter only starts again at packet ``number``, as where segments were joined."""
-        if number >= len(self._keys) or not self._keys[number]:
+        In a transport stream, the parser outputs a frame with the flag of the next one. Flags that are merely caused by
+        a joint between segments are ignored.
+        """
+        if self._format != "mpegts":
+            yield from self._flagged_packets
+            return
+        for packet_index in self._flagged_packets:
+            if not self._is_joint(packet_index + 2, packets):
+                yield min(packet_index + 1, len(self._keys) - 1)
+
+    def _is_joint(self, packet_index: int, packets: VideoPacketIndex) -> bool:
+        """Return whether the continuity counter merely restarts at this packet, as it does where segments were
+        concatenated.
+
+        The packet must be a key frame, and the transport packets of the previous frame must show no loss.
+        """
+        if packet_index >= len(self._keys) or not self._keys[packet_index]:
             return False
-        start, stop = self._positions[number - 1 : number + 1]
-        if not 0 < stop - start < _MOST_BYTES:
+        start, stop = self._positions[packet_index - 1 : packet_index + 1]
+        if not 0 < stop - start < _MAX_TS_FRAME_BYTES:
             return False
-        # A header: sync byte; error bit and 13 bits of id; bits for padding (32) and payload (16), and 4 of the counter.
-        data = np.fromfile(self._container.name, np.uint8, stop - start + 2 * _TS_BYTES, offset=start)
-        for size, lead in _TS_FORMS:
-            heads = np.arange(lead, min(stop - start + size, len(data) - 4), size)
-            if (data[heads] == _SYNC).all():
-                ids = (data[heads + 1] & 31).astype(int) << 8 | data[heads + 2]
-                own = heads[(ids == ids[0]) & (data[heads + 3] & 16 > 0)]
-                before = data[own[:-1] + 3]
-                after = data[own[-1:] + 3]
-                is_padded = np.any(before[-1:] & 32)
-                has_errors = np.any(data[own + 1] & 128)
-                is_unbroken = (np.diff(before) & 15 == 1).all() and not has_errors
-                is_gapless = np.all(abs(packets.before_gaps - number) > USUAL_REORDER_FRAMES)
-                # A frame may just fill its last packet, a counter may start above 0, and the rate may change.
-                return bool(is_unbroken and sum(map(bool, [is_padded, not np.any(after & 15), is_gapless])) >= 2)
+        # Read the transport packets of the previous frame, and the first one of this frame. A header has the sync byte,
+        # two bytes with the error bit and a 13-bit stream id, and one byte with flags for padding (32) and payload (16)
+        # and the 4-bit counter.
+        data = np.fromfile(self._container.name, np.uint8, stop - start + 2 * _TS_PACKET_BYTES, offset=start)
+        for size, prefix_bytes in _TS_LAYOUTS:
+            header_offsets = np.arange(prefix_bytes, min(stop - start + size, len(data) - 4), size)
+            if (data[header_offsets] == _TS_SYNC_BYTE).all():
+                stream_ids = (data[header_offsets + 1] & 31).astype(int) << 8 | data[header_offsets + 2]
+                video_offsets = header_offsets[(stream_ids == stream_ids[0]) & (data[header_offsets + 3] & 16 > 0)]
+                earlier_counter_bytes = data[video_offsets[:-1] + 3]
+                next_counter_byte = data[video_offsets[-1:] + 3]
+                is_padded = np.any(earlier_counter_bytes[-1:] & 32)
+                has_errors = np.any(data[video_offsets + 1] & 128)
+                is_unbroken = (np.diff(earlier_counter_bytes) & 15 == 1).all() and not has_errors
+                is_gapless = np.all(abs(packets.before_gaps - packet_index) > USUAL_REORDER_FRAMES)
+                # Require only two of the three signs of a joint, because a frame may exactly fill its last transport
+                # packet, a counter may start above 0, and the frame rate may change.
+                return bool(
+                    is_unbroken and sum(map(bool, [is_padded, not np.any(next_counter_byte & 15), is_gapless])) >= 2
+                )
         return False
 
-    def _ends_whole(self) -> bool:
-        """Whether a transport stream ends with a whole transport packet."""
+    def _ends_with_complete_packet(self) -> bool:
+        """Return whether a transport stream ends with a complete transport packet."""
         path = Path(self._container.name)
-        tail = np.fromfile(path, np.uint8, offset=max(0, path.stat().st_size - 2 * _TS_BYTES))
-        return any(_SYNC in tail[lead - size :][:1] for size, lead in _TS_FORMS)
+        tail = np.fromfile(path, np.uint8, offset=max(0, path.stat().st_size - 2 * _TS_PACKET_BYTES))
+        return any(_TS_SYNC_BYTE in tail[prefix_bytes - size :][:1] for size, prefix_bytes in _TS_LAYOUTS)
 
     def _read_end_s(self) -> float:
-        """The end that the header states. FFmpeg guesses one for other formats."""
+        """Return the end time in seconds that the header states, or minus infinity for formats where FFmpeg only
+        guesses it.
+        """
         stream = self._stream
         tick_s = float(self._stream.time_base or 0)
         if self._format == "avi":

@@ -1,4 +1,7 @@
-"""Scrambled times in a transport stream. FFmpeg reports none, and each would pass for a pause or for two joints."""
+"""Remove *strays* from a transport stream: packets whose timestamps are corrupted.
+
+FFmpeg does not report them. Each would be mistaken for a pause, or for two boundaries between concatenated recordings.
+"""
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
@@ -9,56 +12,65 @@ import numpy as np
 
 from faceloom.curation.footage._timeline import _MAX_GAP_TICKS, _MIN_JUMP_TICKS
 
-_REORDERED = 16  # frames, at most
+_MAX_REORDER_FRAMES = 16
+"""By how many frames the decoding order can differ from the presentation order."""
 
 
 def drop_stray_packets(packets: Iterable["av.Packet[Any]"]) -> Iterator["av.Packet[Any]"]:
-    """``packets`` without the frames whose neighbours contradict their time. Such audio only loses its time.
+    """Yield the packets, dropping the video packets whose timestamps contradict those of their neighbours.
 
-    The packet in front of a dropped one gets an ``opaque``. The order is kept within each stream.
+    Such audio packets are kept, but lose their timestamps. The packet before a dropped one is marked by setting its
+    ``opaque`` attribute. The order is preserved within each stream, but not across streams.
     """
-    streams: dict[int, _Stream] = defaultdict(_Stream)
+    streams: dict[int, _StrayFilter] = defaultdict(_StrayFilter)
     for packet in packets:
         stream = streams[packet.stream.index]
         stream.held.append(packet)
-        yield from stream.release(keep=4 * _REORDERED)  # also more audio frames than share one stated time
+        # This lookahead also exceeds the number of audio frames that share one stored timestamp.
+        yield from stream.release(keep=4 * _MAX_REORDER_FRAMES)
     for stream in streams.values():
         yield from stream.release(keep=0)
 
 
-class _Stream:
-    """Holds packets back, to judge the second by the first and by the later ones."""
+class _StrayFilter:
+    """Buffers the packets of one stream, so that each can be compared with the packet before it and with later ones."""
 
     def __init__(self) -> None:
         self.held: deque[av.Packet[Any]] = deque()
-        self._last: int | None = None
+        """The packets that have not been released yet."""
+        self._last_dts: int | None = None
 
     def release(self, keep: int) -> Iterator["av.Packet[Any]"]:
+        """Yield the oldest packets until at most ``keep`` remain, checking the successor of each for a corrupted
+        timestamp.
+        """
         while len(self.held) > keep:
             packet = self.held.popleft()
-            self._last = self._last if packet.dts is None else packet.dts
+            self._last_dts = self._last_dts if packet.dts is None else packet.dts
             if self.held and self._is_stray(self.held[0]):
                 if packet.stream.type == "audio":
                     self.held[0].pts = self.held[0].dts = None
                 else:
                     self.held.popleft()
-                    packet.opaque = object()  # a new one, because PyAV keeps it by its address
+                    packet.opaque = object()  # Use a new object each time, because PyAV stores it under its address.
             yield packet
 
     def _is_stray(self, packet: "av.Packet[Any]") -> bool:
-        last = self._last
+        """Return whether a packet's timestamps contradict those of the previous packet and of the buffered later ones."""
+        last_dts = self._last_dts
         pts = packet.pts
         dts = packet.dts
-        if last is None or pts is None or dts is None or last <= dts <= pts <= last + _MIN_JUMP_TICKS:
+        if last_dts is None or pts is None or dts is None or last_dts <= dts <= pts <= last_dts + _MIN_JUMP_TICKS:
             return False
-        # Of packets stored together, only the first has a position and a time of its own.
-        later = [each.dts for each in self.held if each is not packet and each.pos and each.dts is not None]
+        # Of several packets that are stored together, only the first has a file offset and a timestamp of its own.
+        later_dts = [other.dts for other in self.held if other is not packet and other.pos and other.dts is not None]
         if (
-            later
-            and 0 < later[0] - last < _MAX_GAP_TICKS
-            and not last - _MIN_JUMP_TICKS < dts < later[0] + _MIN_JUMP_TICKS
+            later_dts
+            and 0 < later_dts[0] - last_dts < _MAX_GAP_TICKS
+            and not last_dts - _MIN_JUMP_TICKS < dts < later_dts[0] + _MIN_JUMP_TICKS
         ):
             return True
-        # A frame may be shown long after it is decoded, but then the later frames wait as well.
-        wait = _MIN_JUMP_TICKS + _REORDERED * np.median(np.abs(np.diff([last, dts, *later])))
-        return not dts - _MIN_JUMP_TICKS < pts < max([dts, *later[:_REORDERED]]) + wait
+        # Check the presentation time. A frame may be shown long after it is decoded, but then the decoding of the later
+        # frames is delayed as well.
+        max_delay = _MIN_JUMP_TICKS + _MAX_REORDER_FRAMES * np.median(np.abs(np.diff([last_dts, dts, *later_dts])))
+        return not dts - _MIN_JUMP_TICKS < pts < max([dts, *later_dts[:_MAX_REORDER_FRAMES]]) + max_delay
