@@ -1,1 +1,1 @@
-"""Reads the audio of a source."""
+"""Read the audio of a source video."""

@@ -1,4 +1,4 @@
-"""Checks whether an audio file belongs to a video, and puts it on the video's clock."""
+"""Check whether a separate audio file belongs to a video, and align it with the video's clock."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -9,56 +9,77 @@ from faceloom.curation.footage._soundtrack.sound import list_audio_tracks
 from faceloom.curation.footage.containers import _find_video_stream, open_footage, packets_of
 from faceloom.curation.footage.video import Probe, VideoError, _AudioFile
 
-_APART_S = 0.5
-"""By how much the lengths may differ. Encoders pad audio by some 0.05 s; what was recorded apart differs by seconds."""
+_MAX_LENGTH_DIFFERENCE_S = 0.5
+"""By how many seconds the two lengths may differ. Encoders pad audio by about 0.05 s, while separate recordings differ
+by seconds.
+"""
 
 
 class UnpairedError(VideoError):
-    """An audio file cannot be that of its video. The message goes on after the file's name."""
+    """An audio file cannot be used as the audio of its video. The message is the rest of a sentence that begins with
+    its name.
+    """
 
 
 def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Probe:
-    """``probed`` with the audio in the local file ``path``. Both begin together, as when FFmpeg merges them.
+    """Return a copy of a video's probe that also has the audio of a separate file.
 
-    A file that ``is_beside`` the video, under its name, may be an extract. If its sample rate is lower, the video's own
-    audio comes first. Raises :class:`UnpairedError`.
+    The audio and the video are taken to start together, as when FFmpeg merges them.
+
+    Args:
+        probed: The properties of the video.
+        path: The local audio file.
+        is_beside: The file was found next to the video under the same name, so it may be an extract of the video's
+            audio. If its sample rate is lower, the video's own audio is then preferred.
+
+    Raises:
+        UnpairedError: If the file is missing, unreadable or not an audio file, or if its length does not match the
+            video's.
     """
     try:
         if not Path(path).is_file():
             raise UnpairedError("does not exist; restore it, or correct its path")
-        start_s, seconds, rate = _timing(path)
+        start_s, audio_s, rate = _read_audio_timing(path)
     except (av.FFmpegError, OSError) as error:
         raise UnpairedError(f"cannot be read ({error.strerror}); download or convert it again") from None
     video_s = probed.duration_s + (1 / probed.fps if probed.fps else 0.0)
-    if probed._packets is not None and seconds > video_s:  # only the video may be cut off
-        video_s = min(seconds, probed._packets.end_s - float(probed.pts_s[0]))
-    if abs(seconds - video_s) > _APART_S:
+    # A salvaged video may be truncated while its audio file is complete, so compare with the length that it should
+    # have.
+    if probed._packets is not None and audio_s > video_s:
+        video_s = min(audio_s, probed._packets.end_s - float(probed.pts_s[0]))
+    if abs(audio_s - video_s) > _MAX_LENGTH_DIFFERENCE_S:
         raise UnpairedError(
-            f"lasts {seconds:.1f} s, and the video {video_s:.1f} s; if they belong together, cut them to the same time"
+            f"lasts {audio_s:.1f} s, and the video {video_s:.1f} s; if they belong together, cut them to the same time"
         )
     with open_footage(probed.path) as container:
         is_extract = is_beside and any(track.codec_context.rate > rate for track in list_audio_tracks(container))
-    file = _AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
-    return replace(probed, has_audio=True, _audio_file=file)
+    audio_file = _AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
+    return replace(probed, has_audio=True, _audio_file=audio_file)
 
 
 def has_only_audio(path: str) -> bool:
-    """Whether the file has audio, and no moving pictures. Raises ``av.FFmpegError``."""
+    """Return whether a file has audio but no video stream. Raise ``av.FFmpegError`` if it cannot be opened."""
     with open_footage(path) as container:
         return bool(container.streams.audio) and _find_video_stream(container) is None
 
 
-def _timing(path: str) -> tuple[float, float, int]:
-    """Start and length in seconds, and the sample rate. Packets count, because headers guess or lack the length."""
+def _read_audio_timing(path: str) -> tuple[float, float, int]:
+    """Return an audio file's start time and duration in seconds, and its sample rate.
+
+    The duration is taken from the packets, because headers may only estimate it or omit it.
+
+    Raises:
+        UnpairedError: If the file is a video, or has no audio that can be decoded.
+    """
     with open_footage(path) as container:
         if _find_video_stream(container) is not None:
             raise UnpairedError("is a video itself; rename it, or save its audio alone")
         if not (tracks := list_audio_tracks(container)):
             raise UnpairedError("has no audio that can be decoded; convert it to WAV")
         track = tracks[0]
-        start = end = track.start_time or 0
+        start_tick = end_tick = track.start_time or 0
         for packet in packets_of(container, track):
             if packet.pts is not None:
-                end = max(end, packet.pts + (packet.duration or 0))
+                end_tick = max(end_tick, packet.pts + (packet.duration or 0))
         tick_s = float(track.time_base or 0)
-        return start * tick_s, (end - start) * tick_s, track.codec_context.rate
+        return start_tick * tick_s, (end_tick - start_tick) * tick_s, track.codec_context.rate

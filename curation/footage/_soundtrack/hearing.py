@@ -1,4 +1,8 @@
-"""The audio of a source as measures, samples and exports all hear it: from one file and track, with one gain."""
+"""Read the voice of a shot from a chosen file, track and channel, with a chosen gain.
+
+A :class:`VoiceSource` records this choice, so that the measures (plug-ins that score the footage), the samples and the
+exports all get the same audio.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -14,90 +18,129 @@ from faceloom.curation.footage.sample_video import sound_blocks
 from faceloom.curation.footage.video import Probe
 
 Channel = Literal["left", "right", "both"]
-_ROWS = {"left": slice(0, 1), "right": slice(-1, None), "both": slice(None)}
+_CHANNEL_ROWS = {"left": slice(0, 1), "right": slice(-1, None), "both": slice(None)}
 
 
 @dataclass(frozen=True)
 class VoiceSource:
-    """Where the voice of a shot is, and by how much it is turned up. By default, the video is read as it is."""
+    """Where the voice of a shot is stored, and how much it is amplified. By default, the video's audio is read unchanged."""
 
     from_file: bool = False
-    """Whether the source's audio file is read in place of the video."""
+    """Whether the source's separate audio file is read instead of the video."""
     track: int | None = None
-    """Among that file's audio tracks, from 0. None takes the one that players play, unless it is silent."""
+    """The index among that file's audio tracks, from 0. None selects the default track, unless that is silent."""
     channel: Channel | None = None
-    """The only one with a voice; ``both`` adds them, because each has its own. The result has one channel."""
+    """The only channel that has a voice, or ``both`` to add two channels that each have their own voice.
+
+    The result is then mono. None keeps the channels.
+    """
     gain_db: float = 0.0
 
     def to_meta(self) -> dict[str, Any]:
-        """The keys of a sample's ``meta.json``; none for the default."""
+        """Return the entries for a sample's ``meta.json``, one for each field that differs from its default."""
         return {f"audio_{name}": value for name, value in vars(self).items() if value != getattr(VoiceSource, name)}
 
     @classmethod
     def from_meta(cls, meta: Mapping[str, Any]) -> "VoiceSource":
-        """Undoes :meth:`to_meta`."""
+        """Restore the voice source from a sample's ``meta.json``."""
         return cls(**{name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()})
 
 
 def list_voice_sources(probed: Probe) -> list[VoiceSource]:
-    """One for each track that may have the voice, the likeliest first. Raises ``av.FFmpegError``."""
+    """Return one source for each audio track that may hold the voice, the most likely first.
 
-    def of_file(path: str, from_file: bool) -> list[VoiceSource]:
+    Raises:
+        av.FFmpegError: If the video or its audio file cannot be opened.
+    """
+
+    def list_file_sources(path: str, from_file: bool) -> list[VoiceSource]:
         with open_footage(path) as container:
-            every = [track.index for track in container.streams.audio]
-            numbers = [every.index(track.index) for track in list_audio_tracks(container)]
-        return [VoiceSource(from_file, number if len(numbers) > 1 else None) for number in numbers]
+            stream_indices = [track.index for track in container.streams.audio]
+            track_indices = [stream_indices.index(track.index) for track in list_audio_tracks(container)]
+        return [
+            VoiceSource(from_file, track_index if len(track_indices) > 1 else None) for track_index in track_indices
+        ]
 
-    own = of_file(probed.path, False)
-    file = probed._audio_file
-    if file is None:
-        return own
-    return of_file(file.path, True) + own if file.first else own + of_file(file.path, True)
+    video_sources = list_file_sources(probed.path, False)
+    audio_file = probed._audio_file
+    if audio_file is None:
+        return video_sources
+    return (
+        list_file_sources(audio_file.path, True) + video_sources
+        if audio_file.first
+        else video_sources + list_file_sources(audio_file.path, True)
+    )
 
 
 def read_voice_audio(
     probed: Probe,
-    hearing: VoiceSource,
+    voice_source: VoiceSource,
     start_s: float,
     duration_s: float,
     rate: int = AUDIO_RATE,
-    most_channels: Literal[1, 2] = 2,
+    max_channels: Literal[1, 2] = 2,
 ) -> np.ndarray | None:
-    """The blocks of :func:`iter_voice_blocks` in one array; None if there are none."""
-    blocks = list(iter_voice_blocks(probed, hearing, start_s, duration_s, rate, most_channels))
+    """Return a time span of the voice as float32 ``[1 or 2, N]``, or None if there is no audio in that span.
+
+    This concatenates the blocks of :func:`iter_voice_blocks`, which describes the arguments. If a gain or a channel was
+    chosen, the result is turned down where necessary to avoid clipping.
+    """
+    blocks = list(iter_voice_blocks(probed, voice_source, start_s, duration_s, rate, max_channels))
     if not blocks:
         return None
     sound = np.concatenate(blocks, axis=1)
-    # A clip may reach a little beyond the shot that its gain was chosen for.
-    return prevent_clipping(sound) if hearing.gain_db or hearing.channel else sound
+    # A clip may extend slightly beyond the shot for which its gain was chosen, and be louder there.
+    return prevent_clipping(sound) if voice_source.gain_db or voice_source.channel else sound
 
 
 def iter_voice_blocks(
     probed: Probe,
-    hearing: VoiceSource,
+    voice_source: VoiceSource,
     start_s: float,
     duration_s: float,
     rate: int = AUDIO_RATE,
-    most_channels: Literal[1, 2] = 2,
+    max_channels: Literal[1, 2] = 2,
 ) -> Iterator[np.ndarray]:
-    """As :func:`sound_blocks`, with times on the clock of the video, whichever file is read."""
-    path, joined, salvage = probed.path, probed.joined, probed._packets is not None
-    if hearing.from_file:
+    """Yield a time span of the voice in consecutive blocks, float32 ``[1 or 2, n]``.
+
+    Silence fills the gaps in the track. Nothing is yielded if there is no audio in the span.
+
+    Args:
+        probed: The properties of the video.
+        voice_source: The file, track, channel and gain to use.
+        start_s: The start of the span, on the video's clock even if a separate audio file is read.
+        duration_s: The length of the span.
+        rate: The sample rate of the result in Hz.
+        max_channels: The maximum number of channels. Further channels are mixed down.
+    """
+    path = probed.path
+    joined = probed.joined
+    salvage = probed._packets is not None
+    if voice_source.from_file:
         assert probed._audio_file is not None
-        path, joined, start_s = probed._audio_file.path, False, start_s + probed._audio_file.ahead_s
-    most: Literal[1, 2] = 2 if hearing.channel else most_channels
+        path = probed._audio_file.path
+        joined = False
+        start_s = start_s + probed._audio_file.ahead_s
+    max_decoded_channels: Literal[1, 2] = 2 if voice_source.channel else max_channels
 
-    def of_track(number: int) -> Iterator[np.ndarray]:
+    def iter_blocks_of_track(track_index: int) -> Iterator[np.ndarray]:
         with open_footage(path, salvage=salvage) as container:
-            track = container.streams.audio[number]
-            yield from iter_padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most)
+            track = container.streams.audio[track_index]
+            yield from iter_padded_blocks(
+                container, track, start_s, round(duration_s * rate), joined, rate, max_decoded_channels
+            )
 
-    span = start_s, duration_s, joined, rate, most
-    for block in sound_blocks(path, *span, salvage=salvage) if hearing.track is None else of_track(hearing.track):
-        voice = on_channel(block, hearing.channel)
-        yield voice * np.float32(10 ** (hearing.gain_db / 20)) if hearing.gain_db else voice
+    for block in (
+        sound_blocks(path, start_s, duration_s, joined, rate, max_decoded_channels, salvage=salvage)
+        if voice_source.track is None
+        else iter_blocks_of_track(voice_source.track)
+    ):
+        voice = on_channel(block, voice_source.channel)
+        yield voice * np.float32(10 ** (voice_source.gain_db / 20)) if voice_source.gain_db else voice
 
 
 def on_channel(sound: np.ndarray, channel: Channel | None) -> np.ndarray:
-    """``[1, N]`` of ``sound[1 or 2, N]``; all of it for None."""
-    return sound if channel is None else np.asarray(sound[_ROWS[channel]].sum(axis=0, keepdims=True))
+    """Reduce audio, ``[1 or 2, N]``, to one channel or the sum of both, ``[1, N]``. If ``channel`` is None, return it
+    unchanged.
+    """
+    return sound if channel is None else np.asarray(sound[_CHANNEL_ROWS[channel]].sum(axis=0, keepdims=True))

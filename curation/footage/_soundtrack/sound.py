@@ -1,4 +1,9 @@
-"""Decodes a sound track onto the timeline of the pictures, whatever changes on its way."""
+"""Decode an audio track onto the timeline of the video, across pauses, damage and changes of format.
+
+A *broadcast* is an MPEG transport or program stream. It is *joined* if it consists of several *recordings* that were
+concatenated byte by byte, each with its own clock. A *tick* is 1/90,000 s. To *salvage* a file is to read past its
+damaged parts.
+"""
 
 from collections.abc import Iterable, Iterator
 from itertools import chain, groupby
@@ -11,27 +16,47 @@ from faceloom.curation.footage._soundtrack.mixing import align_polarity, mix_to_
 from faceloom.curation.footage._timeline import TICKS_PER_SECOND, RecordingSpan
 from faceloom.curation.footage.containers import _can_ignore_error, _demux_with_recordings, _is_broadcast, _is_salvaged
 
-# A frame that starts this far from the end of the one before was recorded after a pause. Smaller differences are rounding,
-# jitter and the resampler's delay, unless half as much stays for some frames.
 _GAP_S = 0.05
-_LASTING = 8
-_CHANGED_DRIFT_S = 0.005  # instead of that half after a change of format, where FFmpeg's first times are guesses
-_SETTLING_S = 0.5  # decoders need some time before their output is right
-_PRIMING_TICKS = TICKS_PER_SECOND // 20  # what encoders put in front of a recording
-_ROUNDING = TICKS_PER_SECOND // 2000
-_MIXED_S = 30  # of sound are held and mixed alike
-_SILENT_BLOCK = 48_000  # samples
+"""An audio frame that starts further than this from the end of the previous one was recorded after a pause.
+
+Smaller differences come from rounding, jitter and the resampler's delay, unless half as much persists for
+:data:`_LASTING_DRIFT_FRAMES` frames.
+"""
+_LASTING_DRIFT_FRAMES = 8
+"""After this many consecutive frames with a small timing difference, the output follows the frames' timestamps again."""
+_CHANGED_DRIFT_S = 0.005
+"""The timing difference that may persist after a change of format, where FFmpeg's first timestamps are guesses.
+
+It replaces the usual limit of half of :data:`_GAP_S`.
+"""
+_SETTLING_S = 0.5
+"""Decoding starts this many seconds early, because decoders need some time before their output is correct."""
+_PRIMING_TICKS = TICKS_PER_SECOND // 20
+"""The allowance for the priming samples that encoders put in front of a recording."""
+_ROUNDING_TICKS = TICKS_PER_SECOND // 2000
+"""The tolerance for rounding errors in timestamps."""
+_MIX_CHUNK_S = 30
+"""About this many seconds of audio are buffered and mixed with the same polarity and gain."""
+_SILENT_BLOCK_SAMPLES = 48_000
+"""Silence is yielded in blocks of at most this many samples."""
 
 Block = tuple[int, np.ndarray]
-"""The number of the first sample, and float32 ``[channels, n]``."""
+"""The index of a block's first sample, and its samples as float32 ``[channels, n]``."""
 
 
 def list_audio_tracks(container: av.container.InputContainer) -> list[av.AudioStream]:
-    """The tracks that there is a decoder for, unlike a phone's spatial sound. The first is the one that players play."""
-    best = container.streams.best("audio")
+    """Return the audio tracks that can be decoded, starting with the one that players choose by default.
+
+    Tracks without a decoder, such as a phone's spatial audio, are left out.
+    """
+    best_track = container.streams.best("audio")
 
     def rank(track: av.AudioStream) -> tuple[bool, bool, int]:
-        return track is best, bool(track.disposition & av.stream.Disposition.default), track.codec_context.channels
+        return (
+            track is best_track,
+            bool(track.disposition & av.stream.Disposition.default),
+            track.codec_context.channels,
+        )
 
     return sorted((track for track in container.streams.audio if track.codec_context), key=rank, reverse=True)
 
@@ -40,37 +65,53 @@ def iter_track_blocks(
     container: av.container.InputContainer,
     track: av.AudioStream,
     start_s: float,
-    count: int,
+    num_samples: int,
     joined: bool,
     rate: int,
-    most_channels: int,
+    max_channels: int,
 ) -> Iterator[Block]:
-    """What ``track`` has of the ``count`` samples from ``start_s`` on, ascending and without overlap."""
-    channels = min(most_channels, track.codec_context.channels or most_channels)
-    frames = _frames(container, track, start_s - _SETTLING_S, joined)
+    """Yield the audio that a track has in a time span, as blocks in ascending order and without overlap.
+
+    Args:
+        container: The open file.
+        track: The audio track.
+        start_s: The start of the span, on the container's clock. Sample indices count from here.
+        num_samples: The length of the span in samples.
+        joined: Whether the file consists of several concatenated recordings.
+        rate: The sample rate of the result in Hz.
+        max_channels: The maximum number of channels. Further channels are mixed down.
+
+    Yields:
+        The index of a block's first sample, and its samples as float32 ``[channels, n]``. Gaps in the track are not
+        filled.
+    """
+    num_channels = min(max_channels, track.codec_context.channels or max_channels)
+    frames = _decode_audio_frames(container, track, start_s - _SETTLING_S, joined)
     position = 0
     end_s = 0.0
-    for (_, layout, *_), alike in groupby(frames, _kind):
-        names = [channel.name for channel in layout.channels]
-        surround = len(names) > 2 and channels == 2
-        held: list[Block] = []
-        limit = surround or most_channels == 1
-        at = 0
-        for time_s, block in _resampled((frame for _, frame in alike), "stereo" if surround else None, rate, end_s):
-            at = round((time_s - start_s) * rate)
+    for (_, layout, *_), same_format_frames in groupby(frames, _get_format_key):
+        channel_names = [channel.name for channel in layout.channels]
+        downmix_to_stereo = len(channel_names) > 2 and num_channels == 2
+        buffered_blocks: list[Block] = []
+        limit_peaks = downmix_to_stereo or max_channels == 1
+        block_start = 0
+        for time_s, block in _resample_frames(
+            (frame for _, frame in same_format_frames), "stereo" if downmix_to_stereo else None, rate, end_s
+        ):
+            block_start = round((time_s - start_s) * rate)
             end_s = time_s + block.shape[1] / rate
-            if at >= count:
+            if block_start >= num_samples:
                 break
-            low = max(position, at)
-            high = min(count, at + block.shape[1])
-            if high > low:
-                held.append((low, block[:, low - at : high - at]))
-                position = high
-                if high - held[0][0] > _MIXED_S * rate:
-                    yield from _mixed(held, names, channels, limit)
-                    held = []
-        yield from _mixed(held, names, channels, limit)
-        if at >= count:
+            first_sample = max(position, block_start)
+            stop_sample = min(num_samples, block_start + block.shape[1])
+            if stop_sample > first_sample:
+                buffered_blocks.append((first_sample, block[:, first_sample - block_start : stop_sample - block_start]))
+                position = stop_sample
+                if stop_sample - buffered_blocks[0][0] > _MIX_CHUNK_S * rate:
+                    yield from _mix_blocks(buffered_blocks, channel_names, num_channels, limit_peaks)
+                    buffered_blocks = []
+        yield from _mix_blocks(buffered_blocks, channel_names, num_channels, limit_peaks)
+        if block_start >= num_samples:
             return
 
 
@@ -78,124 +119,166 @@ def iter_padded_blocks(
     container: av.container.InputContainer,
     track: av.AudioStream,
     start_s: float,
-    count: int,
+    num_samples: int,
     joined: bool,
     rate: int,
-    most_channels: int,
+    max_channels: int,
 ) -> Iterator[np.ndarray]:
-    """The samples of :func:`iter_track_blocks`, with silence where the track has none; nothing if it has none at all."""
-    position = channels = 0
-    for at, block in iter_track_blocks(container, track, start_s, count, joined, rate, most_channels):
-        channels = len(block)
-        yield from _silence(channels, at - position)
+    """Yield ``num_samples`` of a track from ``start_s`` on, in blocks ``[channels, n]``, with silence in the track's
+    gaps.
+
+    Nothing is yielded if the track has no audio at all in that span. :func:`iter_track_blocks` describes the arguments.
+    """
+    position = num_channels = 0
+    for block_start, block in iter_track_blocks(container, track, start_s, num_samples, joined, rate, max_channels):
+        num_channels = len(block)
+        yield from _iter_silence(num_channels, block_start - position)
         yield block
-        position = at + block.shape[1]
+        position = block_start + block.shape[1]
     if position:
-        yield from _silence(channels, count - position)
+        yield from _iter_silence(num_channels, num_samples - position)
 
 
 def get_audio_samples(frame: av.AudioFrame) -> np.ndarray:
-    """``[channels, n]`` of a frame in a packed format."""
+    """Return the samples of an audio frame in a packed (interleaved) format as ``[channels, n]``."""
     return frame.to_ndarray().reshape(frame.samples, -1).T
 
 
-def _silence(channels: int, samples: int) -> Iterator[np.ndarray]:
-    for start in range(0, samples, _SILENT_BLOCK):
-        yield np.zeros((channels, min(_SILENT_BLOCK, samples - start)), np.float32)
+def _iter_silence(num_channels: int, num_samples: int) -> Iterator[np.ndarray]:
+    """Yield blocks of zeros, ``[channels, n]``, with ``num_samples`` samples in total."""
+    for start in range(0, num_samples, _SILENT_BLOCK_SAMPLES):
+        yield np.zeros((num_channels, min(_SILENT_BLOCK_SAMPLES, num_samples - start)), np.float32)
 
 
-def _kind(item: tuple[RecordingSpan, av.AudioFrame]) -> tuple[RecordingSpan, av.AudioLayout, int, str]:
+def _get_format_key(item: tuple[RecordingSpan, av.AudioFrame]) -> tuple[RecordingSpan, av.AudioLayout, int, str]:
+    """Return the recording, channel layout, sample rate and sample format of a frame, by which frames are grouped."""
     recording, frame = item
     return recording, frame.layout, frame.sample_rate, frame.format.name
 
 
-def _mixed(blocks: list[Block], names: list[str], channels: int, limit: bool) -> Iterator[Block]:
+def _mix_blocks(blocks: list[Block], channel_names: list[str], num_channels: int, limit_peaks: bool) -> Iterator[Block]:
+    """Mix a list of blocks together, so that they get the same polarity and gain, and yield them again.
+
+    Args:
+        blocks: The blocks, which have the same channels.
+        channel_names: FFmpeg's names for the channels of the source.
+        num_channels: The number of output channels. If the blocks have another number, each output channel gets the
+            mono mix.
+        limit_peaks: Turn the audio down if it would clip.
+    """
     if not blocks:
         return
     sound = np.ascontiguousarray(np.concatenate([block for _, block in blocks], axis=1))
-    sound = align_polarity(sound) if len(sound) == channels else mix_to_mono(sound, names).repeat(channels, axis=0)
-    if limit:
+    sound = (
+        align_polarity(sound)
+        if len(sound) == num_channels
+        else mix_to_mono(sound, channel_names).repeat(num_channels, axis=0)
+    )
+    if limit_peaks:
         sound = prevent_clipping(sound)
-    for at, block in blocks:
-        yield at, sound[:, : block.shape[1]]
+    for block_start, block in blocks:
+        yield block_start, sound[:, : block.shape[1]]
         sound = sound[:, block.shape[1] :]
 
 
-def _frames(
-    container: av.container.InputContainer, track: av.AudioStream, early_s: float, joined: bool
+def _decode_audio_frames(
+    container: av.container.InputContainer, track: av.AudioStream, from_s: float, joined: bool
 ) -> Iterator[tuple[RecordingSpan, av.AudioFrame]]:
-    """The frames from about ``early_s`` on, each with its recording."""
+    """Yield ``(recording, frame)`` for the decoded frames of a track, from about ``from_s`` on.
+
+    Undecodable packets are skipped in a broadcast, and replaced by silence if the file is being salvaged. Their error
+    is then only raised if no frame could be decoded at all.
+    """
     track.codec_context.thread_count = 1
-    # The clock of a broadcast overflows every 26.5 hours. If it does so in the first minute, FFmpeg's times start below 0.
-    before_zero = early_s < 0 and (track.start_time or 0) < 0
+    # The clock of a broadcast wraps around every 26.5 hours. If it does so in the first minute, FFmpeg's timestamps
+    # start below 0.
+    starts_before_zero = from_s < 0 and (track.start_time or 0) < 0
     try:
-        if track.time_base and not ((joined or before_zero) and _is_broadcast(container)):
-            container.seek(int(max(0.0, early_s) / float(track.time_base)), stream=track)
+        if track.time_base and not ((joined or starts_before_zero) and _is_broadcast(container)):
+            container.seek(int(max(0.0, from_s) / float(track.time_base)), stream=track)
     except av.FFmpegError:
-        container.seek(int(max(0.0, early_s) * av.time_base))  # FLV can be entered at pictures only
+        container.seek(int(max(0.0, from_s) * av.time_base))  # FLV can only seek to video frames
     decoder = track.codec_context
-    broadcast = _is_broadcast(container)
-    heard: av.AudioFrame | None = None
-    damage: av.FFmpegError | None = None
-    due = np.nan
+    is_broadcast = _is_broadcast(container)
+    last_frame: av.AudioFrame | None = None
+    last_error: av.FFmpegError | None = None
+    expected_pts = np.nan
     for recording, packet in _demux_with_recordings(container, track, joined):
-        # A recording's sound may last longer than its pictures. The rest would be heard with those of another.
-        begin = max(recording.start - _PRIMING_TICKS, early_s * TICKS_PER_SECOND)
-        if broadcast:
-            if joined and packet.pts is not None and not begin - (packet.duration or 0) <= packet.pts < recording.stop:
+        # A recording's audio may last longer than its video. Drop the excess, which would play over another recording.
+        first_tick = max(recording.start - _PRIMING_TICKS, from_s * TICKS_PER_SECOND)
+        if is_broadcast:
+            if (
+                joined
+                and packet.pts is not None
+                and not first_tick - (packet.duration or 0) <= packet.pts < recording.stop
+            ):
                 continue
-            decoder = _decoder_for(packet, decoder)
+            decoder = _choose_audio_decoder(packet, decoder)
             start = np.nan if packet.pts is None else packet.pts
             duration = packet.duration or np.nan
-            if heard and abs(start - due - duration) < _ROUNDING and _is_salvaged(container):  # one frame is lost
-                yield recording, _make_silent(heard)
-            due = start + duration
+            # Exactly one frame is missing before this packet, so insert silence in its place.
+            if last_frame and abs(start - expected_pts - duration) < _ROUNDING_TICKS and _is_salvaged(container):
+                yield recording, _make_silent_frame(last_frame)
+            expected_pts = start + duration
         try:
             frames = decoder.decode(packet)
         except av.FFmpegError as error:  # broadcasts are cut and joined in the middle of packets
-            if not (broadcast or _can_ignore_error(container, error)):
+            if not (is_broadcast or _can_ignore_error(container, error)):
                 raise
-            damage, frames = error, [_make_silent(heard)] if heard and _can_ignore_error(container, error) else []
-        heard = frames[-1] if frames else heard
+            last_error = error
+            frames = [_make_silent_frame(last_frame)] if last_frame and _can_ignore_error(container, error) else []
+        last_frame = frames[-1] if frames else last_frame
         yield from ((recording, frame) for frame in frames)
-    if damage and not heard:
-        raise damage
+    if last_error and not last_frame:
+        raise last_error
 
 
-def _make_silent(like: av.AudioFrame) -> av.AudioFrame:
-    """A frame of the same form and length, without a time. One missing frame would pass for jitter, and move the rest."""
-    frame = av.AudioFrame(like.format.name, like.layout, like.samples)
-    frame.sample_rate = like.sample_rate
+def _make_silent_frame(template: av.AudioFrame) -> av.AudioFrame:
+    """Create a silent frame with the format and length of ``template``, and without a timestamp.
+
+    It stands in for a lost frame. A single missing frame would be mistaken for jitter, and shift the rest of the audio.
+    """
+    frame = av.AudioFrame(template.format.name, template.layout, template.samples)
+    frame.sample_rate = template.sample_rate
     for plane in frame.planes:
-        plane.update((b"\x80" if like.format.bytes == 1 else b"\0") * plane.buffer_size)
+        plane.update((b"\x80" if template.format.bytes == 1 else b"\0") * plane.buffer_size)
     return frame
 
 
-def _decoder_for(packet: "av.Packet[Any]", decoder: av.AudioCodecContext) -> av.AudioCodecContext:
-    """``decoder``, or a new one if the packet's sync word says that the broadcast has changed its codec."""
-    word = int.from_bytes(bytes(packet)[:2], "big")
-    name = "ac3" if word == 0x0B77 else {0xFFF0: "aac", 0xFFF2: "mp3", 0xFFF4: "mp2"}.get(word & 0xFFF6)
-    current = decoder.codec.canonical_name
-    if name is None or current not in ("aac", "mp2", "mp3", "ac3", "eac3") or current.endswith(name):
+def _choose_audio_decoder(packet: "av.Packet[Any]", decoder: av.AudioCodecContext) -> av.AudioCodecContext:
+    """Return the current decoder, or a new one if the packet's sync word shows that the broadcast has changed its codec."""
+    sync_word = int.from_bytes(bytes(packet)[:2], "big")
+    name = "ac3" if sync_word == 0x0B77 else {0xFFF0: "aac", 0xFFF2: "mp3", 0xFFF4: "mp2"}.get(sync_word & 0xFFF6)
+    current_codec = decoder.codec.canonical_name
+    if name is None or current_codec not in ("aac", "mp2", "mp3", "ac3", "eac3") or current_codec.endswith(name):
         return decoder
-    other = av.CodecContext.create(name, "r")
-    assert isinstance(other, av.AudioCodecContext)
-    return other
+    new_decoder = av.CodecContext.create(name, "r")
+    assert isinstance(new_decoder, av.AudioCodecContext)
+    return new_decoder
 
 
-def _resampled(
+def _resample_frames(
     frames: Iterable[av.AudioFrame], layout: str | None, rate: int, time_s: float
 ) -> Iterator[tuple[float, np.ndarray]]:
-    """Blocks of ``frames`` of one format, with their times. Those of the format before ended at ``time_s``, or 0."""
+    """Resample frames of one format, and yield ``(time in seconds, samples [channels, n])`` for each block.
+
+    Blocks follow each other seamlessly, except where the frames' timestamps show a pause or a lasting drift.
+
+    Args:
+        frames: The decoded frames.
+        layout: The channel layout to convert to, or None to keep it.
+        rate: The sample rate of the result in Hz.
+        time_s: The time at which the frames of the previous format ended, or 0 if there were none.
+    """
     resampler = av.AudioResampler(format="flt", layout=layout, rate=rate)
-    astray = 0
-    drift_s = _CHANGED_DRIFT_S if time_s else _GAP_S / 2
-    for number, frame in enumerate(chain(frames, [None])):
-        if frame is not None and (stated := frame.time) is not None:
-            astray = astray + 1 if abs(stated - time_s) > drift_s else 0
-            if not number or astray == _LASTING or abs(stated - time_s) > _GAP_S:
-                time_s = stated
-                astray = 0
+    num_drifting_frames = 0
+    max_drift_s = _CHANGED_DRIFT_S if time_s else _GAP_S / 2
+    for frame_index, frame in enumerate(chain(frames, [None])):
+        if frame is not None and (stated_s := frame.time) is not None:
+            num_drifting_frames = num_drifting_frames + 1 if abs(stated_s - time_s) > max_drift_s else 0
+            if not frame_index or num_drifting_frames == _LASTING_DRIFT_FRAMES or abs(stated_s - time_s) > _GAP_S:
+                time_s = stated_s
+                num_drifting_frames = 0
         for block in resampler.resample(frame):
             yield time_s, get_audio_samples(block)
             time_s += block.samples / rate
