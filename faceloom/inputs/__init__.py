@@ -1,1 +1,1 @@
-"""Reads the tables and settings that users write."""
+"""Read the tables and settings files that users write."""

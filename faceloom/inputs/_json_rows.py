@@ -1,4 +1,7 @@
-"""Finds the rows of a table in JSON Lines or in a JSON document."""
+"""Find the rows of a table in a JSON Lines file or in a JSON document.
+
+A *heading* is the name of a column, which in JSON is a key of the row objects.
+"""
 
 import json
 import re
@@ -14,74 +17,109 @@ from faceloom.errors import UserError
 from faceloom.inputs.delimited import is_text, read_lines
 
 VIDEO_LIST_HEADINGS = ("videos", "video_paths", "video_files")
-"""Headings for the videos of a row. In a document, such a key may also hold the rows, or count them."""
+"""The headings under which a row may list several videos.
+
+At the top of a JSON document, such a key may instead hold the rows, or their number.
+"""
 KEY_HEADING = "key"
-"""The heading for the keys of an object whose values are the rows."""
+"""If the rows are the values of an object, each row gets its key as a further cell under this heading."""
 MOST_DOCUMENT_MIB = 2048
-_JSON_LINES = "write one JSON object per line (in pandas: to_json(orient='records', lines=True))"
-_OF_CAPTIONS = re.compile("caption|prompt|^metadata", re.IGNORECASE)
-"""In a file of such a name, an object may map videos to their captions, as diffusion-pipe's does."""
+"""The maximum size of a JSON document, which has to be loaded whole."""
+_JSON_LINES_ADVICE = "write one JSON object per line (in pandas: to_json(orient='records', lines=True))"
+_CAPTION_FILE_NAME = re.compile("caption|prompt|^metadata", re.IGNORECASE)
+"""Matches the names of files in which an object may map videos directly to their captions, as in diffusion-pipe."""
 
 NumberedRows = Iterable[tuple[int, dict[str, Any]]]
+"""Rows, each preceded by its line number or, in a JSON document, by its position from 1."""
 
 
 class OutOfMemory(UserError):
-    """A document that may be readable on another machine, or at another time."""
+    """Memory ran out while loading a JSON document. It may be readable on another machine, or at another time."""
 
 
-def open_json_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
-    """A function that gives the rows with their lines or, in a document, their numbers from 1.
+def open_json_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
+    """Open a JSON or JSON Lines table, and return a function that iterates over its numbered rows each time it is called.
 
-    A document is held in memory. Its rows are the objects in an array or in an object, at the top or one level down.
-    ``known`` says whether keys are those of a row. Raises :class:`UserError`.
+    A JSON document is held in memory. Its rows are the objects in an array or an object, at the top level or one level
+    down.
+
+    Args:
+        path: The file.
+        score_headings: Returns a non-zero score if the given keys are those of a row.
+
+    Raises:
+        UserError: If a document is invalid or too large, or its rows cannot be identified.
     """
-    with suppress(MemoryError):  # the message is made once the half-read document is freed
-        return _find_rows(path, known)
+    with suppress(MemoryError):  # Build the message outside this block, after the half-loaded document has been freed.
+        return _find_rows(path, score_headings)
     raise OutOfMemory(
         f"{path} has {path.stat().st_size >> 20:,} MiB, and memory ran out: a JSON document is loaded whole, and takes "
-        f"several times its size; free some memory, or {_JSON_LINES}, which is read line by line"
+        f"several times its size; free some memory, or {_JSON_LINES_ADVICE}, which is read line by line"
     )
 
 
-def _find_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
-    first, *more = islice(filter(None, map(str.strip, read_lines(path, split_long=True))), 2)
-    if more and _object(first.removesuffix(",")) is not None:
-        return partial(_lines, path)
+def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
+    """Tell JSON Lines from a JSON document, and return a function that iterates over the file's numbered rows."""
+    first_line, *further_lines = islice(filter(None, map(str.strip, read_lines(path, split_long=True))), 2)
+    if further_lines and _parse_object(first_line.removesuffix(",")) is not None:
+        return partial(_iter_json_lines, path)
     if path.stat().st_size >> 20 > MOST_DOCUMENT_MIB:
-        raise UserError(f"{path} has more than {MOST_DOCUMENT_MIB} MiB; {_JSON_LINES}")
+        raise UserError(f"{path} has more than {MOST_DOCUMENT_MIB} MiB; {_JSON_LINES_ADVICE}")
     try:
         document = json.loads(path.read_bytes())
     except json.JSONDecodeError as error:
         raise UserError(
-            f"{path}, line {error.lineno}: not valid JSON ({error.msg}); fix it, or {_JSON_LINES}"
+            f"{path}, line {error.lineno}: not valid JSON ({error.msg}); fix it, or {_JSON_LINES_ADVICE}"
         ) from None
     except (ValueError, RecursionError):
-        raise UserError(f"{path} is not valid JSON in UTF-8; {_JSON_LINES}") from None
-    rows = _members(document) if isinstance(document, list) else _rows_in(document, known, path)
+        raise UserError(f"{path} is not valid JSON in UTF-8; {_JSON_LINES_ADVICE}") from None
+    rows = (
+        _list_member_objects(document)
+        if isinstance(document, list)
+        else _find_rows_in_object(document, score_headings, path)
+    )
     if not rows:
-        raise UserError(f"{path} is not an array of objects only; {_JSON_LINES}")
+        raise UserError(f"{path} is not an array of objects only; {_JSON_LINES_ADVICE}")
     return partial(enumerate, rows, 1)
 
 
-def _rows_in(document: dict[str, Any], known: Callable[[Sequence[str]], int], path: Path) -> list[dict[str, Any]]:
+def _find_rows_in_object(
+    document: dict[str, Any], score_headings: Callable[[Sequence[str]], int], path: Path
+) -> list[dict[str, Any]]:
+    """Return the rows in a JSON document whose top level is an object.
+
+    The object may be a single row, hold the rows under one of its keys, have the rows as its values, or map videos to
+    captions.
+
+    Raises:
+        UserError: If several of its keys hold rows.
+    """
+
     def is_row(row: dict[str, Any]) -> bool:
-        return bool(known([*row, *(key for cell in row.values() if isinstance(cell, dict) for key in cell)]))
+        return bool(score_headings([*row, *(key for cell in row.values() if isinstance(cell, dict) for key in cell)]))
 
-    if known([key for key in document if plain(key) not in map(plain, VIDEO_LIST_HEADINGS)]):
+    if score_headings([key for key in document if plain(key) not in map(plain, VIDEO_LIST_HEADINGS)]):
         return [document]
-    found = {key: rows for key, value in document.items() if any(map(is_row, rows := _members(value)))}
-    if not found and known(list(document)):
-        return _members(document) or [document]
-    if not found and _OF_CAPTIONS.search(path.name) and all(isinstance(v, str | list) for v in document.values()):
+    tables = {key: rows for key, value in document.items() if any(map(is_row, rows := _list_member_objects(value)))}
+    if not tables and score_headings(list(document)):
+        return _list_member_objects(document) or [document]
+    if (
+        not tables
+        and _CAPTION_FILE_NAME.search(path.name)
+        and all(isinstance(value, str | list) for value in document.values())
+    ):
         return [{"video": name, "caption": cell} for name, cell in document.items()]
-    if len(found) > 1:
-        told = " and ".join(map(repr, islice(found, 3)))
-        raise UserError(f"{path} has tables under {told}; join them, or save each in a file of its own")
-    return next(iter(found.values()), None) or _members(document) or [document]
+    if len(tables) > 1:
+        key_list = " and ".join(map(repr, islice(tables, 3)))
+        raise UserError(f"{path} has tables under {key_list}; join them, or save each in a file of its own")
+    return next(iter(tables.values()), None) or _list_member_objects(document) or [document]
 
 
-def _members(value: object) -> list[dict[str, Any]]:
-    """The objects in an array or object that holds nothing else."""
+def _list_member_objects(value: object) -> list[dict[str, Any]]:
+    """Return the members of an array or an object if all of them are objects, and otherwise an empty list.
+
+    The members of an object get their key as a cell under :data:`KEY_HEADING`.
+    """
     if isinstance(value, list) and all(isinstance(row, dict) for row in value):
         return value
     if isinstance(value, dict) and all(isinstance(row, dict) for row in value.values()):
@@ -89,19 +127,21 @@ def _members(value: object) -> list[dict[str, Any]]:
     return []
 
 
-def _lines(path: Path) -> Iterator[tuple[int, dict[str, Any]]]:
+def _iter_json_lines(path: Path) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield ``(line number, row)`` for each non-blank line. Raise :class:`UserError` if one is not a JSON object."""
     for line, text in enumerate(read_lines(path), 1):
         if not text.strip():
             continue
-        row = _object(text)
+        row = _parse_object(text)
         if row is None or not is_text(text):
-            raise UserError(f"{path}, line {line}: not a JSON object in UTF-8; {_JSON_LINES}")
+            raise UserError(f"{path}, line {line}: not a JSON object in UTF-8; {_JSON_LINES_ADVICE}")
         yield line, row
 
 
-def _object(text: str) -> dict[str, Any] | None:
+def _parse_object(text: str) -> dict[str, Any] | None:
+    """Parse a text as a JSON object, or return None if it is not one."""
     try:
-        found = json.loads(text)
+        value = json.loads(text)
     except (ValueError, RecursionError):
         return None
-    return found if isinstance(found, dict) else None
+    return value if isinstance(value, dict) else None

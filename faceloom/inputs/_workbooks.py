@@ -1,4 +1,4 @@
-"""Reads the table in an Excel workbook, with its cells as text."""
+"""Read the table in an Excel workbook, converting its cells to text."""
 
 import re
 import warnings
@@ -15,61 +15,84 @@ from faceloom.errors import UserError
 ARCHIVE_HINT = (
     "If it is an archive of videos, give it in place of a folder, with a name that ends in .zip, .tar or .tgz"
 )
+"""Advice for error messages about a file that was read as a table, but may be an archive."""
 MOST_UNPACKED_MIB = 256
+"""The maximum uncompressed size of a workbook."""
 _HEADER_ROWS = 20
-_DAMAGED = (BadZipFile, zlib.error, OSError, EOFError, LookupError, ValueError, TypeError, SyntaxError)
+"""The header is searched for among this many non-empty rows at the top of each sheet."""
+_DAMAGED_FILE_ERRORS = (BadZipFile, zlib.error, OSError, EOFError, LookupError, ValueError, TypeError, SyntaxError)
 
 
-def iter_workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator[tuple[int, list[str]]]:
-    """The header and the rows below it, with their numbers. Without a header, the first row stands in for it.
+def iter_workbook_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Iterator[tuple[int, list[str]]]:
+    """Yield ``(row number, cells)`` for the header of a workbook's table and for the non-empty rows below it.
 
-    ``known`` rates a possible header: 0 for none, 1 for a doubtful one, and more for better ones. Raises
-    :class:`UserError` if the file is damaged or too large, or if several visible sheets have a header.
+    If no visible sheet has a header, the first non-empty row of the first one with content stands in for it.
+
+    Args:
+        path: The workbook.
+        score_headings: Rates a possible header: 0 for none, 1 for a doubtful one, and more for better ones.
+
+    Raises:
+        UserError: If the file is damaged or too large, or if it is unclear which of several visible sheets holds the
+            table.
     """
     from openpyxl import load_workbook
 
     try:
         with path.open("rb") as file:
-            unpacked = sum(member.file_size for member in ZipFile(file).infolist()) >> 20
-            if unpacked > MOST_UNPACKED_MIB:
+            unpacked_mib = sum(member.file_size for member in ZipFile(file).infolist()) >> 20
+            if unpacked_mib > MOST_UNPACKED_MIB:
                 raise UserError(
-                    f"{path} unpacks to {unpacked} MiB, and a workbook may have {MOST_UNPACKED_MIB}; save the sheet as "
+                    f"{path} unpacks to {unpacked_mib} MiB, and a workbook may have {MOST_UNPACKED_MIB}; save the sheet as "
                     "'CSV UTF-8'"
                 )
-            with warnings.catch_warnings(action="ignore"):  # about styles and extensions
-                values, formulas = (load_workbook(file, read_only=True, data_only=only) for only in (True, False))
+            with warnings.catch_warnings(action="ignore"):  # openpyxl warns about styles and extensions
+                value_book, formula_book = (
+                    load_workbook(file, read_only=True, data_only=data_only) for data_only in (True, False)
+                )
             headers = {
-                sheet.title: max(top, key=lambda row: known(row[1]))
-                for sheet in values.worksheets
+                sheet.title: max(top_rows, key=lambda row: score_headings(row[1]))
+                for sheet in value_book.worksheets
                 if sheet.sheet_state == "visible"
-                and (top := list(islice(_rows(sheet, formulas[sheet.title]), _HEADER_ROWS)))
+                and (top_rows := list(islice(_iter_sheet_rows(sheet, formula_book[sheet.title]), _HEADER_ROWS)))
             }
-            rated = {title: known(cells) for title, (_, cells) in headers.items()}
-            titles = [title for title in rated if rated[title] > 1] or [title for title in rated if rated[title]]
+            header_scores = {title: score_headings(cells) for title, (_, cells) in headers.items()}
+            titles = [title for title in header_scores if header_scores[title] > 1] or [
+                title for title in header_scores if header_scores[title]
+            ]
             if len(titles) > 1:
-                told = " and ".join(map(repr, titles))
-                raise UserError(f"{path} has tables in the sheets {told}; join them, or hide all but one")
+                title_list = " and ".join(map(repr, titles))
+                raise UserError(f"{path} has tables in the sheets {title_list}; join them, or hide all but one")
             for title in titles or list(headers)[:1]:
-                yield from (row for row in _rows(values[title], formulas[title]) if row[0] >= headers[title][0])
-    except _DAMAGED:
+                yield from (
+                    row
+                    for row in _iter_sheet_rows(value_book[title], formula_book[title])
+                    if row[0] >= headers[title][0]
+                )
+    except _DAMAGED_FILE_ERRORS:
         raise UserError(
             f"{path} is not a readable Excel workbook; save the sheet as .xlsx or 'CSV UTF-8'. {ARCHIVE_HINT}"
         ) from None
 
 
-def _rows(values: Any, formulas: Any) -> Iterator[tuple[int, list[str]]]:
-    for sheet in (values, formulas):
+def _iter_sheet_rows(value_sheet: Any, formula_sheet: Any) -> Iterator[tuple[int, list[str]]]:
+    """Yield ``(row number, cells as text)`` for each non-empty row, given one sheet loaded with values and with formulas."""
+    for sheet in (value_sheet, formula_sheet):
         sheet.reset_dimensions()  # some programs state too few rows
-    for number, (row, written) in enumerate(zip(values.iter_rows(), formulas.iter_rows(), strict=True), 1):
-        if any(cells := list(map(_text, row, written))):
-            yield number, cells
+    for row_number, (row, formula_row) in enumerate(
+        zip(value_sheet.iter_rows(), formula_sheet.iter_rows(), strict=True), 1
+    ):
+        if any(cells := list(map(_format_cell, row, formula_row))):
+            yield row_number, cells
 
 
-def _text(cell: Any, written: Any) -> str:
+def _format_cell(cell: Any, formula_cell: Any) -> str:
+    """Return a cell's value as text. ``formula_cell`` is the same cell in the workbook that was loaded with formulas."""
     value = cell.value
     if value is None:
-        # A formula that was never calculated must not pass for an empty cell. One that gave "" has the type "str".
-        return str(written.value) if written.data_type == "f" and cell.data_type == "n" else ""
+        # A formula that was never calculated must not be mistaken for an empty cell, so return its source. A formula
+        # whose result is "" has the type "str" instead of "n".
+        return str(formula_cell.value) if formula_cell.data_type == "f" and cell.data_type == "n" else ""
     if isinstance(value, datetime):
         return str(value).removesuffix(" 00:00:00")
     if isinstance(value, time):

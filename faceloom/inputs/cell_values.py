@@ -1,7 +1,7 @@
-"""Reads numbers, times and paths as people and spreadsheets write them.
+"""Parse numbers, times and paths in table cells, as people and spreadsheets write them.
 
-Each function raises ``ValueError`` for what could mean two things or nothing. Its message continues "'1,500' …" and says what
-to write instead.
+The parsers raise ``ValueError`` for a text that is ambiguous or meaningless. The message is the rest of a sentence that
+begins with the cell's text, as in "'1,500' can mean ...", and often says what to write instead.
 """
 
 import math
@@ -20,111 +20,136 @@ from faceloom.storage.location import is_remote, location
 
 _NUMBER = re.compile(r"[+-]?\d+(\.\d*)?(e[+-]?\d+)?|[+-]?\.\d+(e[+-]?\d+)?", re.IGNORECASE)
 _GROUPED = re.compile(r"[+-]?\d{1,3}([.,])\d{3}(?:\1\d{3})*(?!\1)([.,]\d+)?")
+"""Matches a number with dots or commas between groups of three digits. It captures the separator and the decimal part."""
 _SPACED = re.compile(r"[+-]?[1-9]\d{0,2}([\s'’])\d{3}(?:\1\d{3})*(?:[.,]\d+)?")
-_WHOLE = re.compile(r"\+?(\d+)([.,]0{0,2})?")
-_ROUNDED = re.compile(r"\+?(\d)(?:[.,](\d+))?e\+?(\d+)", re.IGNORECASE)
-_CLOCK = re.compile(r"(?:(\d+) days?,? )?(?:(\d+):)?(\d+):(\d\d?(?:[.,]\d+)?)")
-_WINDOWS = re.compile(r"[A-Za-z]:[\\/]|\\\\")
+"""Matches a number with spaces or apostrophes between groups of three digits, and captures the separator."""
+_WHOLE_NUMBER = re.compile(r"\+?(\d+)([.,]0{0,2})?")
+_SCIENTIFIC_NOTATION = re.compile(r"\+?(\d)(?:[.,](\d+))?e\+?(\d+)", re.IGNORECASE)
+_CLOCK_TIME = re.compile(r"(?:(\d+) days?,? )?(?:(\d+):)?(\d+):(\d\d?(?:[.,]\d+)?)")
+"""Matches a time such as ``1:30`` or ``2 days 0:01:30.5``, and captures its days, hours, minutes and seconds."""
+_WINDOWS_PATH = re.compile(r"[A-Za-z]:[\\/]|\\\\")
 
 
 def is_missing(value: object) -> bool:
-    """Whether a cell of a typed table has no value: null, or the "not a number" that pandas makes of it."""
+    """Return whether a cell of a typed table has no value: it is null, or the NaN that pandas writes instead."""
     return value is None or (isinstance(value, float | Decimal) and math.isnan(value))
 
 
 def ungroup(text: str) -> str:
-    """``1 200,5`` or ``1'200.5`` as ``1200.5``; any other text as it is."""
-    return text.replace(found[1], "").replace(",", ".") if (found := _SPACED.fullmatch(text)) else text
+    """Convert a number such as ``1 200,5`` or ``1'200.5`` to ``1200.5``. Any other text is returned unchanged."""
+    return text.replace(match[1], "").replace(",", ".") if (match := _SPACED.fullmatch(text)) else text
 
 
 def number(text: str, *, comma_is_decimal: bool) -> float:
-    """A finite number. ``comma_is_decimal`` says how to read ``1,500``, which else could be 1.5 or 1500."""
-    plain = ungroup(unicodedata.normalize("NFKC", text))
-    grouped = _GROUPED.fullmatch(plain)
-    if grouped and (grouped[2] or plain.count(grouped[1]) > 1):  # 1,234.5 and 1.234.567 leave no doubt
-        plain = plain.replace(grouped[1], "").replace(",", ".")
-    elif grouped and grouped[1] == "," and not comma_is_decimal and not plain.lstrip("+-").startswith("0"):
+    """Parse a finite number, which may have thousands separators or a decimal comma.
+
+    Args:
+        text: The cell's text.
+        comma_is_decimal: Read ``1,500`` as 1.5. Without this flag it is rejected, because it could also mean 1500.
+    """
+    normalised_text = ungroup(unicodedata.normalize("NFKC", text))
+    grouped_match = _GROUPED.fullmatch(normalised_text)
+    if grouped_match and (
+        grouped_match[2] or normalised_text.count(grouped_match[1]) > 1
+    ):  # 1,234.5 and 1.234.567 leave no doubt
+        normalised_text = normalised_text.replace(grouped_match[1], "").replace(",", ".")
+    elif (
+        grouped_match
+        and grouped_match[1] == ","
+        and not comma_is_decimal
+        and not normalised_text.lstrip("+-").startswith("0")
+    ):
         raise ValueError("can mean a fraction or thousands; write it with a decimal point and without commas")
-    elif plain.count(",") == 1:
-        plain = plain.replace(",", ".")
-    if not _NUMBER.fullmatch(plain) or abs(float(plain)) == float("inf"):
+    elif normalised_text.count(",") == 1:
+        normalised_text = normalised_text.replace(",", ".")
+    if not _NUMBER.fullmatch(normalised_text) or abs(float(normalised_text)) == float("inf"):
         raise ValueError("is not a number")
-    return float(plain)
+    return float(normalised_text)
 
 
 def whole(text: str) -> int:
-    """A whole number of 0 or more, also as pandas (``7.0``) and spreadsheets (``1.2E+01``) write it if no digit is lost."""
-    plain = ungroup(unicodedata.normalize("NFKC", text))
-    if found := _WHOLE.fullmatch(plain):
-        return int(found[1])
-    if found := _ROUNDED.fullmatch(plain):
-        digits = found[2] or ""
-        exponent = int(found[3])
+    """Parse a non-negative integer. The forms of pandas (``7.0``) and spreadsheets (``1.2E+01``) pass if no digit was
+    lost.
+    """
+    normalised_text = ungroup(unicodedata.normalize("NFKC", text))
+    if match := _WHOLE_NUMBER.fullmatch(normalised_text):
+        return int(match[1])
+    if match := _SCIENTIFIC_NOTATION.fullmatch(normalised_text):
+        digits = match[2] or ""
+        exponent = int(match[3])
         if exponent <= len(digits) and not digits[exponent:].strip("0"):
-            return int(found[1] + digits[:exponent])
+            return int(match[1] + digits[:exponent])
         raise ValueError("may have been rounded by a spreadsheet; write all its digits")
     raise ValueError("is not a whole number of 0 or more")
 
 
 def seconds(text: str, *, comma_is_decimal: bool) -> float:
-    """A time as seconds: ``90``, ``90.5``, ``1:30``, ``0:01:30.500``, also with ``s`` or as pandas writes a duration."""
-    if clock := _CLOCK.fullmatch(text):
-        days, hours, minutes, rest = (float((part or "0").replace(",", ".")) for part in clock.groups())
-        if rest >= 60 or (clock[2] and minutes >= 60):
+    """Parse a non-negative time, and return it in seconds.
+
+    The accepted forms include ``90``, ``90.5 s``, ``1:30``, ``0:01:30.500``, and durations as pandas writes them. With
+    ``comma_is_decimal``, ``1,500`` is read as 1.5 instead of being rejected as ambiguous.
+    """
+    if clock_match := _CLOCK_TIME.fullmatch(text):
+        days, hours, minutes, second_part = (float((part or "0").replace(",", ".")) for part in clock_match.groups())
+        if second_part >= 60 or (clock_match[2] and minutes >= 60):
             raise ValueError("has 60 or more seconds or minutes; write hh:mm:ss.fff")
-        return ((days * 24 + hours) * 60 + minutes) * 60 + rest
+        return ((days * 24 + hours) * 60 + minutes) * 60 + second_part
     if ":" in text:
         raise ValueError("is not a time; write seconds, mm:ss or hh:mm:ss.fff")
-    found = number(re.sub(r"\s*s(ec(onds?)?)?$", "", text), comma_is_decimal=comma_is_decimal)
-    if found < 0:
+    time_s = number(re.sub(r"\s*s(ec(onds?)?)?$", "", text), comma_is_decimal=comma_is_decimal)
+    if time_s < 0:
         raise ValueError("is before the beginning of the video")
-    return found
+    return time_s
 
 
 def truth(text: str) -> bool:
-    """``True``, ``false``, ``1`` or ``0``, also as the fraction that pandas makes of it."""
-    known = {"true": True, "1": True, "1.0": True, "false": False, "0": False, "0.0": False}
-    if text.lower() not in known:
+    """Parse a boolean: ``true`` or ``false`` in any letter case, ``1`` or ``0``, or pandas' ``1.0`` or ``0.0``."""
+    values_by_text = {"true": True, "1": True, "1.0": True, "false": False, "0": False, "0.0": False}
+    if text.lower() not in values_by_text:
         raise ValueError("is neither true nor false")
-    return known[text.lower()]
+    return values_by_text[text.lower()]
 
 
 def file_path(text: str, folder: Path) -> Path:
-    """The file that a cell names: relative to ``folder``, below the home folder (``~``), absolute, or behind a URL.
+    """Return the file that a cell names. The name may be relative to ``folder``, start with ``~``, be absolute, or be a
+    URL.
 
-    If there is no file of exactly that name, one is taken whose name differs only in what systems change: backslashes, the
-    Unicode form of accents, or the escapes of a ``file://`` URL.
+    If no local file has exactly that name, the spellings that other systems produce are tried: backslashes, another
+    Unicode form of accents, and the escapes of a ``file://`` URL. The returned file need not exist.
+
+    Raises:
+        ValueError: If the text is an absolute Windows path.
     """
-    if _WINDOWS.match(text):
+    if _WINDOWS_PATH.match(text):
         raise ValueError(
             "is a Windows path; write where the file is on this machine, for example relative to the table's folder"
         )
-    if inside := split_member_path(text):
-        return location(f"{file_path(inside[0], folder)}!/{inside[1]}")
-    where = location(text)
-    if is_remote(where):
-        return where
+    if archive_and_member := split_member_path(text):
+        return location(f"{file_path(archive_and_member[0], folder)}!/{archive_and_member[1]}")
+    path = location(text)
+    if is_remote(path):
+        return path
     if is_remote(folder):
-        return where if where.is_absolute() else folder / where.as_posix().replace("\\", "/")
-    exact = folder / where
-    if os.path.exists(exact):  # noqa: PTH110 - raises nothing on a closed folder
-        return exact
-    tried = str(where)
-    with suppress(RuntimeError):  # a name that begins with ~, and is not that of a user
-        where = where.expanduser()
-    written = str(where)
-    slashes = written.replace("\\", "/")
-    others = [slashes, unicodedata.normalize("NFC", slashes), unicodedata.normalize("NFD", slashes)]
+        return path if path.is_absolute() else folder / path.as_posix().replace("\\", "/")
+    exact_path = folder / path
+    if os.path.exists(exact_path):  # noqa: PTH110 - raises nothing on a closed folder
+        return exact_path
+    tried_spelling = str(path)
+    with suppress(RuntimeError):  # the name begins with ~, but is not that of a user
+        path = path.expanduser()
+    expanded_spelling = str(path)
+    with_slashes = expanded_spelling.replace("\\", "/")
+    spellings = [with_slashes, unicodedata.normalize("NFC", with_slashes), unicodedata.normalize("NFD", with_slashes)]
     if text.lower().startswith("file:"):
-        others.append(unquote(written))
-    for other in dict.fromkeys(others):
-        if other != tried and os.path.exists(folder / other):  # noqa: PTH110
-            return folder / other
-    return folder / slashes
+        spellings.append(unquote(expanded_spelling))
+    for spelling in dict.fromkeys(spellings):
+        if spelling != tried_spelling and os.path.exists(folder / spelling):  # noqa: PTH110
+            return folder / spelling
+    return folder / with_slashes
 
 
 def local_file(text: str, folder: Path) -> Path:
-    """As :func:`file_path`, for a file that must be on this machine."""
+    """Return the file that a cell names, resolved by :func:`file_path`. Raise ``ValueError`` if it is on remote storage."""
     path = file_path(text, folder)
     if is_remote(path):
         raise ValueError("is a URL; copy the file to this machine and name the copy")

@@ -1,4 +1,6 @@
-"""Reads delimited text as spreadsheets and editors save it, and finds out its encoding, header and separator."""
+"""Read delimited text (CSV and similar) as spreadsheets and editors save it, detecting its encoding, header and
+separator.
+"""
 
 import codecs
 import csv
@@ -11,12 +13,14 @@ from faceloom.storage.location import AnyPath, location
 
 SEPARATORS = (",", ";", "\t", "|")
 _HEADER_LINES = 20
-"""A header stands in one of the first lines that are not blank. Titles and details of an export may stand above it."""
-_LINE = 1 << 26
-"""The longest line and cell, in characters. A row of Panda-70M holds the captions of all clips of a video."""
-_MARKS = (
+"""The header is searched for among this many non-blank lines. A title or the details of an export may stand above it."""
+_MAX_LINE_CHARS = 1 << 26
+"""The length limit for lines and cells. It is large because a row of Panda-70M holds the captions of all clips of a
+video.
+"""
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),  # begins with the mark of UTF-16
+    (codecs.BOM_UTF32_LE, "utf-32"),  # must come before UTF-16, whose mark it begins with
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
@@ -24,29 +28,39 @@ _MARKS = (
 
 
 def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = False) -> Iterator[str]:
-    """The lines of a text in UTF-8, or in UTF-16 or UTF-32 if it begins as one. Other bytes become lone surrogates.
+    """Yield the lines of a text file in UTF-8, or in UTF-16 or UTF-32 if its first bytes indicate that.
 
-    ``path`` may be a pipe, and ``newline`` is that of :func:`open`. Raises ``OSError``, and :class:`UserError` if the text is
-    damaged or has a line too long for the memory. With ``split_long``, such a line comes in pieces.
+    Bytes that are not valid UTF-8 become lone surrogates, which :func:`is_text` detects.
+
+    Args:
+        path: The file, which may be a pipe.
+        newline: The argument of the same name of :func:`open`.
+        split_long: Yield a line that is too long for memory in pieces, instead of raising an error.
+
+    Raises:
+        OSError: If the file cannot be read.
+        UserError: If a line is too long, or if a text in UTF-16 or UTF-32 is damaged.
     """
     path = location(path)
     with path.open("rb") as file:
         text = io.TextIOWrapper(
             file, encoding=_detect_encoding(file.peek(4)), errors="surrogateescape", newline=newline
         )
-        number = 0
+        line_number = 0
         try:
-            while line := text.readline(_LINE):
-                number += 1
-                if len(line) == _LINE and not split_long:
-                    raise UserError(f"{path}, line {number}: the line has more than {_LINE >> 20} million characters")
+            while line := text.readline(_MAX_LINE_CHARS):
+                line_number += 1
+                if len(line) == _MAX_LINE_CHARS and not split_long:
+                    raise UserError(
+                        f"{path}, line {line_number}: the line has more than {_MAX_LINE_CHARS >> 20} million characters"
+                    )
                 yield line
-        except UnicodeDecodeError as error:  # only of UTF-16 and UTF-32
+        except UnicodeDecodeError as error:  # only UTF-16 and UTF-32 can raise this
             raise UserError(f"{path} is damaged or cut off ({error.reason}); save it again as UTF-8") from None
 
 
 def is_text(text: str) -> bool:
-    """Whether the text could be decoded. Other bytes are read as lone surrogates."""
+    """Return whether a text was decoded completely, so that it has no lone surrogates in place of invalid bytes."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -55,67 +69,83 @@ def is_text(text: str) -> bool:
 
 
 def _detect_encoding(head: bytes) -> str:
-    for mark, encoding in _MARKS:
+    """Return the Unicode encoding that the first bytes of a file indicate. The default is UTF-8."""
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if head.startswith(mark):
             return encoding
-    # Without a mark, a letter of ASCII and a zero byte are the beginning of UTF-16.
+    # Without a byte order mark, UTF-16 is recognised by an ASCII character next to a zero byte.
     if len(head) > 1 and (head[0] == 0) != (head[1] == 0):
         return "utf-16-be" if head[0] == 0 else "utf-16-le"
     return "utf-8"
 
 
 class Delimited:
-    """An open table. ``headings`` are the cells of its header, stripped, and ``separator`` is what stands between cells.
+    """An open delimited table, whose header is the best-scoring line among the first ones.
 
-    ``known`` returns how many columns of a possible header it knows, and 0 if one that it needs is missing. The best line
-    among the first ones is the header; if there is none, ``headings`` is empty, and ``first`` shows what is there instead.
-    With ``strict``, quotes must be as in a CSV file. Raises ``OSError``, and :class:`UserError` if the file is no text.
+    Args:
+        path: The file.
+        known: Scores a possible header by how many of its columns are known. It returns 0 if a required one is missing.
+        strict: Require the quotes in the rows to follow the CSV rules.
+
+    Attributes:
+        headings: The stripped cells of the header. The list is empty if no header was found.
+        separator: The character between cells.
+        first: The first non-blank line, which shows what the file has instead of a header.
+
+    Raises:
+        OSError: If the file cannot be read.
+        UserError: If it cannot be read as lines of text.
     """
 
     def __init__(self, path: AnyPath, known: Callable[[Sequence[str]], int], *, strict: bool = True) -> None:
-        csv.field_size_limit(max(csv.field_size_limit(), _LINE))
+        csv.field_size_limit(max(csv.field_size_limit(), _MAX_LINE_CHARS))
         self._strict = strict
         self._lines = read_lines(location(path), newline="")
         self.headings: list[str] = []
         self.separator = ","
         self.first = ""
-        best = 0
-        after = 0
-        seen = 0
-        waiting = list[str]()
+        best_score = 0
+        header_line_number = 0
+        num_nonblank_lines = 0
+        buffered_lines = list[str]()
         for line in self._lines:
-            waiting.append(line)
+            buffered_lines.append(line)
             if not line.strip():
                 continue
-            seen += 1
+            num_nonblank_lines += 1
             self.first = self.first or line.strip()
             # With the wrong separator, a header of several columns looks like one of fewer.
-            rows = {separator: _cells(line, separator) for separator in SEPARATORS}
-            separator = max(rows, key=lambda each: (known(rows[each]), len(rows[each])))
-            if known(rows[separator]) > best:
-                best = known(rows[separator])
-                after = len(waiting)
-                self.headings = rows[separator]
+            cells_by_separator = {separator: _split_line(line, separator) for separator in SEPARATORS}
+            separator = max(
+                cells_by_separator,
+                key=lambda candidate: (known(cells_by_separator[candidate]), len(cells_by_separator[candidate])),
+            )
+            if known(cells_by_separator[separator]) > best_score:
+                best_score = known(cells_by_separator[separator])
+                header_line_number = len(buffered_lines)
+                self.headings = cells_by_separator[separator]
                 self.separator = separator
-            if seen == _HEADER_LINES:
+            if num_nonblank_lines == _HEADER_LINES:
                 break
-        self._above = after
-        self._waiting = waiting[after:]
+        self._header_line_number = header_line_number
+        self._buffered_lines = buffered_lines[header_line_number:]
+        """The lines below the header that were read while searching for it."""
 
     def rows(self) -> Iterator[tuple[int, list[str] | None]]:
-        """The rows below the header, once: the number of the line on which each begins, and its stripped cells.
+        """Yield each row below the header as the number of its first line and its stripped cells. This can be done only
+        once.
 
-        Blank lines are skipped. None stands for a row whose quotes are wrong. Bytes that are not text are in the cells as
-        lone surrogates (:func:`is_text`).
+        Blank lines are skipped. The cells are None for a row with invalid quoting. Bytes that could not be decoded
+        appear as lone surrogates, which :func:`is_text` detects.
         """
         reader = csv.reader(
-            chain(self._waiting, self._lines),
+            chain(self._buffered_lines, self._lines),
             delimiter=self.separator,
             skipinitialspace=True,
             strict=self._strict,
         )
         while True:
-            line = self._above + reader.line_num + 1
+            line = self._header_line_number + reader.line_num + 1
             try:
                 cells = next(reader, None)
             except csv.Error:
@@ -127,8 +157,8 @@ class Delimited:
                 yield line, [cell.strip() for cell in cells]
 
 
-def _cells(line: str, separator: str) -> list[str]:
-    """The stripped cells of a line; none if its quotes are wrong."""
+def _split_line(line: str, separator: str) -> list[str]:
+    """Return the stripped cells of a line, or an empty list if its quoting is invalid."""
     try:
         return [
             cell.strip()

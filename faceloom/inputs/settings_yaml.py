@@ -1,6 +1,6 @@
-"""Reads settings written as YAML, and refuses what YAML reads otherwise than people mean it.
+"""Load settings from YAML, and reject what YAML would read differently from how people mean it.
 
-Of two equal keys, PyYAML takes the last. It reads ``0100`` as octal, and ``1:30`` as 90.
+If a key occurs twice, PyYAML silently takes the last one. It also reads ``0100`` as octal, and ``1:30`` as 90.
 """
 
 import codecs
@@ -12,19 +12,25 @@ import yaml
 from faceloom.errors import UserError
 from faceloom.inputs._spelled import RawSetting
 
-_MERGE = "tag:yaml.org,2002:merge"
+_MERGE_TAG = "tag:yaml.org,2002:merge"
 
 
 def load_yaml(text: str | bytes, name: str, *, _spelled: bool = False) -> Any:
-    """The value of a YAML document; None if it is empty. A file is given as bytes: UTF-8, or UTF-16 with its mark.
+    """Parse a YAML document and return its value, or None if it is empty.
 
-    Raises ``yaml.YAMLError`` if it is not valid, and :class:`UserError` for other encodings, for a key that is written twice
-    and for a number with two readings. The message begins with ``name`` and, for a file, the line.
+    Args:
+        text: The document. Pass the contents of a file as bytes, in UTF-8 or in UTF-16 with a byte order mark.
+        name: The name with which error messages begin. For a file, the line number follows.
+        _spelled: Return numbers, booleans and dates as :class:`RawSetting`, which also keeps their spelling.
+
+    Raises:
+        yaml.YAMLError: If the document is not valid YAML.
+        UserError: If it has another encoding, a duplicate key, or a number with two readings.
     """
     try:
         if isinstance(text, bytes) and not text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             text.decode()
-        return (_SpellingLoader if _spelled else _Loader)(text).get_single_data()
+        return (_SpellingLoader if _spelled else _StrictLoader)(text).get_single_data()
     except UnicodeDecodeError as error:
         line = error.object[: error.start].count(b"\n") + 1
         raise UserError(
@@ -36,27 +42,36 @@ def load_yaml(text: str | bytes, name: str, *, _spelled: bool = False) -> Any:
 
 
 class _UnclearError(Exception):
+    """Valid YAML that may not mean what its author intended. ``line`` is the line number of the node, from 1."""
+
     def __init__(self, node: yaml.Node, text: str) -> None:
         super().__init__(text)
         self.line = node.start_mark.line + 1
 
 
-class _Loader(yaml.SafeLoader):
+class _StrictLoader(yaml.SafeLoader):
+    """A safe YAML loader that rejects duplicate keys and ambiguous numbers."""
+
     def compose_mapping_node(self, anchor: Any) -> yaml.MappingNode:
-        """The mapping as it is written. Later, ``<<`` may add keys that it overrides."""
+        """Compose a mapping, and reject it if a key is written twice.
+
+        The check happens at this stage because ``<<`` may later merge in keys that the mapping legitimately overrides.
+        """
         mapping = super().compose_mapping_node(anchor)
-        lines: dict[str, int] = {}
+        line_by_key: dict[str, int] = {}
         for key, _ in mapping.value:
-            if not isinstance(key, yaml.ScalarNode) or key.tag == _MERGE:
+            if not isinstance(key, yaml.ScalarNode) or key.tag == _MERGE_TAG:
                 continue
-            if key.value in lines:
-                raise _UnclearError(key, f"{key.value!r} is already in line {lines[key.value]}; put both together")
-            lines[key.value] = key.start_mark.line + 1
+            if key.value in line_by_key:
+                raise _UnclearError(
+                    key, f"{key.value!r} is already in line {line_by_key[key.value]}; put both together"
+                )
+            line_by_key[key.value] = key.start_mark.line + 1
         return mapping
 
 
-def _number(loader: _Loader, node: yaml.ScalarNode) -> int | float:
-    """The number, if it is also what the digits mean to people, who count neither in eights nor in sixties."""
+def _construct_number(loader: _StrictLoader, node: yaml.ScalarNode) -> int | float:
+    """Construct an integer or a float, and reject it if YAML's octal or base-60 reading differs from how people read it."""
     is_whole = node.tag.endswith(":int")
     value = loader.construct_yaml_int(node) if is_whole else loader.construct_yaml_float(node)
     digits = node.value.replace("_", "").lstrip("+-")
@@ -68,10 +83,13 @@ def _number(loader: _Loader, node: yaml.ScalarNode) -> int | float:
 
 
 for _kind in ("int", "float"):
-    _Loader.add_constructor(f"tag:yaml.org,2002:{_kind}", _number)
+    _StrictLoader.add_constructor(f"tag:yaml.org,2002:{_kind}", _construct_number)
 
 
-class _SpellingLoader(_Loader):
+class _SpellingLoader(_StrictLoader):
+    """A strict loader that wraps numbers, booleans and dates in a :class:`RawSetting`, to keep their spelling."""
+
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        """Construct the value of a node, wrapped in a :class:`RawSetting` if it is a number, a boolean or a date."""
         value = super().construct_object(node, deep)
         return RawSetting(node.value, value) if isinstance(value, int | float | date) else value

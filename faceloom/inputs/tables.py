@@ -1,7 +1,8 @@
-"""Reads the tables that users give: CSV with any separator, Excel, JSON and Parquet, with columns found by their names.
+"""Read the tables that users pass to commands: CSV with any common separator, Excel, JSON and Parquet.
 
-A command says which columns it knows, and which other names people give them. A cell is read as meant, or a :class:`BadCell`
-names file, line and column. :mod:`faceloom.inputs.cell_values` reads numbers, times and paths.
+A command declares the columns that it knows, each with a *name* and the aliases that people use for it. These are
+matched against the table's *headings*. A cell that cannot be read as intended raises a :class:`BadCell`, which names
+the file, line and column. :mod:`faceloom.inputs.cell_values` parses numbers, times and paths.
 """
 
 import re
@@ -27,42 +28,57 @@ from faceloom.storage.storage_errors import scrubbed
 T = TypeVar("T")
 
 Columns = Mapping[str, Sequence[str]]
-"""The columns that a command knows: name → other names for it. Letter case, spaces, ``_``, ``-`` and dots do not matter."""
+"""Maps the name of each column that a command knows to its aliases. Letter case, spaces and punctuation are ignored."""
 
 MOST_MIB = 64
+"""The maximum file size of a table that is held in memory."""
 MOST_ROWS = 100_000
-"""Largest size and number of rows of a table that is held in memory."""
+"""The maximum number of rows of a table that is held in memory."""
 
-_ALIKE = 0.85
-"""From which similarity on a heading is taken for a misspelt one. 1 is equality. ``state`` and ``start`` have 0.8."""
-_INDEX = re.compile(r"|unnamed\d+|level\d+|indexlevel\d+")
-"""Headings of the row numbers that pandas saves, as :func:`plain` writes them."""
-_INVISIBLE = "\u200b\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069\ufeff"
-"""Characters that Windows and web pages copy together with a path."""
-_JSON = re.compile(r'\s*(\{\s*("|$)|\[\s*(\{|$))')
+_MIN_TYPO_SIMILARITY = 0.85
+"""The similarity from which a heading is taken for a misspelt name. Equal texts have 1, and ``state`` and ``start``
+have 0.8.
+"""
+_INDEX_HEADING = re.compile(r"|unnamed\d+|level\d+|indexlevel\d+")
+"""Matches the headings of the row numbers that pandas saves, after :func:`plain` has normalised them."""
+_INVISIBLE_CHARACTERS = "\u200b\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069\ufeff"
+"""Characters that Windows and web pages add when a path is copied."""
+_JSON_START = re.compile(r'\s*(\{\s*("|$)|\[\s*(\{|$))')
+"""Matches a first line that opens a JSON object or an array of objects."""
 
 
 class NoHeader(UserError):
-    """A table in which a column that is needed was not found."""
+    """A required column was not found in a table."""
 
 
 class BadCell(UserError):
-    """A cell that cannot be read as meant. ``where`` is its place and its text, ``reason`` says what is wrong with it."""
+    """A cell cannot be read as intended.
+
+    Attributes:
+        where: A short description of the cell: the file name, line, column and text.
+        reason: What is wrong with it.
+    """
 
     def __init__(self, table: AnyPath, line: int, column: str, text: str, reason: str) -> None:
         table = location(table)
         text = scrubbed(text.encode(errors="surrogatepass").decode(errors="replace"))[:80]
-        shown = "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
-        self.where = f"{table.name}:{line} {column}" + (f" '{shown}'" if text else "")
+        printable_text = "".join(
+            character if character.isprintable() else character.encode("unicode_escape").decode() for character in text
+        )
+        self.where = f"{table.name}:{line} {column}" + (f" '{printable_text}'" if text else "")
         self.reason = reason
-        super().__init__(f"{table}, line {line}, column {column}" + (f": '{shown}' {reason}" if text else f" {reason}"))
+        super().__init__(
+            f"{table}, line {line}, column {column}" + (f": '{printable_text}' {reason}" if text else f" {reason}")
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A row: its cells by the names of the command, and those of other columns by their headings.
+    """One row of a :class:`Table`.
 
-    ``line`` is the line on which the row begins or, in a Parquet file or a JSON document, its number from 1.
+    Attributes:
+        line: The line on which the row begins or, in a Parquet file or a JSON document, its position from 1.
+        cells: The values, keyed by the command's name for a known column, and by the heading for any other.
     """
 
     table: "Table"
@@ -70,13 +86,17 @@ class Row:
     cells: Mapping[str, Any]
 
     def text(self, column: str) -> str:
-        """The cell as one line of text; "" if it has no value, or if there is no such column."""
+        """Return a cell as one stripped line of text, or "" if it has no value or there is no such column.
+
+        Raises:
+            BadCell: If the cell holds a list, an object, bytes, a spreadsheet error or a control character.
+        """
         cell = self.cells.get(column)
         if is_missing(cell):
             return ""
         if isinstance(cell, list | dict | bytes):
             raise self.bad(column, "is not a text")
-        text = str(cell).strip().strip(_INVISIBLE).strip()
+        text = str(cell).strip().strip(_INVISIBLE_CHARACTERS).strip()
         if text in MISSING_VALUE_TEXTS:
             return ""
         if SPREADSHEET_ERROR.fullmatch(text):
@@ -86,7 +106,12 @@ class Row:
         return text
 
     def read(self, column: str, parse: Callable[[str], T]) -> T | None:
-        """What ``parse`` makes of the cell; None if the cell has no value. Its ``ValueError`` says what is wrong."""
+        """Return the result of ``parse`` for a cell's text, or None if the cell has no value.
+
+        Raises:
+            BadCell: If the cell is not text, or if parsing raises a ``ValueError`` or a :class:`UserError`, whose
+                message becomes the reason.
+        """
         text = self.text(column)
         try:
             return parse(text) if text else None
@@ -94,20 +119,31 @@ class Row:
             raise self.bad(column, str(error)) from None
 
     def bad(self, column: str, reason: str) -> BadCell:
-        """The error that ``column`` of this row cannot be read."""
+        """Create the error which says that this row's cell in ``column`` cannot be read, and why."""
         cell = self.cells.get(column)
         heading = self.table.taken.get(column, column)
         return BadCell(self.table.path, self.line, heading, "" if cell is None else str(cell), reason)
 
 
 class Table:
-    """An open table. Its rows can be iterated over once; those without any value are skipped.
+    """An open table, whose format is detected from its content.
 
-    ``needed`` are the columns that it must have. ``option`` is what the table was given with, such as ``--batch``. With
-    ``held``, a table is refused that is too large to be held in memory. With ``full``, every row must have all cells, because
-    one that lacks some may have a comma too many in a path. Raises :class:`UserError` if the file cannot be read, if a column
-    is missing or can be either of two, or if a heading seems misspelt. With ``by_heading``, ``columns`` only serve to find
-    the header, and the caller decides what each column is.
+    Its rows can be iterated over once. In text files and workbooks, rows without any value are skipped.
+
+    Args:
+        path: The file.
+        columns: The columns that the command knows, with their aliases.
+        needed: The names of the required columns.
+        option: The option with which the table was passed, such as ``--batch``, for error messages.
+        held: Load all rows into memory at once, and reject a table that is too large for that.
+        full: In delimited text, require every row to have all cells. If rows could omit cells, an extra comma in a path
+            might go unnoticed.
+        by_heading: Use the known columns only to find the header. Cells stay keyed by their headings, and the caller
+            decides what each column means.
+
+    Raises:
+        UserError: If the file cannot be read, a required column is missing, two headings could be the same column, or a
+            heading seems misspelt.
     """
 
     def __init__(
@@ -124,17 +160,18 @@ class Table:
         path = location(path)
         self.path = path
         self.comma_is_decimal = False
-        """Whether cells are separated by semicolons, as spreadsheets do where the comma is the decimal sign."""
+        """Whether cells are separated by semicolons, as spreadsheets do in locales with a decimal comma."""
         self.taken: dict[str, str] = {}
-        """Name of a column → its heading."""
+        """Maps the name of each known column that was found to its heading in the table."""
         self.others: tuple[str, ...] = ()
-        """The headings of all other columns but those of row numbers."""
-        self._names = {name: {plain(name), *map(plain, also)} for name, also in columns.items()}
+        """The headings of all other columns, except those that hold row numbers."""
+        self._names = {name: {plain(name), *map(plain, aliases)} for name, aliases in columns.items()}
         self._needed = needed
         self._held = held
         self._full = full
         self._by_heading = by_heading
-        self._objects: Callable[[], NumberedRows] | None = None
+        self._json_rows: Callable[[], NumberedRows] | None = None
+        """For a JSON table, the function that iterates over its rows. It is kept so that a document is loaded only once."""
         try:
             if path.is_file():
                 self._check_size()
@@ -151,10 +188,11 @@ class Table:
         return (Row(self, line, cells) for line, cells in self._rows)
 
     def rewind(self) -> None:
-        """Go back to the first row of a file."""
+        """Restart the iteration at the first row. This does not work for a pipe."""
         self._rows = self._open()
 
     def _check_size(self) -> None:
+        """Raise :class:`UserError` if the table is to be held in memory, and its file is too large for that."""
         mib = self.path.stat().st_size / 2**20
         if self._held and mib > MOST_MIB:
             raise UserError(
@@ -162,43 +200,55 @@ class Table:
             )
 
     def _open(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        if self.path.is_file():  # a pipe can be read only once, and is taken for text
+        """Detect the file's format, read its header, and return an iterator over ``(line, cells)`` for its rows."""
+        if self.path.is_file():  # A pipe can be read only once, so it is assumed to hold delimited text.
             with self.path.open("rb") as file:
                 head = file.read(4)
             if head == b"PAR1":
-                return self._parquet()
+                return self._open_parquet()
             if head == b"PK\3\4":
-                return self._workbook()
+                return self._open_workbook()
             if head == b"\xd0\xcf\x11\xe0":
                 raise UserError(f"{self.path} is an old or encrypted workbook; save it as .xlsx without a password")
-            if _JSON.match(next(filter(str.strip, read_lines(self.path, split_long=True)), "")):
-                return self._json()
+            if _JSON_START.match(next(filter(str.strip, read_lines(self.path, split_long=True)), "")):
+                return self._open_json()
         return self._text()
 
     def _text(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        table = Delimited(self.path, self._known)
+        """Open the file as delimited text, and return its numbered rows.
+
+        With ``by_heading``, a list of videos or captions without a header is paired with its partner file instead.
+        """
+        table = Delimited(self.path, self._score_headings)
         if not table.headings and self._by_heading and (partner := find_paired_file(self.path)):
-            self._recognise(["video", "prompt"])
+            self._match_headings(["video", "prompt"])
             return iter(pair_lines(self.path, partner))
         if not table.headings:
-            self._refuse_header(table.first)
-        names = self._recognise(table.headings)
+            self._raise_no_header(table.first)
+        names = self._match_headings(table.headings)
         self.comma_is_decimal = table.separator == ";"
-        return self._cells(table, names)
+        return self._iter_delimited_rows(table, names)
 
-    def _cells(self, table: Delimited, names: list[str]) -> Iterator[tuple[int, dict[str, Any]]]:
-        last = max(i for i, heading in enumerate(table.headings, 1) if heading)
+    def _iter_delimited_rows(self, table: Delimited, names: list[str]) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Yield ``(line, cells)`` for each non-empty row, after checking its quoting, its number of cells and its
+        encoding.
+
+        Args:
+            table: The open text file.
+            names: The key for the cells of each column, or "" to drop the column.
+        """
+        width = max(i for i, heading in enumerate(table.headings, 1) if heading)
         for line, cells in table.rows():
             if cells is None:
                 raise UserError(
                     f"{self.path}, line {line}: a quote is not closed, or text follows a closing quote; in a value "
                     "with quotes around it, write each quote twice"
                 )
-            too_few = self._full and len(cells) < last and any(cells)
-            if too_few or any(cells[last:]):
+            has_too_few_cells = self._full and len(cells) < width and any(cells)
+            if has_too_few_cells or any(cells[width:]):
                 raise UserError(
-                    f"{self.path}, line {line}: the row has {len(cells)} cells, and the header has {last}; put quotes around "
-                    f"values that contain {table.separator!r}"
+                    f"{self.path}, line {line}: the row has {len(cells)} cells, and the header has {width}; put quotes "
+                    f"around values that contain {table.separator!r}"
                 )
             for heading, cell in zip(table.headings, cells, strict=False):
                 if not is_text(cell):
@@ -207,30 +257,35 @@ class Table:
             if any(cells):
                 yield line, {name: cell for name, cell in zip(names, cells, strict=False) if name}
 
-    def _workbook(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        rows = iter_workbook_rows(self.path, self._known)
+    def _open_workbook(self) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Open the file as an Excel workbook, and return its numbered rows."""
+        rows = iter_workbook_rows(self.path, self._score_headings)
         _, headings = next(rows, (0, list[str]()))
-        if not self._known(headings):
-            self._refuse_header(", ".join(headings))
-        names = self._recognise(headings)
-        last = max(i for i, heading in enumerate(headings, 1) if heading)
+        if not self._score_headings(headings):
+            self._raise_no_header(", ".join(headings))
+        names = self._match_headings(headings)
+        num_columns = max(i for i, heading in enumerate(headings, 1) if heading)
 
-        def named(line: int, cells: list[str]) -> dict[str, Any]:
-            if any(cells[last:]):
+        def name_cells(line: int, cells: list[str]) -> dict[str, Any]:
+            if any(cells[num_columns:]):
                 raise UserError(f"{self.path}, line {line}: a cell has no heading; give its column one")
             return {name: cell for name, cell in zip(names, cells, strict=False) if name}
 
-        return ((line, named(line, cells)) for line, cells in rows)
+        return ((line, name_cells(line, cells)) for line, cells in rows)
 
-    def _json(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        objects = self._objects = self._objects or open_json_rows(self.path, self._known)
-        headings = list(dict.fromkeys(heading for _, row in objects() for heading in row))
-        if not self._by_heading and not self._known(headings):
-            self._refuse_header(", ".join(headings))
-        names = dict(zip(headings, self._recognise(headings), strict=True))
-        return ((line, {names[heading]: cell for heading, cell in row.items()}) for line, row in objects())
+    def _open_json(self) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Open the file as JSON or JSON Lines, and return its numbered rows. The headings are the keys of all rows
+        together.
+        """
+        iter_rows = self._json_rows = self._json_rows or open_json_rows(self.path, self._score_headings)
+        headings = list(dict.fromkeys(heading for _, row in iter_rows() for heading in row))
+        if not self._by_heading and not self._score_headings(headings):
+            self._raise_no_header(", ".join(headings))
+        names = dict(zip(headings, self._match_headings(headings), strict=True))
+        return ((line, {names[heading]: cell for heading, cell in row.items()}) for line, row in iter_rows())
 
-    def _parquet(self) -> Iterator[tuple[int, dict[str, Any]]]:
+    def _open_parquet(self) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Open the file as Parquet, and return its numbered rows."""
         import pyarrow as pa
         import pyarrow.parquet as pq
 
@@ -238,11 +293,11 @@ class Table:
             headings = pq.read_schema(self.path).names
         except pa.ArrowException as error:
             raise UserError(f"{self.path} is not a readable Parquet file: {error}; save it again") from None
-        if not self._by_heading and not self._known(headings):
-            self._refuse_header(", ".join(headings))
-        names = self._recognise(headings)
+        if not self._by_heading and not self._score_headings(headings):
+            self._raise_no_header(", ".join(headings))
+        names = self._match_headings(headings)
 
-        def rows() -> Iterator[tuple[int, dict[str, Any]]]:
+        def iter_rows() -> Iterator[tuple[int, dict[str, Any]]]:
             line = 0
             with pq.ParquetFile(self.path) as file:
                 for batch in file.iter_batches(4096):
@@ -250,58 +305,78 @@ class Table:
                         line += 1
                         yield line, {name: cell for name, cell in zip(names, cells, strict=True) if name}
 
-        return rows()
+        return iter_rows()
 
-    def _known(self, headings: Sequence[str]) -> int:
-        """How many known columns ``headings`` have, in halves; 0 if one that is needed is missing."""
-        given = {plain(heading) for heading in headings}
-        found = {name for name, also in self._names.items() if given & also}
-        if not found.issuperset(self._needed):
+    def _score_headings(self, headings: Sequence[str]) -> int:
+        """Score a possible header: 2 for each known column that it has, or 0 in total if a required column is missing.
+
+        A column that is only matched by a heading such as ``videos`` scores 1.
+        """
+        plain_headings = {plain(heading) for heading in headings}
+        found_names = {name for name, aliases in self._names.items() if plain_headings & aliases}
+        if not found_names.issuperset(self._needed):
             return 0
-        surer = given.difference(map(plain, VIDEO_LIST_HEADINGS))  # "Videos" may be a title, or a line of a summary
-        return len(found) + sum(not also.isdisjoint(surer) for also in self._names.values())
+        # A word such as "Videos" may also be a title, or a line of a summary, so it is weaker evidence of a header.
+        reliable_headings = plain_headings.difference(map(plain, VIDEO_LIST_HEADINGS))
+        return len(found_names) + sum(not aliases.isdisjoint(reliable_headings) for aliases in self._names.values())
 
-    def _recognise(self, headings: Sequence[str]) -> list[str]:
-        """The name for the cells of each column: the command's, or the heading; "" for row numbers."""
-        given = [plain(heading) for heading in headings]
+    def _match_headings(self, headings: Sequence[str]) -> list[str]:
+        """Match the headings to the known columns, and set :attr:`taken` and :attr:`others`.
+
+        Returns:
+            The key for the cells of each column: the command's name for a known column, "" for row numbers, and
+            otherwise the heading.
+
+        Raises:
+            UserError: If several headings match one column, or if a heading looks like the misspelt name of a missing
+                column.
+        """
+        plain_headings = [plain(heading) for heading in headings]
         names = list(headings)
-        known = {} if self._by_heading else self._names
-        for name, also in known.items():
-            found = [i for i, heading in enumerate(given) if heading == plain(name)]
-            found = found or [i for i, heading in enumerate(given) if heading in also]
-            if len(found) > 1:
-                told = " and ".join(f"{headings[i]!r}" for i in found)
-                raise UserError(f"{self.path}: the columns {told} could both be {name}; rename all but one of them")
-            for i in found:
+        known_columns = {} if self._by_heading else self._names
+        for name, aliases in known_columns.items():
+            positions = [i for i, heading in enumerate(plain_headings) if heading == plain(name)]
+            positions = positions or [i for i, heading in enumerate(plain_headings) if heading in aliases]
+            if len(positions) > 1:
+                heading_list = " and ".join(f"{headings[i]!r}" for i in positions)
+                raise UserError(
+                    f"{self.path}: the columns {heading_list} could both be {name}; rename all but one of them"
+                )
+            for i in positions:
                 names[i] = name
                 self.taken[name] = headings[i]
-        unknown = [i for i, name in enumerate(names) if self.taken.get(name) != headings[i]]
-        for i in unknown:
-            if _INDEX.fullmatch(given[i]):
+        unknown_positions = [i for i, name in enumerate(names) if self.taken.get(name) != headings[i]]
+        for i in unknown_positions:
+            if _INDEX_HEADING.fullmatch(plain_headings[i]):
                 names[i] = ""
-        self.others = tuple(headings[i] for i in unknown if names[i])
-        absent = {name: sorted(also) for name, also in known.items() if name not in self.taken}
+        self.others = tuple(headings[i] for i in unknown_positions if names[i])
+        absent_columns = {name: sorted(aliases) for name, aliases in known_columns.items() if name not in self.taken}
         for heading in self.others:
-            if meant := looks_like(heading, absent):
+            if match := looks_like(heading, absent_columns):
                 raise UserError(
-                    f"{self.path}: the column {heading!r} is not known, but looks like {meant!r}; rename it to that, or to "
+                    f"{self.path}: the column {heading!r} is not known, but looks like {match!r}; rename it to that, or to "
                     "another name if it is something else"
                 )
         return names
 
-    def _refuse_header(self, found: str) -> None:
-        if not is_text(found) or "\0" in found:
+    def _raise_no_header(self, start: str) -> None:
+        """Raise :class:`NoHeader`, quoting how the table begins, or a plain :class:`UserError` if that is not text."""
+        if not is_text(start) or "\0" in start:
             raise UserError(f"{self.path} is not a text in UTF-8; save the table as 'CSV UTF-8'. {ARCHIVE_HINT}")
-        needed = ", ".join(self._needed)
-        optional = ", ".join([name for name in self._names if name not in self._needed][:4])
+        required = ", ".join(self._needed)
+        optional_names = ", ".join([name for name in self._names if name not in self._needed][:4])
         raise NoHeader(
-            f"{self.path} has no header with {needed} (it begins with {found[:120]!r}); name the columns in its first line: "
-            f"{needed}{optional and f', and if you want {optional}'}"
+            f"{self.path} has no header with {required} (it begins with {start[:120]!r}); name the columns in its first "
+            f"line: {required}{optional_names and f', and if you want {optional_names}'}"
         )
 
 
 def _download_if_remote(table: Path) -> Path:
-    """A local ``table``, or a copy of a remote one under the same name, which lasts as long as the command."""
+    """Return a local table unchanged, or download a remote one to a temporary file with the same name.
+
+    The copy lasts as long as the command. If the table is a list of videos or captions, its partner file is downloaded
+    too.
+    """
     if not is_remote(table):
         return table
     from faceloom.storage.transfers import current, download
@@ -314,8 +389,10 @@ def _download_if_remote(table: Path) -> Path:
 
 
 def looks_like(heading: str, columns: Columns) -> str | None:
-    """The column of which ``heading`` seems to be a misspelt name."""
-    names = {plain(each): name for name, also in columns.items() for each in (name, *also)}
+    """Return the column whose name or alias the heading seems to misspell, or None if there is none."""
+    names = {plain(spelling): name for name, aliases in columns.items() for spelling in (name, *aliases)}
     letters = plain(heading)
-    alike = [each for each in names if sorted(each) == sorted(letters)] or get_close_matches(letters, names, 1, _ALIKE)
-    return names[alike[0]] if alike else None
+    similar_spellings = [spelling for spelling in names if sorted(spelling) == sorted(letters)] or get_close_matches(
+        letters, names, 1, _MIN_TYPO_SIMILARITY
+    )
+    return names[similar_spellings[0]] if similar_spellings else None
