@@ -68,26 +68,29 @@ class Measure(Section):
     """
 
     name: ClassVar[str] = ""
-    """By default the name of the class, in snake case."""
+    """The measure's name in settings and reports. By default it is the name of the class, in snake case."""
     revision: ClassVar[int | str] = 1
-    """Raise it when results change although class and weights do not, for example with a new version of a library."""
+    """The version of the measure's results. Raise it when they change although the class and the weights do not, for
+    example with a new version of a library.
+    """
     statistics: ClassVar[Mapping[str, tuple[str, str]]] = {}
     """The unit and the meaning of each statistic, by its name. The unit ``share`` is shown in percent."""
     text_columns: ClassVar[Mapping[str, str]] = {}
     """The meaning of each result that is text, by its name."""
     limits: ClassVar[Sequence[Limit]] = ()
+    """The thresholds on the measure's statistics. Each becomes a rule that can reject a window."""
     models: ClassVar[Sequence[str]] = ()
     """Names from ``faceloom models list``. Each node fetches these files before :meth:`load`."""
     memory_gib: ClassVar[float] = 0.0
     """Memory that the measure adds to a worker. Pools and their memory limits allow for it."""
     window_s: ClassVar[float] = 0.0
-    """Seconds that a window may take, if that is more than one or two. Deadlines allow for it."""
+    """The number of seconds that one window may take, if that is more than one or two. Timeouts allow for it."""
     uses_gpu: ClassVar[bool] = False
-    """Whether a GPU makes it faster. With ``run.measure.gpus``, it then runs in a pool of its own."""
+    """Whether a GPU makes the measure faster. With ``run.measure.gpus``, it then runs in a worker pool of its own."""
     _effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
-    """Settings of Faceloom's own measures: what each does, and the statistics that a change of it makes stale."""
+    """For each setting of a built-in measure, what the setting does and which statistics a change of it makes stale."""
     _gives_vector: ClassVar[bool] = False
-    """Whether its only result is a packed vector. Only a finished dataset can store that."""
+    """Whether the measure's only result is a packed vector. Only a finished dataset can store that."""
 
     def fetch(self) -> None:
         """Download the files that this machine lacks.
