@@ -1,4 +1,9 @@
-"""Loads the networks of a checkpoint."""
+"""Load the models that make up an animation checkpoint.
+
+These are the transformer, the projector of face tokens (the embedding of the portrait's face), the guider that encodes
+landmark drawings, the VAE and the SigLIP image encoder. An *adapter* is a set of LoRA weights that is merged into the
+model.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -21,48 +26,60 @@ from faceloom.training.run_folder import BASE, EXPORT_RECORD
 
 
 def choose_dtype(device: torch.device) -> torch.dtype:
-    """Float32 for the CPU. For a GPU, a type of 16 bits for which it has fused attention."""
+    """Return float32 for the CPU, and for a GPU the 16-bit type for which it has fused attention kernels."""
     if device.type != "cuda":
         return torch.float32
     return torch.float16 if is_old_gpu(device) else torch.bfloat16
 
 
 def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
-    """Load transformer, face projector and guider in evaluation mode. Raises :class:`UserError` if they do not match.
+    """Load the transformer, the face projector and the guider as one frozen model in evaluation mode.
 
-    An adapter is merged in float32, as ``faceloom export`` does it, and is refused if it was trained on other weights.
+    If there is an adapter, it is merged in float32, as ``faceloom export`` does it.
+
+    Args:
+        found: The checkpoint to load.
+
+    Raises:
+        UserError: If the parts do not match, or if the adapter was trained on other weights.
     """
-    model = _load_base(found) if found.adapter is None else _load_adapted(found, found.adapter)
+    model = _load_base_model(found) if found.adapter is None else _load_model_with_adapter(found, found.adapter)
     return model.to(dtype).eval().requires_grad_(False)
 
 
-def _load_adapted(found: Found, adapter: Path) -> PortraitModel:
+def _load_model_with_adapter(checkpoint: Found, adapter: Path) -> PortraitModel:
+    """Load the checkpoint's model and merge an adapter into it, after checking that the adapter was trained on it."""
     record = read_json(adapter / EXPORT_RECORD)
-    weights = read_adapter(adapter)
+    adapter_weights = read_adapter(adapter)
     config = TrainConfig.model_validate(record["config"])
-    check_base_model(found.folder, record[BASE], config.model.init, adapter)
-    model = _load_base(found)
-    merge_adapter(model, config.lora, weights, str(adapter))
+    check_base_model(checkpoint.folder, record[BASE], config.model.init, adapter)
+    model = _load_base_model(checkpoint)
+    merge_adapter(model, config.lora, adapter_weights, str(adapter))
     return model
 
 
-def _load_base(found: Found) -> PortraitModel:
-    config = read_json(found.folder / "transformer" / CONFIG)
-    grid = (config.get("sample_height", 60), config.get("sample_width", 90))
-    scratch = ScratchConfig(preview=found.trained_on.is_preview)
-    init = ModelConfig(init=str(found.folder), guider=str(found.guider), scratch=scratch)
+def _load_base_model(checkpoint: Found) -> PortraitModel:
+    """Load the checkpoint's transformer, face projector and guider, without any adapter."""
+    transformer_config = read_json(checkpoint.folder / "transformer" / CONFIG)
+    latent_grid = (transformer_config.get("sample_height", 60), transformer_config.get("sample_width", 90))
+    scratch_config = ScratchConfig(preview=checkpoint.trained_on.is_preview)
+    model_config = ModelConfig(init=str(checkpoint.folder), guider=str(checkpoint.guider), scratch=scratch_config)
     try:
         return build_model(
-            init, CodecConfig(codec=found.trained_on.codec, vae_model=str(found.folder)), grid, guider=True
+            model_config,
+            CodecConfig(codec=checkpoint.trained_on.codec, vae_model=str(checkpoint.folder)),
+            latent_grid,
+            guider=True,
         )
     except UserError as error:
-        raise UserError(f"{found.folder} cannot be loaded: {reason(error)}; {REMEDY}") from None
+        raise UserError(f"{checkpoint.folder} cannot be loaded: {reason(error)}; {REMEDY}") from None
 
 
 def load_picture_vae(found: Found, dtype: torch.dtype) -> Any:
-    """Load the ``AutoencoderKLCogVideoX`` in evaluation mode. Raises :class:`UserError` if that fails.
+    """Load the checkpoint's ``AutoencoderKLCogVideoX`` in evaluation mode, or return None if its codec needs no VAE.
 
-    Returns ``None`` if the codec needs no VAE.
+    Raises:
+        UserError: If the VAE cannot be loaded.
     """
     if found.vae is None:
         return None
@@ -70,28 +87,31 @@ def load_picture_vae(found: Found, dtype: torch.dtype) -> Any:
         vae = load_vae(str(found.vae), "bf16" if dtype is torch.bfloat16 else "fp32")
     except UserError as error:
         raise UserError(f"{found.vae} cannot be loaded: {reason(error)}; {REMEDY}") from None
-    # diffusers' own method warns about every cast.
+    # Call PyTorch's `to` directly, because the override in diffusers warns about every cast.
     return torch.nn.Module.to(vae, dtype).requires_grad_(False)
 
 
 def load_image_encoder(found: Found) -> Any:
-    """Load SigLIP's vision tower in float32, as in curation. Raises :class:`UserError` if that fails.
+    """Load SigLIP's vision encoder, or return None if the checkpoint's face tokens do not come from SigLIP.
 
-    Returns ``None`` if the face tokens need no network.
+    It is loaded in float32, as it is when a dataset is built.
+
+    Raises:
+        UserError: If the encoder cannot be loaded, or if its tokens have the wrong shape.
     """
     if found.siglip is None:
         return None
     try:
-        tower = load_siglip(found.siglip)
+        encoder = load_siglip(found.siglip)
     except UserError as error:
         raise UserError(
             f"the face encoder cannot be loaded: {reason(error)}; get it with: hf download {SIGLIP} --local-dir "
             f"{found.folder / SIGLIP.rpartition('/')[2]}\nor set load.siglip_model to its folder"
         ) from None
-    shape = ((tower.config.image_size // tower.config.patch_size) ** 2, tower.config.hidden_size)
-    if shape != (FACE_TOKENS, FACE_DIM):
+    token_shape = ((encoder.config.image_size // encoder.config.patch_size) ** 2, encoder.config.hidden_size)
+    if token_shape != (FACE_TOKENS, FACE_DIM):
         raise UserError(
-            f"{found.siglip} makes {shape[0]} face tokens of {shape[1]} values, but the model needs {FACE_TOKENS} of "
-            f"{FACE_DIM}; use {SIGLIP}"
+            f"{found.siglip} makes {token_shape[0]} face tokens of {token_shape[1]} values, but the model needs "
+            f"{FACE_TOKENS} of {FACE_DIM}; use {SIGLIP}"
         )
-    return tower.requires_grad_(False)
+    return encoder.requires_grad_(False)

@@ -1,4 +1,11 @@
-"""Animates one pair: a portrait and a driving video."""
+"""Animate one portrait with one driving video. The two together are called a *pair*.
+
+:func:`prepare` reads both files, transfers the motion of the driving face to the portrait's landmarks, and needs no
+loaded model. :func:`animate` then runs the model on drawings of these landmarks, and writes the video.
+
+The *canvas* is the portrait as the model sees it, 720 px wide and 480 px high. *Stitching* blends the model's frames
+back into the full portrait image. The *release* is SkyReels-A1's published weights and inference code.
+"""
 
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -26,38 +33,40 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 Report = Callable[[str, int, int], None]
-"""Called with progress: the name of the task, how much of it is done, and how much there is."""
+"""A progress callback. It receives the name of the task, the number of finished units and the total number of units."""
 
 FINDING = "finding the face"
+"""The task name that is reported while the face is tracked through the driving video."""
 ANIMATING = "animating"
+"""The task name that is reported during denoising."""
 
 
 class InputFormat(Protocol):
-    """How a model's input must be prepared. This is known before the model is loaded."""
+    """The properties of a model that determine how its input is prepared. They are known before the model is loaded."""
 
     @property
     def style(self) -> str:
-        """Drawing style of the driving landmarks."""
+        """The style in which the driving landmarks are drawn."""
         ...
 
     @property
     def fps(self) -> int:
-        """Frames per second that it was trained at."""
+        """The frame rate at which the model was trained."""
         ...
 
     @property
     def inertia(self) -> float:
-        """How much the head's rotation must be smoothed."""
+        """The smoothing of the head's rotation: the fraction that each frame takes from the previous one."""
         ...
 
     @property
     def robust_pupils(self) -> bool:
-        """Whether SMIRK's pupils must be placed as in SkyReels-A1's release."""
+        """Whether the pupils of the SMIRK landmark backend must be placed as in SkyReels-A1's release."""
         ...
 
 
 class Animator(InputFormat, Protocol):
-    """The part of :class:`faceloom.animation.pipeline.PortraitAnimationPipeline` that is used here."""
+    """The interface of :class:`faceloom.animation.pipeline.PortraitAnimationPipeline` that this module needs."""
 
     def __call__(
         self,
@@ -73,13 +82,18 @@ class Animator(InputFormat, Protocol):
         seams: Seams,
         on_step: Callable[[int, int], None] | None,
     ) -> Iterator[NDArray[np.uint8]]:
-        """Yield one frame, uint8 [480, 720, 3], for each of ``drawings``."""
+        """Yield one generated frame, uint8 ``[480, 720, 3]``, for each landmark drawing in ``drawings``."""
         ...
 
 
 @dataclass(frozen=True, init=False)
 class Pair:
-    """A portrait, the driving video that animates it, and the files to write."""
+    """A portrait, the driving video that animates it, and the files to write.
+
+    Attributes:
+        out: The path of the animated video.
+        side_by_side: The path of an optional second video that shows the portrait, the driving video and the result.
+    """
 
     portrait: Path
     driving: Path
@@ -97,7 +111,13 @@ class Pair:
 
 @dataclass(frozen=True)
 class Animation:
-    """A finished video."""
+    """The description of a video that has been generated and written.
+
+    Attributes:
+        frames: The number of frames.
+        sound: Whether the video has the driving video's audio.
+        took_s: The time spent on generating and writing the video, in seconds.
+    """
 
     out: Path
     side_by_side: Path | None
@@ -108,7 +128,7 @@ class Animation:
     seed: int
     sound: bool
     stitched: bool
-    """Whether the model's frames were put back into the portrait's picture."""
+    """Whether the model's frames were blended back into the full portrait image."""
     took_s: float
     notes: tuple[str, ...]
     """Remarks about the input files, for the user."""
@@ -121,7 +141,13 @@ class Animation:
 
 @dataclass(frozen=True, eq=False)
 class Prepared:
-    """A pair that is ready to be animated: its files have been read and checked."""
+    """A pair that is ready to be animated, because its files have been read and checked.
+
+    Attributes:
+        drawings: The driving landmarks, retargeted to the portrait and drawn on its canvas.
+        sound: Whether the driving video has audio that can be decoded.
+        notes: Remarks about the input files, for the user.
+    """
 
     pair: Pair
     portrait: Portrait
@@ -130,15 +156,23 @@ class Prepared:
     sound: bool
     notes: tuple[str, ...]
     _is_sample: bool = False
+    """Whether the pair comes from a held-out dataset, and so gets the timing of training (see
+    :mod:`faceloom.animation.windows`).
+    """
 
 
 @telling_remedy(None)
 def prepare(
     pair: Pair, model: InputFormat, reader: FaceReader, config: AnimateConfig, report: Report = lambda *_: None
 ) -> Prepared:
-    """Read both files of ``pair`` and transfer the motion of the driving video to the portrait.
+    """Read both input files of a pair, and transfer the motion of the driving video to the portrait's landmarks.
 
-    Raises :class:`UserError` that names the file and the remedy, also if memory runs out.
+    Args:
+        reader: Finds faces and their landmarks.
+
+    Raises:
+        UserError: If an input is unusable, an output cannot be written, or memory runs out. The message names the
+            remedy, and the file if one is at fault.
     """
     for path, option in ((pair.out, "out"), (pair.side_by_side, "side-by-side")):
         if path is not None:
@@ -146,45 +180,55 @@ def prepare(
             refuse_foreign(path, is_video, option, (pair.portrait, pair.driving))
     if pair.side_by_side is not None and pair.side_by_side.resolve() == pair.out.resolve():
         raise UserError(f"--out and --side-by-side are the same file, {pair.out}; choose another --side-by-side")
+
     portrait = read_portrait(pair.portrait, reader, config.portrait)
-    # Above its own rate, the model would see less motion from frame to frame than it was trained on.
+    # Never sample faster than the model's training frame rate, because it would then see less motion from frame to
+    # frame than it was trained on.
     fps = min(config.fps or model.fps, model.fps)
-    driving = read_driving_video(pair.driving, fps, reader, lambda done, of: report(FINDING, done, of))
+    driving = read_driving_video(pair.driving, fps, reader, lambda num_done, total: report(FINDING, num_done, total))
     inertia = model.inertia if config.inertia is None else config.inertia
-    travels = _has_trait(model, "travels")
-    points_px, held = drive(portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils, travels)
+    has_head_translation = _has_trait(model, "travels")
+    points_px, num_faceless_frames = drive(
+        portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils, has_head_translation
+    )
+
     notes = [*portrait.notes, *([driving.note] if driving.note else []), *driving._cut_notes]
     if config.motion == "relative":
         notes += describe_start_pose(pair.driving, driving.record, portrait.record, fps, reader)
-    if held:
+    if num_faceless_frames:
         notes.append(
-            f"{pair.driving} shows no face in {held} of {len(driving)} frames, in gaps too long to fill; the portrait "
-            "holds still there"
+            f"{pair.driving} shows no face in {num_faceless_frames} of {len(driving)} frames, in gaps too long to fill; "
+            "the portrait holds still there"
         )
     if config.fps is not None and config.fps > fps:
         notes.append(f"the model makes {fps} frames per second; the frames in between are interpolated by optical flow")
-    sound, lost = find_sound(driving)
-    if lost:
-        notes.append(lost)
-    return Prepared(pair, portrait, driving, Drawings(points_px, model.style), sound, tuple(notes))
+    has_audio, audio_note = find_sound(driving)
+    if audio_note:
+        notes.append(audio_note)
+    return Prepared(pair, portrait, driving, Drawings(points_px, model.style), has_audio, tuple(notes))
 
 
 def animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: Report = lambda *_: None) -> Animation:
-    """Make the video and write it, whole or not at all.
+    """Generate the video of a prepared pair, and write it atomically.
 
-    For its whole length, only landmarks are kept in memory. On the CPU, equal files, settings and weights give equal
-    bytes. Raises :class:`UserError` if settings do not fit the model, if memory runs out, or if a file cannot be written.
+    Frames are streamed, so only the landmarks of the whole video are held in memory. On the CPU, the same files,
+    settings and weights give byte-identical output.
+
+    Raises:
+        UserError: If the settings do not fit the model, memory runs out, or a file cannot be written.
     """
     with telling_remedy(getattr(model, "memory", None)):
-        return _animate(prepared, model, config, report)
+        return _generate_and_write(prepared, model, config, report)
 
 
-def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: Report) -> Animation:
-    began = time.monotonic()
+def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConfig, report: Report) -> Animation:
+    """Run the model, post-process its frames and write the video files."""
+    start_time = time.monotonic()
     pair = prepared.pair
     portrait = prepared.portrait
     driving = prepared.driving
-    timing: dict[str, Any] = {"_is_sample": True} if prepared._is_sample else {}  # a user's own model may not know it
+    # Pass this keyword only if it is needed, because a user's own model may not accept it.
+    timing_kwargs: dict[str, Any] = {"_is_sample": True} if prepared._is_sample else {}
     frames = model(
         portrait.canvas,
         portrait.face,
@@ -195,9 +239,11 @@ def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report:
         seed=config.seed,
         overlap=config.overlap,
         seams=config.seams,
-        on_step=lambda done, of: report(ANIMATING, done, of),
-        **timing,
+        on_step=lambda num_done, total: report(ANIMATING, num_done, total),
+        **timing_kwargs,
     )
+
+    # If the black side bars had no weight in the loss, the model may have drawn anything there.
     if _has_trait(model, "ignores_bars"):
         frames = _blacken_bars(frames, *portrait.window.valid_x0x1)
     if config.fps is not None and config.fps > driving.fps:
@@ -212,6 +258,7 @@ def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report:
         portrait=portrait.picture if portrait.stitched else portrait.canvas,
         side_by_side=pair.side_by_side,
     )
+
     height, width = (portrait.picture if portrait.stitched else portrait.canvas).shape[:2]
     return Animation(
         out=pair.out,
@@ -223,16 +270,17 @@ def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report:
         seed=config.seed,
         sound=prepared.sound,
         stitched=portrait.stitched,
-        took_s=time.monotonic() - began,
+        took_s=time.monotonic() - start_time,
         notes=prepared.notes,
     )
 
 
 def _has_trait(model: InputFormat, name: str) -> bool:
-    """A switch of :class:`faceloom.animation.checkpoint.TrainedOn`, which a user's own model need not have."""
+    """Return a flag of :class:`faceloom.animation.checkpoint.TrainedOn`, or False if a user's own model lacks it."""
     return bool(getattr(getattr(model, "trained_on", model), name, False))
 
 
 def _blacken_bars(frames: Iterator[NDArray[np.uint8]], x0: int, x1: int) -> Iterator[NDArray[np.uint8]]:
+    """Yield the frames with every column outside ``[x0, x1)`` set to black."""
     for frame in frames:
         yield np.pad(frame[:, x0:x1], ((0, 0), (x0, frame.shape[1] - x1), (0, 0)))

@@ -1,6 +1,8 @@
-"""The page of ``faceloom app``: upload a portrait and a driving video, check both previews, watch the result.
+"""The Gradio page of ``faceloom app``: upload a portrait and a driving video, check both previews, and watch the result.
 
-The server itself decodes no upload. :mod:`faceloom.animation.app_work` does, in separate processes.
+The server process never decodes an upload. :mod:`faceloom.animation.app_work` does that in separate processes, so a bad
+file cannot crash the server. The ``stitch`` setting says whether only a crop around the face is animated and then
+blended back into the portrait.
 """
 
 import os
@@ -23,9 +25,11 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.scratch import Scratch
 
 STEPS = (5, 10, 20, 25, 50)
-_KEPT_S = 3600
-_REMEDY = re.compile(r"; [^;]* with --\S+|use --stitch auto, or |with --\S+")
-"""Parts of the command's errors that mention its options, which the page does not have."""
+"""The numbers of denoising steps that the page offers, besides the configured one."""
+_FILE_LIFETIME_S = 3600
+"""The age in seconds after which results and Gradio's cached files may be deleted."""
+_CLI_ADVICE_PATTERN = re.compile(r"; [^;]* with --\S+|use --stitch auto, or |with --\S+")
+"""Matches the parts of error messages that mention command-line options, which the page does not have."""
 _CSS = """
 .gradio-container { max-width: 1180px !important; margin: 0 auto !important; }
 .told p { margin: 4px 2px; }
@@ -35,7 +39,7 @@ footer { display: none !important; }
 
 
 class Studio:
-    """Handles the events of the page. Owns two processes and the folder of their files."""
+    """The handler of the page's events. It owns one process for previews, one for animation, and their output folder."""
 
     def __init__(self, checkpoint: str, config: AnimateConfig, folder: AnyPath) -> None:
         folder = location(folder)
@@ -46,20 +50,30 @@ class Studio:
         self._maker: Apart[AnimateAsk, Any] = Apart(Maker, checkpoint, config, folder, deadline_s=config.app.deadline_s)
 
     def close(self) -> None:
-        """End both processes."""
+        """End the preview process and the animation process."""
         self._previewer.close()
         self._maker.close()
 
     def preview(self, kind: Any, upload: dict[str, Any] | None, stitch: str) -> tuple[str | None, str, bool]:
-        """Preview an upload, as Gradio describes it: a picture, a text, and whether the file can be animated."""
+        """Find the face in an uploaded file, and make a preview image of it.
+
+        Args:
+            kind: ``"portrait"`` or ``"driving"``.
+            upload: Gradio's description of the uploaded file, or None if there is none.
+            stitch: The value of the setting ``portrait.stitch``.
+
+        Returns:
+            The path of the preview image (None if there is none), a description of the file or an error message, and
+            whether the file can be animated.
+        """
         if upload is None:
             return None, "", False
         path = Path(upload["path"])
         try:
-            found = self._previewer.ask(PreviewAsk(kind, path, self._configured(stitch=stitch)))
+            preview = self._previewer.ask(PreviewAsk(kind, path, self._make_config(stitch=stitch)))
         except UserError as error:
-            return None, _for_page(str(error), {path: upload}), False
-        return str(found.picture), found.told, True
+            return None, _adapt_message_for_page(str(error), {path: upload}), False
+        return str(preview.picture), preview.told, True
 
     def animate(
         self,
@@ -71,62 +85,75 @@ class Studio:
         stitch: str,
         progress: Any,
     ) -> tuple[str, str, str]:
-        """Animate two uploads. Returns the path of the side-by-side video, the path of the video itself, and a text.
+        """Animate an uploaded portrait with an uploaded driving video.
 
-        Raises :class:`UserError` if that fails.
+        Args:
+            portrait: Gradio's description of the uploaded portrait.
+            driving: Gradio's description of the uploaded driving video.
+            stitch: The value of the setting ``portrait.stitch``.
+            progress: Gradio's progress tracker.
+
+        Returns:
+            The path of the side-by-side video, the path of the result alone, and a summary in Markdown.
+
+        Raises:
+            UserError: If the video cannot be made.
         """
-        self._sweep()
-        files = {Path(portrait["path"]): portrait, Path(driving["path"]): driving}
-        config = self._configured(stitch=stitch, steps=int(steps), guidance=float(guidance), seed=int(seed))
+        self._delete_old_results()
+        uploads = {Path(portrait["path"]): portrait, Path(driving["path"]): driving}
+        config = self._make_config(stitch=stitch, steps=int(steps), guidance=float(guidance), seed=int(seed))
         progress(0.0, desc="loading the model")
         try:
-            made = self._maker.ask(
+            animation = self._maker.ask(
                 AnimateAsk(Path(portrait["path"]), Path(driving["path"]), config),
-                lambda doing, done, of: progress((done, of), desc=doing, unit="steps"),
+                lambda task, num_done, total: progress((num_done, total), desc=task, unit="steps"),
             )
         except UserError as error:
-            raise UserError(_for_page(str(error), files)) from None
-        notes = "".join(f" Note: {_for_page(note, files)}." for note in made.notes)
-        told = (
-            f"{made.frames} frames, {made.duration_s:.1f} s at {made.fps} fps, {made.width}×{made.height} px, "
-            f"{'with' if made.sound else 'without'} audio; made in {duration(made.took_s)} with seed {made.seed}.{notes}"
-        )
-        model = find_checkpoint(self._checkpoint, config.load.siglip_model, config.load.adapter)
-        if model.is_toy:
-            told += f"\n\n**Note:** {model.described}."
-        return str(made.side_by_side), str(made.out), told
+            raise UserError(_adapt_message_for_page(str(error), uploads)) from None
 
-    def _configured(self, *, stitch: str, **settings: Any) -> AnimateConfig:
-        """The configuration with the page's settings. Raises :class:`UserError` for values that the page does not offer."""
-        tree = values(self._config) | settings
-        tree["portrait"] |= {"stitch": stitch}
+        notes = "".join(f" Note: {_adapt_message_for_page(note, uploads)}." for note in animation.notes)
+        summary = (
+            f"{animation.frames} frames, {animation.duration_s:.1f} s at {animation.fps} fps, "
+            f"{animation.width}×{animation.height} px, {'with' if animation.sound else 'without'} audio; "
+            f"made in {duration(animation.took_s)} with seed {animation.seed}.{notes}"
+        )
+        checkpoint = find_checkpoint(self._checkpoint, config.load.siglip_model, config.load.adapter)
+        if checkpoint.is_toy:
+            summary += f"\n\n**Note:** {checkpoint.described}."
+        return str(animation.side_by_side), str(animation.out), summary
+
+    def _make_config(self, *, stitch: str, **settings: Any) -> AnimateConfig:
+        """Return the configuration with the page's settings applied, or raise :class:`UserError` if they are invalid."""
+        config_values = values(self._config) | settings
+        config_values["portrait"] |= {"stitch": stitch}
         try:
-            return AnimateConfig.model_validate(tree)
+            return AnimateConfig.model_validate(config_values)
         except ValueError:
             raise UserError("the page does not offer these settings") from None
 
-    def _sweep(self) -> None:
+    def _delete_old_results(self) -> None:
         """Delete results that are over an hour old. Gradio keeps its own copies of what it still shows."""
         for path in self.folder.iterdir():
-            if path.is_file() and time.time() - path.stat().st_mtime > _KEPT_S:
+            if path.is_file() and time.time() - path.stat().st_mtime > _FILE_LIFETIME_S:
                 path.unlink(missing_ok=True)
 
 
 def page(studio: Studio, config: AnimateConfig) -> Any:
-    """The page, as Gradio blocks."""
+    """Build the page and connect its events to ``studio``. Return it as ``gradio.Blocks``."""
     import gradio as gr
 
     limits = config.app
     with gr.Blocks(
-        title="Faceloom", analytics_enabled=False, delete_cache=(_KEPT_S, _KEPT_S), fill_width=False
+        title="Faceloom", analytics_enabled=False, delete_cache=(_FILE_LIFETIME_S, _FILE_LIFETIME_S), fill_width=False
     ) as blocks:
         gr.Markdown(
             "# Faceloom\nUpload a portrait and a driving video. The portrait will move like the person in the "
             f"video. Limits: {limits.max_mb} MB per file, {limits.max_seconds:g} s per video."
         )
-        usable = {"portrait": gr.State(False), "driving": gr.State(False)}
+        usable_states = {"portrait": gr.State(False), "driving": gr.State(False)}
         inputs: dict[str, Any] = {}
-        seen: dict[str, tuple[Any, Any]] = {}
+        preview_outputs: dict[str, tuple[Any, Any]] = {}
+
         with gr.Row(equal_height=True):
             with gr.Column():
                 inputs["portrait"] = gr.Image(
@@ -164,31 +191,33 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
         with gr.Row():
             for kind, label in (("portrait", "Face in the portrait"), ("driving", "Face in the driving video")):
                 with gr.Column():
-                    picture = gr.Image(
+                    preview_image = gr.Image(
                         label=label, interactive=False, height=320, buttons=["fullscreen"], elem_id=f"{kind}-seen"
                     )
-                    told = gr.Markdown(elem_classes=["told"], elem_id=f"{kind}-told")
-                    seen[kind] = picture, told
+                    preview_text = gr.Markdown(elem_classes=["told"], elem_id=f"{kind}-told")
+                    preview_outputs[kind] = preview_image, preview_text
         button = gr.Button("Animate", variant="primary", interactive=False, elem_id="animate")
         result = gr.Video(
             label="Portrait | driving video | result", interactive=False, autoplay=True, height=340, elem_id="result"
         )
         with gr.Row():
-            made = gr.Markdown(elem_classes=["told"], elem_id="made")
+            summary = gr.Markdown(elem_classes=["told"], elem_id="made")
             download = gr.DownloadButton("Download the result", interactive=False, elem_id="download")
 
-        def look(kind: str, upload: dict[str, Any] | None, stitched: str) -> tuple[Any, Any, bool]:
-            shown, text, fine = studio.preview(kind, upload, stitched)
-            classes = ["told"] if fine or not text else ["told", "amiss"]
-            return shown, gr.Markdown(text, elem_classes=classes), fine
+        def show_preview(kind: str, upload: dict[str, Any] | None, stitched: str) -> tuple[Any, Any, bool]:
+            """Preview an upload, and return the image, the text component and whether the file can be animated."""
+            image_path, text, is_usable = studio.preview(kind, upload, stitched)
+            classes = ["told"] if is_usable or not text else ["told", "amiss"]
+            return image_path, gr.Markdown(text, elem_classes=classes), is_usable
 
         def look_at_portrait(upload: Any, stitched: str) -> Any:
-            return look("portrait", upload, stitched)
+            return show_preview("portrait", upload, stitched)
 
         def look_at_driver(upload: Any, stitched: str) -> Any:
-            return look("driving", upload, stitched)
+            return show_preview("driving", upload, stitched)
 
         def ready(portrait: bool, driving: bool) -> Any:
+            """Enable the button if both uploads can be animated."""
             return gr.Button(interactive=portrait and driving)
 
         def make(
@@ -200,43 +229,52 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
             stitched: str,
             progress: Any = gr.Progress(),  # noqa: B008 - Gradio passes progress by this default
         ) -> Any:
+            """Animate the uploads, and return the side-by-side video, the summary and the download button."""
             try:
-                beside, alone, text = studio.animate(portrait, driving, steps, guidance, seed, stitched, progress)
+                side_by_side_path, result_path, text = studio.animate(
+                    portrait, driving, steps, guidance, seed, stitched, progress
+                )
             except UserError as error:
                 raise gr.Error(str(error), duration=None, print_exception=False) from None
-            return beside, text, gr.DownloadButton(value=alone, interactive=True)
+            return side_by_side_path, text, gr.DownloadButton(value=result_path, interactive=True)
 
-        hidden: dict[str, Any] = {"preprocess": False, "api_visibility": "private"}
-        looks = {"portrait": look_at_portrait, "driving": look_at_driver}
-        for kind, work in looks.items():
+        # With `preprocess=False`, handlers get Gradio's description of an upload, and Gradio does not decode the file.
+        event_options: dict[str, Any] = {"preprocess": False, "api_visibility": "private"}
+        preview_handlers = {"portrait": look_at_portrait, "driving": look_at_driver}
+        for kind, handler in preview_handlers.items():
             triggers = [inputs[kind].change, *([stitch.change] if kind == "portrait" else [])]
             gr.on(
                 triggers,
-                work,
+                handler,
                 [inputs[kind], stitch],
-                [*seen[kind], usable[kind]],
+                [*preview_outputs[kind], usable_states[kind]],
                 concurrency_id="preview",
                 concurrency_limit=1,
                 show_progress="minimal",
                 trigger_mode="always_last",
-                **hidden,
-            ).then(ready, list(usable.values()), button, show_progress="hidden", **hidden)
+                **event_options,
+            ).then(ready, list(usable_states.values()), button, show_progress="hidden", **event_options)
+
         button.click(
             make,
             [inputs["portrait"], inputs["driving"], steps, guidance, seed, stitch],
-            [result, made, download],
+            [result, summary, download],
             concurrency_id="animate",
             concurrency_limit=1,
             show_progress="full",
             show_progress_on=[result],
-            **hidden,
+            **event_options,
         )
     return blocks
 
 
 @contextmanager
 def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Iterator[str]:
-    """Serve the app until the block ends; yields its address. Raises :class:`UserError` if it cannot start."""
+    """Serve the app for the duration of a ``with`` block, and yield its URL.
+
+    Raises:
+        UserError: If Gradio is not installed, or the server cannot start.
+    """
     with Scratch(None) as scratch:
         _set_up_gradio(scratch.folder)
         try:
@@ -247,9 +285,10 @@ def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Ite
             raise UserError(
                 "the app needs Gradio, which is not installed; get it with: pip install 'gradio>=6.17.3'"
             ) from None
-        made = scratch.folder / "made"
-        made.mkdir()
-        studio = Studio(checkpoint, config, made)
+
+        results_folder = scratch.folder / "made"
+        results_folder.mkdir()
+        studio = Studio(checkpoint, config, results_folder)
         try:
             blocks = page(studio, config).queue(api_open=False, max_size=config.app.waiting)
             try:
@@ -261,7 +300,7 @@ def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Ite
                         quiet=True,
                         prevent_thread_lock=True,
                         max_file_size=config.app.max_mb * 1_000_000,
-                        allowed_paths=[str(made)],
+                        allowed_paths=[str(results_folder)],
                         ssr_mode=False,
                         footer_links=[],
                         theme=gr.themes.Base(font=["system-ui", "sans-serif"], font_mono=["ui-monospace", "monospace"]),
@@ -270,8 +309,8 @@ def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Ite
                     )
             except OSError as error:
                 # Gradio's long message about a port in use suggests Gradio's own settings as the remedy.
-                told = "the port is in use" if "empty port" in str(error) else error
-                raise UserError(f"cannot serve at {host}:{port}: {told}; choose another --host or --port") from None
+                reason = "the port is in use" if "empty port" in str(error) else error
+                raise UserError(f"cannot serve at {host}:{port}: {reason}; choose another --host or --port") from None
             try:
                 yield str(address)
             finally:
@@ -281,7 +320,9 @@ def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Ite
 
 
 def _set_up_gradio(folder: Path) -> None:
-    """Configure Gradio before it is imported: no telemetry, and uploads in ``folder``, which is deleted with this process."""
+    """Turn off Gradio's telemetry, and make it store uploads in the temporary ``folder``. Call this before importing
+    Gradio.
+    """
     os.environ |= {
         "GRADIO_ANALYTICS_ENABLED": "False",
         "HF_HUB_DISABLE_TELEMETRY": "1",
@@ -291,16 +332,21 @@ def _set_up_gradio(folder: Path) -> None:
 
 @contextmanager
 def _without_proxies() -> Iterator[None]:
-    """Hide the user's proxies from Gradio. It asks its own server whether it has started, and cannot use SOCKS."""
-    hidden = {name: os.environ.pop(name) for name in list(os.environ) if name.lower().endswith("_proxy")}
+    """Remove the proxy variables from the environment for the duration of a ``with`` block.
+
+    Gradio sends a request to its own server to see whether it has started, and it cannot use a SOCKS proxy.
+    """
+    proxy_variables = {name: os.environ.pop(name) for name in list(os.environ) if name.lower().endswith("_proxy")}
     try:
         yield
     finally:
-        os.environ |= hidden
+        os.environ |= proxy_variables
 
 
-def _for_page(message: str, files: dict[Path, dict[str, Any]]) -> str:
-    """Adapt an error of the command to the page: files have the names they were uploaded with, and options are left out."""
-    for path, upload in files.items():
+def _adapt_message_for_page(message: str, uploads: dict[Path, dict[str, Any]]) -> str:
+    """Replace temporary paths in a message with the uploads' original names, and remove advice about command-line
+    options.
+    """
+    for path, upload in uploads.items():
         message = message.replace(str(path), str(upload.get("orig_name") or path.name))
-    return _REMEDY.sub("", message).strip().rstrip(";")
+    return _CLI_ADVICE_PATTERN.sub("", message).strip().rstrip(";")

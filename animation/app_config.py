@@ -1,4 +1,4 @@
-"""Limits of ``faceloom app``."""
+"""The limits that ``faceloom app``, the web demo, puts on uploads and jobs."""
 
 from pydantic import Field
 

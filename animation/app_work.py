@@ -1,4 +1,9 @@
-"""The work of ``faceloom app`` on uploads, in processes separate from the server: previews and videos."""
+"""Make the previews and videos of ``faceloom app``.
+
+This code decodes users' uploads, so it runs in processes that are separate from the server (see
+:mod:`faceloom.animation.upload_process`). A portrait is *stitched* if only a crop around its face is animated, and then
+blended back into the image.
+"""
 
 import secrets
 from dataclasses import dataclass
@@ -25,15 +30,18 @@ from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
 
 _PREVIEW_PX = 640
+"""The length of the longer side of a preview image."""
 _GREEN = (60, 220, 110)
 _YELLOW = (255, 200, 40)
-_LOOK_FPS = 4
-_LOOK_FRAMES = 20
+_SEARCH_FPS = 4
+"""The rate at which the start of a driving video is sampled to find a face for the preview."""
+_MAX_SEARCH_FRAMES = 20
+"""The number of sampled frames after which the preview gives up finding a face."""
 
 
 @dataclass(frozen=True)
 class PreviewAsk:
-    """A file to preview before it is animated."""
+    """A request to preview an uploaded file."""
 
     kind: Literal["portrait", "driving"]
     path: Path
@@ -42,7 +50,12 @@ class PreviewAsk:
 
 @dataclass(frozen=True)
 class Preview:
-    """A picture that shows the face found in the file, and a text about the file."""
+    """The preview of an uploaded file.
+
+    Attributes:
+        picture: The path of an image that shows the face that was found.
+        told: A description of the file, for the user.
+    """
 
     picture: Path
     told: str
@@ -50,7 +63,7 @@ class Preview:
 
 @dataclass(frozen=True)
 class AnimateAsk:
-    """Two files, and the settings to animate them with."""
+    """A request to animate an uploaded portrait with an uploaded driving video."""
 
     portrait: Path
     driving: Path
@@ -58,7 +71,7 @@ class AnimateAsk:
 
 
 class Previewer:
-    """Finds the face in an uploaded file and writes a picture of it to ``folder``."""
+    """Finds the face in an uploaded file, and writes a preview image of it to ``folder``."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -66,56 +79,62 @@ class Previewer:
         self._reader = FaceReader("mediapipe", "faceloom app")
 
     def __call__(self, ask: PreviewAsk, report: Report) -> Preview:  # noqa: ARG002 - too quick to report progress
-        """Preview the face in the file. Raises :class:`UserError` if the file is refused or shows no face."""
+        """Return the preview of an uploaded file.
+
+        Raises:
+            UserError: If the file is unreadable, exceeds a limit or shows no usable face.
+        """
         check_limits(ask.kind, ask.path, ask.config)
-        picture, told = self._preview_portrait(ask) if ask.kind == "portrait" else self._driver(ask)
+        image, description = self._preview_portrait(ask) if ask.kind == "portrait" else self._preview_driving_video(ask)
         path = self._folder / f"{secrets.token_hex(8)}.jpg"
-        Image.fromarray(picture).save(path, quality=90)
-        return Preview(path, told)
+        Image.fromarray(image).save(path, quality=90)
+        return Preview(path, description)
 
-    def _preview_portrait(self, ask: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
-        portrait = read_portrait(ask.path, self._reader, ask.config.portrait)
-        told = [f"Face found, {portrait.box.height:.0f} px tall in {size_of(portrait.picture)}."]
+    def _preview_portrait(self, request: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
+        """Return the annotated preview image of a portrait, and a description for the user."""
+        portrait = read_portrait(request.path, self._reader, request.config.portrait)
+        sentences = [f"Face found, {portrait.box.height:.0f} px tall in {size_of(portrait.picture)}."]
         if portrait.stitched:
-            told.append("The part in the yellow frame is animated and blended back into the image.")
-        told += [note.replace(f"{ask.path} ", "The picture ") + "." for note in portrait.notes]
-        return marked(portrait.picture, portrait.record, _framed(portrait)), " ".join(told)
+            sentences.append("The part in the yellow frame is animated and blended back into the image.")
+        sentences += [note.replace(f"{request.path} ", "The picture ") + "." for note in portrait.notes]
+        return marked(portrait.picture, portrait.record, _get_animated_region(portrait)), " ".join(sentences)
 
-    def _driver(self, ask: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
-        with naming(ask.path, "driving"):
-            probed = probe(str(ask.path))
-            # Not only the first frame: many videos begin with a fade or a title.
-            looked = sample_indices(probed.pts_s, _LOOK_FPS)[:_LOOK_FRAMES]
-            for index, frame in zip(looked.tolist(), FrameReader(probed).frames(looked), strict=True):
+    def _preview_driving_video(self, request: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
+        """Return the first sampled frame of a driving video that shows a face, annotated, and a description for the user."""
+        with naming(request.path, "driving"):
+            video_info = probe(str(request.path))
+            # Search beyond the first frame, because many videos begin with a fade or a title.
+            frame_indices = sample_indices(video_info.pts_s, _SEARCH_FPS)[:_MAX_SEARCH_FRAMES]
+            for index, frame in zip(frame_indices.tolist(), FrameReader(video_info).frames(frame_indices), strict=True):
                 try:
                     record = self._reader.still(frame)
                 except UserError:
                     continue
-                at_s = float(probed.pts_s[index] - probed.pts_s[0])
-                where = "in the first frame" if index == 0 else f"at {at_s:.1f} s"
-                sound = "with audio" if probed.has_audio else "without audio"
-                length_s = probed.duration_s + (1 / probed.fps if probed.fps else 0)
+                time_s = float(video_info.pts_s[index] - video_info.pts_s[0])
+                time_phrase = "in the first frame" if index == 0 else f"at {time_s:.1f} s"
+                audio_phrase = "with audio" if video_info.has_audio else "without audio"
+                length_s = video_info.duration_s + (1 / video_info.fps if video_info.fps else 0)
                 return marked(frame, record, None), (
-                    f"Face found {where}. The video is {length_s:.1f} s long, {size_of(frame)}, {sound}."
+                    f"Face found {time_phrase}. The video is {length_s:.1f} s long, {size_of(frame)}, {audio_phrase}."
                 )
-            seconds = len(looked) / _LOOK_FPS
-            raise UserError(f"no face found in the first {seconds:g} s; the person must look towards the camera")
+            searched_s = len(frame_indices) / _SEARCH_FPS
+            raise UserError(f"no face found in the first {searched_s:g} s; the person must look towards the camera")
 
 
 class Maker:
-    """Animates uploaded pairs with the model of ``checkpoint`` and writes the videos to ``folder``."""
+    """Animates uploaded portraits with the model of ``checkpoint``, and writes the videos to ``folder``."""
 
     def __init__(self, checkpoint: str, config: AnimateConfig, folder: Path) -> None:
         from faceloom.animation.loading import load_pipeline
 
         self._folder = folder
-        found = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)
-        backend: BackendName = config.landmarks or found.trained_on.backend
-        self._reader = FaceReader(backend, "faceloom app", found.extra_models)
+        checkpoint_info = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)
+        backend: BackendName = config.landmarks or checkpoint_info.trained_on.backend
+        self._reader = FaceReader(backend, "faceloom app", checkpoint_info.extra_models)
         self._pipeline = load_pipeline(checkpoint, config.load)
 
     def __call__(self, ask: AnimateAsk, report: Report) -> Animation:
-        """Make the video, and a second one that shows it beside the uploads. Raises :class:`UserError` if that fails."""
+        """Generate the video, and a second one that shows it beside the uploads. Raise :class:`UserError` if that fails."""
         check_limits("portrait", ask.portrait, ask.config)
         check_limits("driving", ask.driving, ask.config)
         name = secrets.token_hex(8)
@@ -134,12 +153,12 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
         width, height = image_size(path)
     else:
         with naming(path, "driving"):
-            probed = probe(str(path))
-        width = probed.width
-        height = probed.height
-        if probed.duration_s > limits.max_seconds:
+            video_info = probe(str(path))
+        width = video_info.width
+        height = video_info.height
+        if video_info.duration_s > limits.max_seconds:
             raise UserError(
-                f"{path} lasts {probed.duration_s:.0f} s, more than the limit of {limits.max_seconds:g} s; trim it"
+                f"{path} lasts {video_info.duration_s:.0f} s, more than the limit of {limits.max_seconds:g} s; trim it"
             )
     if width * height > limits.max_megapixels * 1e6:
         raise UserError(
@@ -148,30 +167,34 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
 
 
 def size_of(picture: NDArray[np.uint8]) -> str:
-    """Width and height of ``picture``, as text."""
+    """Format the width and height of an image, as in ``720×480 px``."""
     return f"{picture.shape[1]}×{picture.shape[0]} px"
 
 
 def marked(picture: NDArray[np.uint8], record: LandmarkRecord, window: Box | None) -> NDArray[np.uint8]:
-    """``picture`` (uint8 [H, W, 3]) scaled to 640 px on its longer side, with what was found drawn on it.
+    """Scale an image to 640 px on its longer side, and draw the face's landmarks and a green bounding box on it.
 
-    That is the landmarks of ``record``, their box in green, and ``window`` in yellow.
+    Args:
+        picture: The image, uint8 ``[H, W, 3]``.
+        record: The landmarks. Only its first frame is used.
+        window: A further box to draw in yellow, in px of the original image.
     """
     height, width = picture.shape[:2]
     scale = _PREVIEW_PX / max(height, width)
     size = (max(1, round(width * scale)), max(1, round(height * scale)))
-    shown = cv2.resize(picture, size, interpolation=cv2.INTER_AREA if scale < 1 else cv2.INTER_CUBIC)
-    drawn = draw_on(np.asarray(shown, np.uint8), record.points[0, :, :2] * np.array(size))
-    box = landmark_box(record.points[0], width, height)
-    for rectangle, colour in ((box, _GREEN), (window, _YELLOW)):
+    resized = cv2.resize(picture, size, interpolation=cv2.INTER_AREA if scale < 1 else cv2.INTER_CUBIC)
+    annotated = draw_on(np.asarray(resized, np.uint8), record.points[0, :, :2] * np.array(size))
+    face_box = landmark_box(record.points[0], width, height)
+    for rectangle, colour in ((face_box, _GREEN), (window, _YELLOW)):
         if rectangle is not None:
             corners = np.array([rectangle.x0, rectangle.y0, rectangle.x1, rectangle.y1]) * scale
             x0, y0, x1, y1 = corners.round().astype(int).tolist()
-            cv2.rectangle(drawn, (x0, y0), (x1 - 1, y1 - 1), colour, 2)
-    return drawn
+            cv2.rectangle(annotated, (x0, y0), (x1 - 1, y1 - 1), colour, 2)
+    return annotated
 
 
-def _framed(portrait: Portrait) -> Box | None:
+def _get_animated_region(portrait: Portrait) -> Box | None:
+    """Return the part of the portrait that is animated and blended back, in px, or None if the portrait is not stitched."""
     if not portrait.stitched:
         return None
     window = portrait.window

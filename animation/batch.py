@@ -1,7 +1,11 @@
-"""Animates many pairs on a Ray cluster, with one pool of workers and a table of results that is correct at any moment.
+"""Animate many pairs of a portrait and a driving video on a Ray cluster, with one pool of workers.
 
-For the engine, each pair is a block. A worker writes the pair's video, whole or not at all; then the driver writes its row.
-:mod:`faceloom.runtime.engine` handles calls, lost workers and deadlines.
+A worker writes a pair's video atomically. The *driver*, which is the process that runs the command, then adds the
+pair's row to the table of results. The table is therefore correct at any moment, and an interrupted batch can be
+resumed.
+
+:mod:`faceloom.runtime.engine` makes the calls to the workers, and handles lost workers and deadlines. It commits work
+in *blocks*, and here each pair is a block of its own.
 """
 
 import json
@@ -35,25 +39,32 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 LEASE = "driver.animate.json"
+"""The name of the lock file in the output folder, which keeps a second driver out."""
 _REMEDIES = {
     "DeadlineExceeded": "raise batch.deadline_s, or use a shorter driving video",
     "WorkerDied": "it may have run out of memory: lower batch.workers, set load.tiling=true, or re-encode the pair's files",
     "": "fix the machine and run the same command again",
 }
+"""Advice for the user, keyed by the way in which a worker was lost. The empty key covers all other errors."""
 
 
 @dataclass(frozen=True)
 class BatchPlan:
-    """A batch that is ready to start: the requested pairs, and those that an earlier run has finished."""
+    """A batch that is ready to start: the requested pairs, and those that an earlier run has finished.
+
+    Attributes:
+        rows: All requested pairs.
+        folder: The output folder.
+    """
 
     checkpoint: str
     config: AnimateConfig
     rows: tuple[Row, ...]
     folder: Path
     run: Mapping[str, str]
-    """What determines the videos apart from their pairs: revision of the code, checkpoint, settings."""
+    """What determines the videos apart from their inputs: the code's revision, the checkpoint's digest and the settings."""
     done: Mapping[str, Mapping[str, Any]]
-    """Rows of earlier results that are still valid, by name."""
+    """The rows of an earlier table of results that are still valid, keyed by the pair's name."""
 
     @property
     def left(self) -> tuple[Row, ...]:
@@ -62,10 +73,14 @@ class BatchPlan:
 
 
 def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], folder: AnyPath) -> BatchPlan:
-    """Plan a batch. A pair is done if ``folder`` has its complete video and the video is newer than its files.
+    """Create the output folder, and work out which pairs still have to be animated.
 
-    Raises :class:`UserError` if the folder cannot be created, if its videos were made differently, or if a file in the way
-    was not made by Faceloom.
+    A pair is done if the folder's table of results lists its video, and that video exists and is no older than its
+    inputs.
+
+    Raises:
+        UserError: If the folder cannot be created, if its videos were made with other code, weights or settings, or if
+            a file that would be overwritten is an input or was not made by Faceloom.
     """
     checkpoint = location(checkpoint)
     folder = location(folder)
@@ -75,10 +90,19 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
         make_folder(folder)
     except OSError as error:
         raise UserError(f"cannot create {folder}: {error.strerror}; choose another --out") from None
-    if (begun := _read_settings(folder).get("portrait")) and "keep_look" not in config.portrait.model_fields_set:
-        portrait = config.portrait.model_copy(update={"keep_look": begun.get("keep_look", False)})
-        config = config.model_copy(update={"portrait": portrait})
-    deciding = config.model_dump(
+
+    # A batch that has begun keeps its value of `keep_look`, unless the user sets it explicitly.
+    if (
+        saved_portrait_settings := _read_settings(folder).get("portrait")
+    ) and "keep_look" not in config.portrait.model_fields_set:
+        portrait_config = config.portrait.model_copy(
+            update={"keep_look": saved_portrait_settings.get("keep_look", False)}
+        )
+        config = config.model_copy(update={"portrait": portrait_config})
+
+    # Collect the settings that affect the videos. They must match those of an earlier run in this folder. The seed is
+    # left out because each row records its own.
+    output_settings = config.model_dump(
         mode="json",
         exclude={
             "batch": {"workers", "cpus", "gpus", "deadline_s", "wait_s"},
@@ -88,40 +112,51 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
         },
     )
     for name in ("offload", "tiling"):
-        # `auto` is recorded as the former default, so that a batch of the first release can be resumed.
-        deciding["load"][name] = deciding["load"][name] not in ("auto", False) and deciding["load"][name]
-    siglip = config.load.siglip_model
-    if config.fps is not None and config.fps > find_checkpoint(checkpoint, siglip, config.load.adapter).trained_on.fps:
-        deciding["interpolated"] = True  # the first release had the model make these frames, too
+        # `auto` is recorded as False, the former default, so that a batch begun by Faceloom's first release can be
+        # resumed.
+        output_settings["load"][name] = (
+            output_settings["load"][name] not in ("auto", False) and output_settings["load"][name]
+        )
+    siglip_model = config.load.siglip_model
+    if (
+        config.fps is not None
+        and config.fps > find_checkpoint(checkpoint, siglip_model, config.load.adapter).trained_on.fps
+    ):
+        # Faceloom's first release generated these frames with the model, so its videos differ.
+        output_settings["interpolated"] = True
     if adapter := config.load.adapter:
-        deciding["load"]["adapter"] = checkpoint_digest(Path(local_model(adapter)))
-        if "://" not in adapter:  # workers have another working directory
-            load = config.load.model_copy(update={"adapter": str(Path(adapter).absolute())})
-            config = config.model_copy(update={"load": load})
-    if siglip and Path(siglip).is_dir():
-        load = config.load.model_copy(update={"siglip_model": str(Path(siglip).absolute())})
-        config = config.model_copy(update={"load": load})
-    samples = [is_sample_file(row.portrait) and is_sample_file(row.driving) for row in rows]
-    # A begun batch keeps its timing, so that its scores are not a mix of two.
-    if (_read_settings(folder) or {"timed_as_samples": any(samples)}).get("timed_as_samples"):
-        deciding["timed_as_samples"] = True
-        rows = [replace(row, _is_sample=is_sample) for row, is_sample in zip(rows, samples, strict=True)]
+        output_settings["load"]["adapter"] = checkpoint_digest(Path(local_model(adapter)))
+        if "://" not in adapter:  # Make the path absolute, because workers have another working directory.
+            load_config = config.load.model_copy(update={"adapter": str(Path(adapter).absolute())})
+            config = config.model_copy(update={"load": load_config})
+    if siglip_model and Path(siglip_model).is_dir():
+        load_config = config.load.model_copy(update={"siglip_model": str(Path(siglip_model).absolute())})
+        config = config.model_copy(update={"load": load_config})
+
+    sample_flags = [is_sample_file(row.portrait) and is_sample_file(row.driving) for row in rows]
+    # Pairs from a held-out dataset get the timing of training (see `faceloom.animation.windows`). A batch that has
+    # begun keeps its timing, so that its scores are not a mix of two.
+    if (_read_settings(folder) or {"timed_as_samples": any(sample_flags)}).get("timed_as_samples"):
+        output_settings["timed_as_samples"] = True
+        rows = [replace(row, _is_sample=is_sample) for row, is_sample in zip(rows, sample_flags, strict=True)]
+
     run = {
         "faceloom": revisions.ANIMATION,
         "checkpoint": checkpoint_digest(checkpoint),
-        "config": json.dumps(deciding, sort_keys=True),
+        "config": json.dumps(output_settings, sort_keys=True),
     }
-    earlier = read_results(folder, run)
-    done = {
-        row.name: earlier[row.name]
+    earlier_results = read_results(folder, run)
+    valid_results = {
+        row.name: earlier_results[row.name]
         for row in rows
-        if row.name in earlier and still_holds(earlier[row.name], row, folder)
+        if row.name in earlier_results and still_holds(earlier_results[row.name], row, folder)
     }
-    plan = BatchPlan(str(checkpoint.absolute()), config, tuple(rows), folder, run, done)
-    given = {path.resolve() for row in rows for path in (row.portrait, row.driving)}
+    plan = BatchPlan(str(checkpoint.absolute()), config, tuple(rows), folder, run, valid_results)
+
+    input_paths = {path.resolve() for row in rows for path in (row.portrait, row.driving)}
     for row in plan.left:
         out = row.pair(folder).out
-        refuse_foreign(out, is_video, inputs=[out] if out.resolve() in given else ())
+        refuse_foreign(out, is_video, inputs=[out] if out.resolve() in input_paths else ())
     return plan
 
 
@@ -134,63 +169,73 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
         super().__init__("animate", plan.folder / LEASE, plan.folder, report, Progress(len(plan.rows), len(plan.done)))
         self._plan = plan
         self._workers = workers
-        self._cells: dict[str, Mapping[str, Any]] = dict(plan.done)
+        self._result_rows: dict[str, Mapping[str, Any]] = dict(plan.done)
 
     def run(self) -> list[Mapping[str, Any]]:
-        """Animate every pair that is left; returns the rows of the table, in the order of the batch.
+        """Animate the remaining pairs, and return the rows of the table of results, in the order of the batch.
 
-        Raises :class:`UserError` if another driver is using the folder, if workers cannot start, or if the table cannot be
-        written. Finished videos are kept, and the same command resumes the batch.
+        Raises:
+            UserError: If another driver is using the folder, workers cannot start, or the table cannot be written.
+                Finished videos are kept, and the same command resumes the batch.
         """
         with self._watch:
             remove_temporaries(self._plan.folder)
             try:
                 self._engine().run()
             finally:
-                # Workers that died while writing may have left temporary files. Nobody writes any more.
+                # Workers that died while writing may have left temporary files. It is safe to delete them, because no
+                # worker is writing any more.
                 remove_temporaries(self._plan.folder)
-        return self._rows()
+        return self._list_result_rows()
 
     def identity(self, row: Row) -> str:
-        """The pair's name, which is unique."""
+        """Return the pair's name, which is unique within the batch."""
         return row.name
 
     def given_up(self, row: Row, _outcome: Outcome | None, loss: Loss) -> Outcome:
-        """The ``failed`` outcome of a pair that the engine gave up."""
+        """Return the failed outcome of a pair that the engine has given up because workers were lost on it."""
         remedies = dict(_REMEDIES)
         if loss.error == OutOfMemoryError.__name__:
             remedies[loss.error] = OutOfMemoryError(loss.told).remedy
         return self._make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))
 
     def _make_failed_result(self, row: Row, failure: Failure) -> Outcome:
+        """Create the outcome of a pair that failed."""
         return Outcome(row, None, failure, 0.0)
 
     def _commit(self, _block: int, outcomes: list[Outcome], _payloads: list[ray.ObjectRef]) -> None:
-        self._cells |= {outcome.row.name: outcome.cells() for outcome in outcomes}
-        write_results(self._plan.folder, self._rows(), self._plan.run)
+        """Record the outcomes of finished pairs, and rewrite the table of results."""
+        self._result_rows |= {outcome.row.name: outcome.cells() for outcome in outcomes}
+        write_results(self._plan.folder, self._list_result_rows(), self._plan.run)
 
-    def _rows(self) -> list[Mapping[str, Any]]:
-        return [self._cells[row.name] for row in self._plan.rows if row.name in self._cells]
+    def _list_result_rows(self) -> list[Mapping[str, Any]]:
+        """Return the result rows of the pairs that have an outcome so far, in the order of the batch."""
+        return [self._result_rows[row.name] for row in self._plan.rows if row.name in self._result_rows]
 
     def _engine(self) -> Engine[Row, Outcome]:
+        """Create the engine that sends each remaining pair to an animation worker."""
         plan = self._plan
-        batch = self._plan.config.batch
-        arguments = plan.checkpoint, ray.put(plan.config), str(plan.folder)
-        blocks = ((number, [row]) for number, row in enumerate(plan.left))
-        size = partial(batch_pool_size, plan.config)
+        batch_config = self._plan.config.batch
+        checkpoint = plan.checkpoint
+        config_ref = ray.put(plan.config)
+        folder = str(plan.folder)
+        blocks = ((block_index, [row]) for block_index, row in enumerate(plan.left))
+        get_pool_size = partial(batch_pool_size, plan.config)
         return self._make_single_pool_engine(
             "animation",
             blocks,
-            lambda: apply_placement(AnimateWorker, num_cpus=batch.cpus, num_gpus=batch.gpus).remote(*arguments),
+            lambda: apply_placement(AnimateWorker, num_cpus=batch_config.cpus, num_gpus=batch_config.gpus).remote(
+                checkpoint, config_ref, folder
+            ),
             "animate",
-            batch,
-            size,
-            wait_s=batch.wait_s,
+            batch_config,
+            get_pool_size,
+            wait_s=batch_config.wait_s,
             workers=self._workers,
             files=lambda row: [str(row.portrait), str(row.driving)],
         )
 
 
 def batch_pool_size(config: AnimateConfig, resources: Mapping[str, float]) -> int:
-    """How many workers fit into a cluster with ``resources``; see :func:`faceloom.runtime.workers.pool_size`."""
+    """Return how many workers fit into a cluster with these Ray resources, by the rules of :func:`pool_size`."""
     return pool_size(config.batch, resources, worker="an animation worker", section="batch")

@@ -1,4 +1,13 @@
-"""Finds the parts of a model that animates, and how it was trained: SkyReels-A1's release or an export of Faceloom."""
+"""Locate the parts of an animation model and find out which inputs it was trained on, without loading its weights.
+
+A *checkpoint* here is either the *release*, which is SkyReels-A1's published weights, or an *export*, which is a folder
+written by ``faceloom export``. The checkpoints of a training run must be exported first. Other terms:
+
+- The *guider* is the model that encodes landmark drawings.
+- The *codec* turns images into latents and back. It is a VAE, or ``pixels`` for small test models.
+- *Face tokens* are the embedding of the portrait's face, usually from SigLIP's vision encoder (its *tower*).
+- An *adapter* is a set of LoRA weights that was trained on top of a checkpoint.
+"""
 
 import hashlib
 import math
@@ -37,35 +46,46 @@ PIPELINE = "SkyReelsA1ImagePoseToVideoPipeline"
 """The pipeline class that ``model_index.json`` names, in the release and in exports with its layout."""
 
 SIGLIP = str(FaceConfig.model_fields["siglip_model"].default)
+"""The Hugging Face id of the default SigLIP model, which the paper uses."""
 
 
 @dataclass(frozen=True)
 class TrainedOn:
-    """The kind of input that a checkpoint was trained on. Any other kind gives wrong frames."""
+    """The kind of input that a checkpoint was trained on. Any other kind gives wrong frames.
+
+    Attributes:
+        layout: Which frames make up the 49 that the model generates at once (see :mod:`faceloom.animation.windows`).
+        codec: How images are converted to latents.
+        face_tokens: How the portrait's face is encoded: by SigLIP, as raw pixel patches, or not at all.
+    """
 
     layout: Layout
     backend: BackendName
-    """Backend of the landmarks."""
+    """The backend that computed the landmarks."""
     render: RenderConfig
     """How the landmarks were drawn."""
     codec: Literal["pixels", "vae"]
     face_tokens: Literal["siglip", "patches", "none"]
     shrink: int
-    """A cell of the model's latents is the mean of this many cells of the codec along each side."""
+    """The factor by which the codec's latents are average-pooled along each side before the model sees them."""
     fps: int
     """Frames per second."""
     inertia: float = 0.0
-    """How much the head rotation of SMIRK's landmarks was smoothed; see :attr:`AnimateConfig.inertia`."""
+    """The smoothing of the head's rotation in SMIRK's landmarks: the fraction that each frame takes from the previous
+    one.
+    """
     robust_pupils: bool = False
     """Whether SMIRK's pupils were placed with :func:`faceloom.landmarks.smirk_backend.carry_robustly`."""
     ignores_bars: bool = False
     """Whether black bars had no weight in the loss, so that the model may draw anything there."""
     is_preview: bool = False
-    """Whether it is the model of ``--config preview``."""
+    """Whether this is the small CPU model that ``--config preview`` trains."""
 
     @property
     def travels(self) -> bool:
-        """Whether the drawn head starts at the portrait's, and then changes place and size like the driving one."""
+        """Whether the drawn head starts at the portrait's head, and then changes position and size as the driving head
+        does.
+        """
         return self.render._has_head_translation
 
     @property
@@ -85,27 +105,36 @@ RELEASE = TrainedOn(
     inertia=0.3,
     robust_pupils=True,
 )
-"""The published weights. How they were trained is not known; this is the input that their inference code gives them."""
+"""The input format of SkyReels-A1's published weights. How they were trained is unknown, so this follows their
+inference code.
+"""
 
 
-_FILES = ("*.json", "*/*.json", "*/*.safetensors", "adapter_model.safetensors")
-_LEAST_PARAMETERS = 100_000_000
-"""A transformer with fewer parameters is a toy. The smallest CogVideoX has 1.7 billion, the demo's model less than one
-million."""
+_DIGEST_PATTERNS = ("*.json", "*/*.json", "*/*.safetensors", "adapter_model.safetensors")
+"""The glob patterns of the files that :func:`checkpoint_digest` hashes."""
+_MIN_REAL_MODEL_PARAMETERS = 100_000_000
+"""A transformer with fewer parameters counts as a toy. The smallest CogVideoX has 1.7 billion, and the demo's model
+less than one million.
+"""
 
 
 @dataclass(frozen=True)
 class Found:
-    """A checkpoint that has all its parts."""
+    """The locations and properties of a checkpoint whose required parts are present.
+
+    Attributes:
+        guider: The folder of the landmark guider.
+        vae: The folder of the VAE, or None if the codec needs none.
+    """
 
     folder: Path
     trained_on: TrainedOn
     guider: Path
     vae: Path | None
     siglip: str | None
-    """SigLIP's folder or its id on the Hugging Face hub; ``None`` if the face tokens need no network."""
+    """SigLIP's folder or its id on the Hugging Face hub, or None if the face tokens do not come from SigLIP."""
     scheduler: dict[str, Any]
-    """``scheduler_config.json``, with the class from ``model_index.json`` if that names one."""
+    """The contents of ``scheduler_config.json``, with the class from ``model_index.json`` if that names one."""
     parameters: int
     """Number of parameters of the transformer."""
     adapter: Path | None = None
@@ -113,7 +142,11 @@ class Found:
 
     @property
     def extra_models(self) -> tuple[Path, ...]:
-        """Where FLAME and SMIRK may lie: as the release is downloaded, and as its inference code wants them arranged."""
+        """The folders to search for the FLAME and SMIRK face models.
+
+        The first is where a download of SkyReels-A1's release has them, and the second is where its inference code
+        expects them.
+        """
         return self.folder / "extra_models", self.folder.parent
 
     @property
@@ -122,15 +155,18 @@ class Found:
 
         This is judged by size, because a run that continues from an export does not record how that model began.
         """
-        return self.parameters < _LEAST_PARAMETERS
+        return self.parameters < _MIN_REAL_MODEL_PARAMETERS
 
     @property
     def _note(self) -> str | None:
+        """The warning for users if this is a toy model, and otherwise None."""
         return self.described if self.is_toy else None
 
     @property
     def described(self) -> str:
-        """What users should know about videos of a toy model."""
+        """The warning that users should see with the videos of a toy model. It is meaningful only if :attr:`is_toy` is
+        true.
+        """
         if self.trained_on.is_preview:
             return PREVIEW_NOTE
         return (
@@ -142,107 +178,148 @@ class Found:
 def find_checkpoint(
     checkpoint: str | Path, siglip_model: str | None = None, adapter: str | Path | None = None
 ) -> Found:
-    """Find the parts of ``checkpoint``, which is a folder, a URL or the id of a pipeline in the local Hugging Face cache.
+    """Locate and check the parts of a checkpoint.
 
-    ``siglip_model`` replaces the folder ``siglip*`` beside the other parts. With ``adapter``, a folder or URL, the model
-    takes the landmarks that the adapter was trained on. If an export records its SigLIP, only those weights are taken.
-    Raises :class:`UserError` that says what is missing, or what a folder is instead, and what to do.
+    Args:
+        checkpoint: A folder, a URL, or the id of a pipeline in the local Hugging Face cache.
+        siglip_model: The folder or id of a SigLIP model, to use in place of the checkpoint's ``siglip*`` folder. If an
+            export records which SigLIP it was trained with, only those weights are accepted.
+        adapter: The folder or URL of an adapter. The result then describes the landmarks that the adapter was trained on.
+
+    Raises:
+        UserError: If a part is missing, or the folder holds something else. The message says what to do.
     """
-    folder = _folder(checkpoint)
-    record = folder / EXPORT_RECORD
-    trained_on = _read_record(record) if record.is_file() else RELEASE
-    parameters = _check_transformer(folder, export=record.is_file())
+    folder = _resolve_checkpoint_folder(checkpoint)
+    record_path = folder / EXPORT_RECORD
+    trained_on = _read_input_format(record_path) if record_path.is_file() else RELEASE
+    num_parameters = _check_transformer(folder, is_export=record_path.is_file())
     guider = next((folder / name for name in ("pose_guider", "guider") if (folder / name / CONFIG).is_file()), None)
     if guider is None:
         raise UserError(f"{folder} lacks the landmark guider (pose_guider/ or guider/); {REMEDY}")
     vae = folder / "vae" if trained_on.codec == "vae" else None
     if vae is not None and not (vae / CONFIG).is_file():
         raise UserError(f"{folder} lacks vae/, which decodes latents to frames; {REMEDY}")
-    scheduler = read_json(_present(folder, "scheduler/scheduler_config.json", "the noise schedule"))
-    index = folder / "model_index.json"
-    if index.is_file():
-        named = read_json(index).get("scheduler")
-        if isinstance(named, list) and len(named) == 2:
-            scheduler["_class_name"] = named[1]
-    found = Found(folder, trained_on, guider, vae, None, scheduler, parameters)
+
+    scheduler_config = read_json(_require_file(folder, "scheduler/scheduler_config.json", "the noise schedule"))
+    index_path = folder / "model_index.json"
+    if index_path.is_file():
+        scheduler_entry = read_json(index_path).get("scheduler")
+        if isinstance(scheduler_entry, list) and len(scheduler_entry) == 2:
+            scheduler_config["_class_name"] = scheduler_entry[1]
+
+    checkpoint_info = Found(folder, trained_on, guider, vae, None, scheduler_config, num_parameters)
     if adapter is not None:
-        found = _with_adapter(found, adapter)
-    return replace(found, siglip=_choose_siglip(found, siglip_model)) if trained_on.face_tokens == "siglip" else found
+        checkpoint_info = _attach_adapter(checkpoint_info, adapter)
+    return (
+        replace(checkpoint_info, siglip=_choose_siglip(checkpoint_info, siglip_model))
+        if trained_on.face_tokens == "siglip"
+        else checkpoint_info
+    )
 
 
 def checkpoint_digest(folder: AnyPath) -> str:
-    """The sha256 over names and bytes of a checkpoint's JSON files and tensors. It takes seconds for 10 GB."""
+    """Return the SHA-256 of the names and contents of a checkpoint's JSON and tensor files. This takes seconds for 10 GB."""
     folder = location(folder)
     digest = hashlib.sha256()
-    for path in sorted({path for pattern in _FILES for path in folder.glob(pattern)}):
+    for path in sorted({path for pattern in _DIGEST_PATTERNS for path in folder.glob(pattern)}):
         digest.update(f"{path.relative_to(folder).as_posix()} {file_sha256(path)}\n".encode())
     return digest.hexdigest()
 
 
 def check_steps(steps: int, schedule: Mapping[str, Any]) -> None:
-    """Raise :class:`UserError` if there are more ``steps`` than timesteps in ``schedule``, a ``scheduler_config.json``."""
-    length = int(schedule.get("num_train_timesteps", 1000))
-    if not 1 <= steps <= length:
-        raise UserError(f"steps must be from 1 to {length}, not {steps}; most videos need no more than 50")
+    """Raise :class:`UserError` unless the number of denoising steps is between 1 and the length of the noise schedule.
+
+    Args:
+        schedule: The contents of a ``scheduler_config.json``.
+    """
+    num_timesteps = int(schedule.get("num_train_timesteps", 1000))
+    if not 1 <= steps <= num_timesteps:
+        raise UserError(f"steps must be from 1 to {num_timesteps}, not {steps}; most videos need no more than 50")
 
 
 REMEDY = "export it again with `faceloom export`, or download it again"
+"""The advice that ends error messages about an incomplete or damaged checkpoint."""
 
 
-def _choose_siglip(found: Found, given: str | None) -> str:
-    """Choose the SigLIP that made the tokens of training. Only the ``given`` one and the paper's are ever downloaded."""
-    beside = sorted(path.parent for path in found.folder.glob(f"siglip*/{CONFIG}"))
-    records = [folder / EXPORT_RECORD for folder in (found.adapter, found.folder) if folder is not None]
-    named = [read_towers(read_json(path), path) for path in records if path.is_file()]
-    towers = next(filter(None, named), ())  # an adapter has the last word
-    if not towers:
-        return given or (str(beside[0]) if beside else SIGLIP)
-    if given:
-        tower = _identify_given(given)
-        if is_tower_among(tower, towers):
-            return given
+def _choose_siglip(checkpoint: Found, requested_model: str | None) -> str:
+    """Return the folder or id of the SigLIP model that produced the face tokens in training.
+
+    If no export record names one, this is the requested model, else the checkpoint's own, else the default. Only the
+    requested model and the default one are ever downloaded.
+
+    Raises:
+        UserError: If the recorded weights cannot be found, or the requested model has other weights.
+    """
+    bundled_folders = sorted(path.parent for path in checkpoint.folder.glob(f"siglip*/{CONFIG}"))
+    record_paths = [folder / EXPORT_RECORD for folder in (checkpoint.adapter, checkpoint.folder) if folder is not None]
+    towers_per_record = [read_towers(read_json(path), path) for path in record_paths if path.is_file()]
+    # The adapter's record takes precedence over that of its base model.
+    trained_towers = next(filter(None, towers_per_record), ())
+    if not trained_towers:
+        return requested_model or (str(bundled_folders[0]) if bundled_folders else SIGLIP)
+
+    if requested_model:
+        tower = _identify_requested_siglip(requested_model)
+        if is_tower_among(tower, trained_towers):
+            return requested_model
         problem = f"load.siglip_model is another SigLIP, {tower}"
     else:
-        places: list[Path | str] = [*beside, *find_tower_folders(tower for each in named for tower in each), SIGLIP]
-        for place in places:
-            if is_tower_among(probe_tower(place), towers):
-                return str(place)
+        candidates: list[Path | str] = [
+            *bundled_folders,
+            *find_tower_folders(tower for record_towers in towers_per_record for tower in record_towers),
+            SIGLIP,
+        ]
+        for candidate in candidates:
+            if is_tower_among(probe_tower(candidate), trained_towers):
+                return str(candidate)
         problem = "these weights are not there, and the default SigLIP has others"
     raise UserError(
-        f"{found.adapter or found.folder} was trained on face tokens of {describe_towers(towers)}, but {problem}; set "
-        "load.siglip_model (for `evaluate`: animate.load.siglip_model) to the folder or id of the right one"
+        f"{checkpoint.adapter or checkpoint.folder} was trained on face tokens of {describe_towers(trained_towers)}, "
+        f"but {problem}; set load.siglip_model (for `evaluate`: animate.load.siglip_model) to the folder or id of the "
+        "right one"
     )
 
 
-def _identify_given(model: str) -> TowerIdentity:
+def _identify_requested_siglip(model: str) -> TowerIdentity:
+    """Return the identity of the weights that ``load.siglip_model`` names, downloading them if necessary."""
     try:
-        if model != SIGLIP:  # whose weights are known without them
+        if model != SIGLIP:  # The identity of the default model is known without downloading it.
             fetch_encoder(FaceConfig(encoder="siglip", siglip_model=model))
         return identify_tower(model)
     except UserError as error:
         raise UserError(f"load.siglip_model: {reason(error)}") from None
 
 
-def _with_adapter(found: Found, adapter: str | Path) -> Found:
+def _attach_adapter(checkpoint: Found, adapter: str | Path) -> Found:
+    """Return a copy of ``checkpoint`` that names the adapter and expects the landmarks that the adapter was trained on."""
     folder = Path(local_model(str(adapter)))
     if not _is_adapter(folder):
         raise UserError(
             f"{adapter} is not an adapter of Faceloom; give a folder that `faceloom export --layout adapter` wrote"
         )
-    base = found.trained_on
-    adapted = _read_record(folder / EXPORT_RECORD)
-    trained_on = replace(base, layout=adapted.layout, backend=adapted.backend, render=adapted.render, fps=adapted.fps)
-    if adapted.render.mode == "first":  # it has learned drawings without the release's corrections
+    base_format = checkpoint.trained_on
+    adapter_format = _read_input_format(folder / EXPORT_RECORD)
+    trained_on = replace(
+        base_format,
+        layout=adapter_format.layout,
+        backend=adapter_format.backend,
+        render=adapter_format.render,
+        fps=adapter_format.fps,
+    )
+    # In this mode, the adapter was trained on drawings without the release's head smoothing and pupil placement.
+    if adapter_format.render.mode == "first":
         trained_on = replace(trained_on, inertia=0.0, robust_pupils=False)
-    trained_on = replace(trained_on, ignores_bars=base.ignores_bars or adapted.ignores_bars)
-    return replace(found, trained_on=trained_on, adapter=folder)
+    trained_on = replace(trained_on, ignores_bars=base_format.ignores_bars or adapter_format.ignores_bars)
+    return replace(checkpoint, trained_on=trained_on, adapter=folder)
 
 
 def _is_adapter(folder: Path) -> bool:
+    """Return whether ``folder`` holds an exported adapter, which is an export whose record names a base model."""
     return (folder / EXPORT_RECORD).is_file() and BASE in read_json(folder / EXPORT_RECORD)
 
 
-def _folder(checkpoint: str | Path) -> Path:
+def _resolve_checkpoint_folder(checkpoint: str | Path) -> Path:
+    """Return the local folder of a checkpoint, or raise :class:`UserError` that says what the argument names instead."""
     checkpoint = local_model(str(checkpoint))
     path = Path(checkpoint)
     if (path / RUN_RECORD).is_file() and (path / CHECKPOINTS).is_dir():
@@ -259,9 +336,9 @@ def _folder(checkpoint: str | Path) -> Path:
         raise UserError(
             f"{path} is an adapter; give it as --adapter, and the model that it was trained on as --checkpoint"
         )
-    transformer = find_part(str(checkpoint), "transformer")
-    if transformer is not None:
-        return transformer.parent
+    transformer_folder = find_part(str(checkpoint), "transformer")
+    if transformer_folder is not None:
+        return transformer_folder.parent
     if path.is_dir():
         raise UserError(
             f"{path} is not an animation model: it lacks transformer/{CONFIG}; give a folder that `faceloom export` "
@@ -273,7 +350,8 @@ def _folder(checkpoint: str | Path) -> Path:
     )
 
 
-def _read_record(path: Path) -> TrainedOn:
+def _read_input_format(path: Path) -> TrainedOn:
+    """Read from an export's record which inputs the model was trained on. Raise :class:`UserError` if it is incompatible."""
     record = read_json(path)
     if not {"config", "drawings", "fps"} <= record.keys():
         raise UserError(
@@ -304,30 +382,38 @@ def _read_record(path: Path) -> TrainedOn:
         ) from None
 
 
-def _check_transformer(folder: Path, *, export: bool) -> int:
-    """Refuse models that take no landmarks, recognised by their input channels. Returns the number of parameters."""
+def _check_transformer(folder: Path, *, is_export: bool) -> int:
+    """Check that the checkpoint's transformer can take landmarks and face tokens, and return its number of parameters.
+
+    Raises:
+        UserError: If it is a plain CogVideoX, which is recognised by its input channels, or if the face projector is
+            missing.
+    """
     shapes = Weights(folder / "transformer").shapes
-    channels = shapes.get("patch_embed.proj.weight", (0, 0))[1]
-    if not export and channels == 2 * CHANNELS:
+    num_input_channels = shapes.get("patch_embed.proj.weight", (0, 0))[1]
+    if not is_export and num_input_channels == 2 * CHANNELS:
         raise UserError(
             f"{folder} is a plain CogVideoX, which takes neither landmarks nor faces; train it with `faceloom train`, "
             "then export the result and use that"
         )
-    projected = any(name.startswith("patch_embed.pose_proj.") for name in shapes)
-    if not projected:
-        _present(folder, f"face_projector/{CONFIG}", "the projector of face tokens")
+    has_builtin_projector = any(name.startswith("patch_embed.pose_proj.") for name in shapes)
+    if not has_builtin_projector:
+        _require_file(folder, f"face_projector/{CONFIG}", "the projector of face tokens")
     return sum(math.prod(shape) for shape in shapes.values())
 
 
-def _present(folder: Path, file: str, what: str) -> Path:
+def _require_file(folder: Path, file: str, description: str) -> Path:
+    """Return the path of a file in the checkpoint, or raise :class:`UserError` if it is missing."""
     if not (folder / file).is_file():
-        raise UserError(f"{folder} lacks {file} ({what}); {REMEDY}")
+        raise UserError(f"{folder} lacks {file} ({description}); {REMEDY}")
     return folder / file
 
 
 def reason(error: Exception) -> str:
-    """The first line of an error, without config keys, which mean nothing to the user of a checkpoint."""
-    first = str(error).strip().splitlines()[0]
+    """Return the first line of an error's message without a leading config key, which means nothing to a checkpoint's
+    user.
+    """
+    first_line = str(error).strip().splitlines()[0]
     for key in ("model.init: ", "model.guider: ", "codec.vae_model: ", "face.siglip_model: "):
-        first = first.removeprefix(key)
-    return first
+        first_line = first_line.removeprefix(key)
+    return first_line

@@ -1,4 +1,9 @@
-"""Turns a driving video into drawings of landmarks on the portrait, one for each frame of the result."""
+"""Turn a driving video into landmark drawings for the portrait, one for each frame that the model generates.
+
+:func:`read_driving_video` tracks the face, :func:`drive` retargets its motion to the portrait, and :class:`Drawings`
+draws the resulting landmarks on the *canvas*, which is the model's 720×480 frame. A landmark *record* holds one face's
+landmarks in each frame. SMIRK is the optional landmark backend that fits a 3D head model.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -26,45 +31,59 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 
 Motion = Literal["relative", "self"]
-"""``relative``: the portrait takes on the expression of the driving video. Its head turns as in the driving video, starting
-from its own rotation, and keeps its own position and size. ``self``: the landmarks of the driving video are used where they
-are, for a portrait that is one of its frames."""
+"""How the motion is transferred.
+
+With ``relative``, the portrait takes on the expression of the driving video. Its head turns as in the driving video,
+starting from its own rotation, and keeps its own position and size unless the model was trained with a moving head.
+With ``self``, the landmarks of the driving video are used where they are, which suits a portrait that is one of its
+frames.
+"""
 
 _ASPECT_TOLERANCE = 0.01
+"""The largest relative difference between two aspect ratios that count as equal."""
 
 
 @dataclass(frozen=True, eq=False)
 class DrivingVideo:
-    """A driving video: the frames that are used, and the face in them. Pixels are decoded again each time they are needed."""
+    """A driving video that is sampled to T frames, with the face's landmarks. Pixels are decoded again whenever they
+    are needed.
+
+    Attributes:
+        probed: The file's frame size and frame times.
+        fps: The rate at which the frames were sampled.
+    """
 
     path: Path
     probed: Probe
     shown: NDArray[np.int64]
-    """Numbers [T] of the used frames in the file."""
+    """The indices of the sampled frames in the file, ``[T]``."""
     fps: int
     record: LandmarkRecord
-    """T frames. Gaps of up to three frames are filled; in longer ones, landmarks are NaN."""
+    """The landmarks in the T frames. Gaps of up to three frames are filled, and in longer ones the landmarks are NaN."""
     note: str | None = None
-    """If the video shows several people: whom the record is about, for the user."""
+    """A note for the user on whose face is tracked, if the video shows several people."""
     _cut_notes: Sequence[str] = ()
+    """A note for the user on where the video has cuts or jumps. It is empty if there are none."""
 
     def __len__(self) -> int:
         return len(self.shown)
 
     @property
     def start_s(self) -> float:
-        """Time of the first frame on the file's own clock, in seconds."""
+        """The presentation time of the file's first frame, in seconds."""
         return float(self.probed.pts_s[0])
 
     def frames(self) -> Iterator[NDArray[np.uint8]]:
-        """Yield the T frames, uint8 RGB [H, W, 3]."""
+        """Decode and yield the sampled frames, uint8 RGB ``[H, W, 3]``."""
         return FrameReader(self.probed).frames(self.shown)
 
 
 class Drawings(Sequence[NDArray[np.uint8]]):
-    """Landmarks drawn on the canvas on request: like uint8 [T, 480, 720, 3], but only the points are kept in memory.
+    """A lazy sequence of landmark drawings that acts like a uint8 array ``[T, 480, 720, 3]``, but stores only the points.
 
-    ``points_px`` is float32 [T, 478, 2], in px of the canvas.
+    Args:
+        points_px: The landmarks in px of the canvas, float32 ``[T, 478, 2]``.
+        style: A drawing style of :mod:`faceloom.landmarks.drawing`.
     """
 
     def __init__(self, points_px: NDArray[np.float32], style: str) -> None:
@@ -87,28 +106,32 @@ class Drawings(Sequence[NDArray[np.uint8]]):
 def read_driving_video(
     path: AnyPath, fps: int, reader: FaceReader, report: Callable[[int, int], None] = lambda _done, _of: None
 ) -> DrivingVideo:
-    """Find the face in the video ``path``, sampled ``fps`` times per second.
+    """Sample a driving video at ``fps`` frames per second, and track the face in it.
 
-    ``report`` is called with the number of frames searched so far and that of all frames. Raises :class:`UserError` that
-    names the file and the remedy if the video cannot be decoded or shows no face.
+    Args:
+        report: A progress callback. It receives the number of frames searched so far, and the total number.
+
+    Raises:
+        UserError: If the video cannot be decoded or shows no face. The message names the file and the remedy.
     """
     path = location(path)
     with naming(path, "driving"):
-        probed = probe(str(path))
-        shown = sample_indices(probed.pts_s, fps)
-        starts = chain([0], repeat(len(shown)))
+        video_info = probe(str(path))
+        frame_indices = sample_indices(video_info.pts_s, fps)
+        progress_offsets = chain([0], repeat(len(frame_indices)))
 
-        def frames() -> Iterator[NDArray[np.uint8]]:
-            # Each of the two passes counts as half of the search.
-            for done, frame in enumerate(FrameReader(probed).frames(shown), next(starts)):
-                if done % 2 == 0:
-                    report(done // 2, len(shown))
+        def iter_frames() -> Iterator[NDArray[np.uint8]]:
+            # The first pass chooses the person and the second tracks their face, so each counts as half of the
+            # progress.
+            for num_decoded, frame in enumerate(FrameReader(video_info).frames(frame_indices), next(progress_offsets)):
+                if num_decoded % 2 == 0:
+                    report(num_decoded // 2, len(frame_indices))
                 yield frame
 
-        casting = DrivingFaceSelector(frames, fps, reader)
-        record = casting.read()
-    note = next(iter(casting.describe_people(path)), None)
-    return DrivingVideo(path, probed, shown, fps, record, note, casting.describe_cuts(path, record))
+        face_selector = DrivingFaceSelector(iter_frames, fps, reader)
+        record = face_selector.read()
+    note = next(iter(face_selector.describe_people(path)), None)
+    return DrivingVideo(path, video_info, frame_indices, fps, record, note, face_selector.describe_cuts(path, record))
 
 
 def drive(
@@ -120,54 +143,72 @@ def drive(
     robust_pupils: bool = False,
     travels: bool = False,
 ) -> tuple[NDArray[np.float32], int]:
-    """Put the motion of the driving video on the portrait. Returns its landmarks, and how many frames hold still.
+    """Transfer the motion of the driving video to the portrait's landmarks.
 
-    The landmarks are float32 [T, 478, 2] in px of the canvas. In gaps that are too long to fill, a frame repeats the last
-    landmarks before it, or at the beginning the first ones after it. ``inertia`` smooths the rotation of SMIRK's head
-    (:meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`). ``robust_pupils`` places SMIRK's pupils with
-    :func:`faceloom.landmarks.smirk_backend.carry_robustly`. If the head ``travels``, ``relative`` also transfers its changes
-    of place and size. Raises :class:`UserError` if ``motion`` is ``self`` and the
-    portrait does not have the aspect ratio of the driving video.
+    Frames without a face repeat the last landmarks before the gap, or at the start of the video the first ones after it.
+
+    Args:
+        inertia: How much the rotation of SMIRK's head is smoothed (see
+            :meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`).
+        robust_pupils: Place SMIRK's pupils with :func:`faceloom.landmarks.smirk_backend.carry_robustly`.
+        travels: With ``relative`` motion, also transfer the head's changes of position and size.
+
+    Returns:
+        The landmarks in px of the canvas, float32 ``[T, 478, 2]``, and the number of frames without a face.
+
+    Raises:
+        UserError: If ``motion`` is ``self`` and the portrait does not have the aspect ratio of the driving video.
     """
     record = driving.record
-    seen = np.asarray(np.isfinite(record.points).all(axis=(1, 2)))
+    has_face = np.asarray(np.isfinite(record.points).all(axis=(1, 2)))
     if record.smirk is not None and inertia:
-        record = replace(record, smirk=record.smirk.steadied(seen, inertia))
+        record = replace(record, smirk=record.smirk.steadied(has_face, inertia))
     if motion == "self":
-        _check_same_shape(portrait, driving)
+        _check_same_aspect_ratio(portrait, driving)
         points = backend.own(record)
     else:
         points = backend.onto(record, portrait.record)
-    shown = forward_fill_indices(seen)
-    px = np.empty_like(points)
-    for piece in pieces(len(points)):
-        px[piece] = portrait.in_canvas(points[shown[piece]])
+
+    source_indices = forward_fill_indices(has_face)
+    points_px = np.empty_like(points)
+    for chunk in pieces(len(points)):
+        points_px[chunk] = portrait.in_canvas(points[source_indices[chunk]])
     if travels and motion == "relative":
-        add_head_translation(px, record, shown, backend, portrait._face_bounds)
+        add_head_translation(points_px, record, source_indices, backend, portrait._face_bounds)
     if record.smirk is not None and robust_pupils:
-        _place_pupils(px, record, shown)
-    return px, int((~seen).sum())
+        _place_pupils(points_px, record, source_indices)
+    return points_px, int((~has_face).sum())
 
 
-def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, shown: NDArray[np.intp]) -> None:
-    """Place the pupils among ``points_px`` [T, 478, 2] anew, where frame ``shown[t]`` of ``record`` has them in its eyes."""
-    size = np.array([record.width, record.height])
-    for own, frame in zip(points_px, shown, strict=True):
-        seen = record.points[frame, :, :2] * size
+def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, source_indices: NDArray[np.intp]) -> None:
+    """Move each pupil in ``points_px`` to the position that it has within its eye in the driving video.
+
+    Args:
+        points_px: The retargeted landmarks, ``[T, 478, 2]``. They are modified in place.
+        record: The landmarks of the driving video.
+        source_indices: The frame of ``record`` that drives each frame of ``points_px``, ``[T]``.
+    """
+    frame_size = np.array([record.width, record.height])
+    for target_px, source_index in zip(points_px, source_indices, strict=True):
+        source_px = record.points[source_index, :, :2] * frame_size
         for eye in EYES:
             pupil = eye.iris[0]
             contour = list(eye.contour)
-            placed = carry_robustly(seen[pupil], seen[contour], own[contour])
-            if np.isfinite(placed).all():
-                own[pupil] = placed
+            pupil_px = carry_robustly(source_px[pupil], source_px[contour], target_px[contour])
+            if np.isfinite(pupil_px).all():
+                target_px[pupil] = pupil_px
 
 
-def _check_same_shape(portrait: Portrait, driving: DrivingVideo) -> None:
-    own = portrait.record
-    other = driving.record
-    if abs(own.width / own.height * other.height / other.width - 1) > _ASPECT_TOLERANCE:
+def _check_same_aspect_ratio(portrait: Portrait, driving: DrivingVideo) -> None:
+    """Raise :class:`UserError` if the portrait and the driving video have different aspect ratios."""
+    portrait_record = portrait.record
+    driving_record = driving.record
+    if (
+        abs(portrait_record.width / portrait_record.height * driving_record.height / driving_record.width - 1)
+        > _ASPECT_TOLERANCE
+    ):
         raise UserError(
-            f"{driving.path} has frames of {other.width}x{other.height} px, but the portrait has "
-            f"{own.width}x{own.height} px: motion=self is only for a portrait that is a frame of the driving video; for "
-            "any other, use --set motion=relative"
+            f"{driving.path} has frames of {driving_record.width}x{driving_record.height} px, but the portrait has "
+            f"{portrait_record.width}x{portrait_record.height} px: motion=self is only for a portrait that is a frame "
+            "of the driving video; for any other, use --set motion=relative"
         )

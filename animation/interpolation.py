@@ -1,4 +1,7 @@
-"""Makes more frames per second than the model does: frames between its frames, by optical flow."""
+"""Raise the frame rate of an animation above the model's own, by interpolating frames with optical flow.
+
+This module computes the timing. :func:`interpolated`, which it re-exports, computes the frames.
+"""
 
 from dataclasses import replace
 
@@ -10,27 +13,36 @@ from faceloom.curation.footage._interpolation import Frame as Frame
 from faceloom.curation.footage._interpolation import interpolated as interpolated
 from faceloom.curation.footage.video import sample_indices
 
-_SHIFT = 0.45
-"""How far a frame of the model may lie from its regular time, in frames of the model. Less than half, so the order stays."""
-_ALIKE = 0.05
-"""This close to a frame of the model, in frames of the model, that frame itself is shown."""
+_MAX_TIME_SHIFT = 0.45
+"""How far a generated frame may lie from its regular time, in frame intervals of the model. It is below 0.5 to keep the
+order.
+"""
+_SNAP_DISTANCE = 0.05
+"""An output frame that is this close to a generated frame, in frame intervals of the model, shows that frame itself."""
 
 
 def at_rate(driving: DrivingVideo, fps: int) -> DrivingVideo:
-    """The driving video with the frames that a result at ``fps`` shows. Its ``record`` stays that of ``driving``."""
+    """Return the driving video resampled to ``fps``. Its landmarks in ``record`` are not resampled, and keep the old
+    rate.
+    """
     return replace(driving, shown=sample_indices(driving.probed.pts_s, fps), fps=fps)
 
 
 def places(driving: DrivingVideo, fps: int) -> NDArray[np.float64]:
-    """Where the frames of a result at ``fps`` lie among those that the model makes, one for each frame of ``driving``.
+    """Return, for each frame of an output at ``fps``, its fractional index among the frames that the model generates.
 
-    Returns numbers in ascending order, such as 0, 0.5, 1, 1.5, … for twice the rate. What follows the model's last frame
-    repeats it. The frames of a driving video that are nearest to the model's regular instants were seldom shown exactly then,
-    so the numbers are seldom regular, either: the result moves when the driving video does.
+    The model generates one frame for each sampled frame of ``driving``. The indices ascend, such as 0, 0.5, 1, 1.5, …
+    for twice the rate, and times after the last generated frame repeat that frame. They are seldom evenly spaced,
+    because a sampled frame was seldom recorded exactly at its regular time. Using its true time keeps the result in
+    step with the driving video.
     """
-    regular = np.arange(len(driving)) / driving.fps
-    seen = driving.probed.pts_s[driving.shown] - driving.start_s
-    most = _SHIFT / driving.fps
-    instants = np.arange(len(at_rate(driving, fps))) / fps
-    found = np.interp(instants, np.clip(seen, regular - most, regular + most), np.arange(len(driving)))
-    return np.where(np.abs(found - found.round()) <= _ALIKE, found.round(), found)
+    regular_times_s = np.arange(len(driving)) / driving.fps
+    true_times_s = driving.probed.pts_s[driving.shown] - driving.start_s
+    max_shift_s = _MAX_TIME_SHIFT / driving.fps
+    output_times_s = np.arange(len(at_rate(driving, fps))) / fps
+    positions = np.interp(
+        output_times_s,
+        np.clip(true_times_s, regular_times_s - max_shift_s, regular_times_s + max_shift_s),
+        np.arange(len(driving)),
+    )
+    return np.where(np.abs(positions - positions.round()) <= _SNAP_DISTANCE, positions.round(), positions)

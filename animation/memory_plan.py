@@ -1,8 +1,11 @@
-"""Decides how an animation uses memory, before any of its model is loaded.
+"""Decide how an animation uses memory, before its model is loaded.
 
-The figures were computed, not measured on a GPU: they are the largest sum of tensors that live at the same time when
-CogVideoX's networks run in bfloat16 on torch's meta device, for a window of 49 pictures of 480×720. Attention counts as its
-fused kernel works, which makes no matrix of tokens by tokens.
+A plan combines two ways to save memory: *offloading* keeps weights in main memory until they are used, and *tiling*
+lets the VAE decode frames in tiles. The *guider* is the model that encodes the landmark drawings.
+
+The figures were computed, not measured on a GPU. They are the peak total size of live tensors when CogVideoX's models
+run in bfloat16 on torch's meta device, for a window of 49 frames of 480×720. Attention is counted as a fused kernel,
+which does not materialise the matrix of tokens by tokens.
 """
 
 import math
@@ -16,27 +19,29 @@ if TYPE_CHECKING:  # `faceloom doctor` wants a plan without importing torch
 GIB = 2**30
 
 Offload = Literal["blocks"] | bool
-"""What is moved between main memory and GPU: ``True``, every network; ``blocks``, each block of the transformer."""
+"""What is moved between main memory and the GPU: nothing (False), each whole model (True), or each transformer block."""
 
 STEP = 2.8 * GIB
-"""What a denoising step needs besides the weights, with guidance."""
+"""The bytes that a denoising step with guidance needs besides the weights."""
 ENCODE = 6.3 * GIB
-"""What the guider needs to encode 49 drawings."""
+"""The bytes that the guider needs to encode 49 landmark drawings."""
 DECODE = {False: 14.8 * GIB, True: 3.8 * GIB}
-"""What the VAE needs to decode 49 pictures, as a whole and in tiles."""
-_ROOM = 1.0 * GIB
-"""An allowance for what was not computed: the workspaces of kernels, and gaps between tensors."""
-_BLOCK_SHARE = 0.05
-"""One of the transformer's 42 blocks, and its layers outside of blocks."""
-_BF16 = 2
+"""The bytes that the VAE needs to decode 49 frames, keyed by whether it works in tiles."""
+_OVERHEAD_BYTES = 1.0 * GIB
+"""An allowance for what was not computed: the workspaces of kernels, and fragmentation."""
+_RESIDENT_FRACTION = 0.05
+"""The fraction of the transformer that is on the GPU with block offloading: one of 42 blocks, and the layers outside
+them.
+"""
+_BF16_BYTES = 2
 
 
 @dataclass(frozen=True)
 class Sizes:
-    """Bytes of a model's weights on a GPU. The defaults are those of SkyReels-A1's release."""
+    """The sizes in bytes of a model's weights on a GPU. The defaults are those of SkyReels-A1's published weights."""
 
     transformer: float = 10.42 * GIB
-    """With the projector of face tokens."""
+    """The transformer, including the projector of face tokens."""
     vae: float = 0.40 * GIB
     guider: float = 0.20 * GIB
     image_encoder: float = 1.60 * GIB
@@ -45,70 +50,88 @@ class Sizes:
 
 @dataclass(frozen=True)
 class MemoryPlan:
-    """How an animation uses the memory of the device that it runs on."""
+    """A choice of offloading and tiling for an animation, with an estimate of the memory that it needs."""
 
     offload: Offload
     tiling: bool
     """Whether the VAE decodes in tiles."""
     sizes: Sizes = Sizes()
     cpu: bool = False
-    """Whether the model runs on the CPU. It is in float32 then."""
+    """Whether the model runs on the CPU, where it uses float32."""
     free: float | None = None
-    """Bytes of memory that the plan was made for: what was free of a GPU's, or all that this machine has."""
+    """The bytes that the plan was made for: the GPU's free memory, or for the CPU all of the machine's memory. None if
+    unknown.
+    """
     dtype: str = "bf16"
-    """Precision of the transformer on a GPU: ``bf16``, ``fp16`` or ``fp32``. VAE and guider always have 16 bits there."""
+    """The precision of the transformer on a GPU: ``bf16``, ``fp16`` or ``fp32``. The VAE and the guider use 16 bits
+    there.
+    """
 
     @property
     def needed(self) -> float:
-        """Bytes that it needs at its peak."""
+        """The estimated peak memory use in bytes."""
         sizes = self.sizes
-        # The codec `pixels` has no VAE, and next to no work.
-        encode, decode = (ENCODE, DECODE[self.tiling]) if sizes.vae else (0.0, 0.0)
+        # A model that works on pixels in place of VAE latents needs almost no memory for encoding and decoding.
+        encode_bytes, decode_bytes = (ENCODE, DECODE[self.tiling]) if sizes.vae else (0.0, 0.0)
         if self.cpu:
-            weights = 2 * (sizes.transformer + sizes.vae + sizes.guider) + sizes.image_encoder
-            return weights + 2 * max(STEP, encode, decode)
-        others = sizes.vae + sizes.guider + sizes.image_encoder
-        width = 2 if self.dtype == "fp32" else 1
-        transformer = width * sizes.transformer
-        step = width * STEP
+            weight_bytes = 2 * (sizes.transformer + sizes.vae + sizes.guider) + sizes.image_encoder
+            return weight_bytes + 2 * max(STEP, encode_bytes, decode_bytes)
+
+        other_weight_bytes = sizes.vae + sizes.guider + sizes.image_encoder
+        precision_factor = 2 if self.dtype == "fp32" else 1
+        transformer_bytes = precision_factor * sizes.transformer
+        step_bytes = precision_factor * STEP
         if self.offload is True:
-            # A network leaves the GPU when the next one of `model_cpu_offload_seq` comes. The VAE is the last of them, but
-            # encodes the portrait before the others begin, so it stays.
-            return _ROOM + max(transformer + sizes.vae + step, others + encode, sizes.vae + decode)
-        transformer *= _BLOCK_SHARE if self.offload else 1
-        return _ROOM + transformer + others + max(step, encode, decode)
+            # A model leaves the GPU when the next one in `model_cpu_offload_seq` arrives. The VAE is the last in that
+            # sequence, but it encodes the portrait before the guider and the transformer run, so it stays.
+            return _OVERHEAD_BYTES + max(
+                transformer_bytes + sizes.vae + step_bytes, other_weight_bytes + encode_bytes, sizes.vae + decode_bytes
+            )
+        transformer_bytes *= _RESIDENT_FRACTION if self.offload else 1
+        return _OVERHEAD_BYTES + transformer_bytes + other_weight_bytes + max(step_bytes, encode_bytes, decode_bytes)
 
     @property
     def told(self) -> str:
-        """What was chosen and why, or that a CPU has too little memory, in one line for the user. Empty if neither."""
+        """A line for the user on what was chosen for a GPU and why, or a warning that a run on the CPU lacks memory.
+
+        It is empty if the available memory is unknown, or if a model on the CPU fits.
+        """
         if self.free is None or (self.cpu and self.needed <= self.free):
             return ""
         if self.cpu:
             return f"this machine has {gib(self.free)} of memory, so the system may stop this command: {self.remedy}"
-        kept = {
+        offload_texts = {
             False: "the whole model stays on the GPU",
             True: "only the active network is on the GPU",
             "blocks": "only the active transformer block is on the GPU",
         }
-        done = kept[self.offload] + (", and frames are decoded in tiles" if self.tiling else "")
+        choice_text = offload_texts[self.offload] + (", and frames are decoded in tiles" if self.tiling else "")
         if self.dtype == "fp16":
-            done += "; this GPU has no fused attention for bf16, and if fp16 overflows, set load.dtype=fp32"
-        return f"{gib(self.free)} of GPU memory are free, and {gib(self.needed)} are needed in {self.dtype}: {done}"
+            choice_text += "; this GPU has no fused attention for bf16, and if fp16 overflows, set load.dtype=fp32"
+        return (
+            f"{gib(self.free)} of GPU memory are free, and {gib(self.needed)} are needed in {self.dtype}: {choice_text}"
+        )
 
     @property
     def remedy(self) -> str:
-        """What to do if memory ran out: settings that need less of it, and how much they need."""
-        less = [plan for plan in plans(self.sizes, cpu=self.cpu, dtype=self.dtype) if plan.needed < self.needed]
-        if not less:
-            where = "this machine" if self.cpu else "the GPU"
-            return f"the model needs {gib(self.needed)}, and no setting needs less: end other programs on {where}"
-        ways = ", or ".join(f"{plan._settings} ({gib(plan.needed)})" for plan in dict.fromkeys((less[0], less[-1])))
-        return f"the model needs {gib(self.needed)}; set {ways}"
+        """The advice to show if memory runs out: settings that need less of it, and how much they need."""
+        smaller_plans = [
+            plan for plan in plans(self.sizes, cpu=self.cpu, dtype=self.dtype) if plan.needed < self.needed
+        ]
+        if not smaller_plans:
+            device_text = "this machine" if self.cpu else "the GPU"
+            return f"the model needs {gib(self.needed)}, and no setting needs less: end other programs on {device_text}"
+        options_text = ", or ".join(
+            f"{plan._settings_text} ({gib(plan.needed)})"
+            for plan in dict.fromkeys((smaller_plans[0], smaller_plans[-1]))
+        )
+        return f"the model needs {gib(self.needed)}; set {options_text}"
 
     @property
-    def _settings(self) -> str:
-        moved = {False: [], True: ["load.offload=true"], "blocks": ["load.offload=blocks"]}[self.offload]
-        return " and ".join([*moved, *(["load.tiling=true"] if self.tiling else [])])
+    def _settings_text(self) -> str:
+        """The config settings that select this plan, as text for the user."""
+        offload_settings = {False: [], True: ["load.offload=true"], "blocks": ["load.offload=blocks"]}[self.offload]
+        return " and ".join([*offload_settings, *(["load.tiling=true"] if self.tiling else [])])
 
 
 def plan_memory(
@@ -118,45 +141,55 @@ def plan_memory(
     tiling: Literal["auto"] | bool = "auto",
     dtype: str = "bf16",
 ) -> MemoryPlan:
-    """Choose how a model with weights of these ``sizes`` runs on a GPU with ``free`` bytes of free memory.
+    """Choose the offloading and tiling with which a model fits into a GPU's memory.
 
-    ``offload`` and ``tiling`` are decided here if they are ``auto``. The first plan that fits is taken, in this order: save
-    nothing; move whole networks to main memory and back, which takes seconds for each window of 49 frames; decode in tiles
-    as well, which changes the frames slightly; move block by block, which takes seconds for each denoising step. If none
-    fits, the last is taken.
+    The first plan that fits is taken, or the last one if none fits. The order is:
+
+    1. Save nothing.
+    2. Move whole models to main memory and back, which takes seconds for each window of 49 frames.
+    3. Decode in tiles, which changes the frames slightly: first alone, and then together with moving whole models.
+    4. Move the transformer block by block, which takes seconds for each denoising step: first without tiles, and then
+       with.
+
+    Args:
+        free: The GPU's free memory in bytes.
+        sizes: The sizes of the weights. The default is SkyReels-A1's published model.
+        offload: A fixed choice, or ``auto`` to decide here.
+        tiling: A fixed choice, or ``auto`` to decide here.
     """
-    allowed = [
+    allowed_plans = [
         plan
         for plan in plans(sizes or Sizes(), dtype=dtype)
         if offload in ("auto", plan.offload) and tiling in ("auto", plan.tiling)
     ]
-    return replace(next((plan for plan in allowed if plan.needed <= free), allowed[-1]), free=free)
+    return replace(next((plan for plan in allowed_plans if plan.needed <= free), allowed_plans[-1]), free=free)
 
 
 def plans(sizes: Sizes, *, cpu: bool = False, dtype: str = "bf16") -> Iterator[MemoryPlan]:
     """Yield all plans for a GPU, or for the CPU, in the order in which they are tried."""
-    ways: tuple[tuple[Offload, bool], ...] = ((False, False), (False, True))
+    choices: tuple[tuple[Offload, bool], ...] = ((False, False), (False, True))
     if not cpu:
-        ways = ((False, False), (True, False), (False, True), (True, True), ("blocks", False), ("blocks", True))
-    for offload, tiling in ways:
+        choices = ((False, False), (True, False), (False, True), (True, True), ("blocks", False), ("blocks", True))
+    for offload, tiling in choices:
         yield MemoryPlan(offload, tiling, sizes, cpu, dtype=dtype)
 
 
 def sizes_of(found: "Found") -> Sizes:
-    """The sizes of a checkpoint, read from the headers of its files."""
+    """Return the sizes of a checkpoint's weights, from the headers of its files. SigLIP's size is assumed, not read."""
     from faceloom.training.networks.pretrained import Weights
 
     if found.vae is None:
-        return Sizes(transformer=_BF16 * found.parameters, vae=0.0, guider=0.0, image_encoder=0.0)
-    vae, guider = (Weights(folder).shapes for folder in (found.vae, found.guider))
+        return Sizes(transformer=_BF16_BYTES * found.parameters, vae=0.0, guider=0.0, image_encoder=0.0)
+    vae_shapes, guider_shapes = (Weights(folder).shapes for folder in (found.vae, found.guider))
     return Sizes(
-        transformer=_BF16 * found.parameters,
-        vae=_BF16 * sum(map(math.prod, vae.values())),
-        # The release stores a whole VAE there, but only its encoder is loaded.
-        guider=_BF16 * sum(math.prod(shape) for name, shape in guider.items() if name.startswith("encoder.")),
+        transformer=_BF16_BYTES * found.parameters,
+        vae=_BF16_BYTES * sum(map(math.prod, vae_shapes.values())),
+        # SkyReels-A1's release stores a whole VAE as the guider, but only its encoder is loaded.
+        guider=_BF16_BYTES
+        * sum(math.prod(shape) for name, shape in guider_shapes.items() if name.startswith("encoder.")),
     )
 
 
 def gib(size: float) -> str:
-    """``size`` in bytes, for the user."""
+    """Format a number of bytes in GiB."""
     return f"{size / GIB:.1f} GiB"

@@ -1,4 +1,4 @@
-"""Writes the result to video files, frame by frame, with the sound of the driving video."""
+"""Write generated frames to video files, one frame at a time, with the audio of the driving video."""
 
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -28,53 +28,73 @@ def write_videos(
     portrait: Picture,
     side_by_side: AnyPath | None = None,
 ) -> None:
-    """Write ``frames`` to ``out`` as H.264 in MP4, yuv420p.
+    """Write the generated frames to ``out`` as H.264 in MP4, with the pixel format yuv420p.
 
-    ``frames`` are uint8 RGB [H, W, 3] with even sides, one for each used frame of the driving video. They are taken one at
-    a time. ``side_by_side`` is a second file that shows ``portrait``, the driving video and the frames, each with 480
-    lines. With ``sound``, both files have the driving video's sound, starting at its first frame. If anything fails, no
-    file is created or changed. Raises :class:`UserError` if a file cannot be written.
+    If generating or encoding a frame fails, no file is created or changed.
+
+    Args:
+        frames: One frame for each sampled frame of the driving video, uint8 RGB ``[H, W, 3]`` with even sides. They are
+            consumed one at a time.
+        sound: Add the driving video's audio to both files, starting at its first frame.
+        portrait: The image to show in the side-by-side video.
+        side_by_side: The path of a second video that shows the portrait, the driving video and the result, each 480 px
+            high.
+
+    Raises:
+        UserError: If a file cannot be written.
     """
     out = location(out)
     side_by_side = None if side_by_side is None else location(side_by_side)
-    with ExitStack() as files:
-        main = files.enter_context(_video(out, driving, sound, config))
+    with ExitStack() as stack:
+        result_writer = stack.enter_context(_open_video_writer(out, driving, sound, config))
         if side_by_side is None:
             for frame in frames:
-                main.add(frame)
+                result_writer.add(frame)
             return
-        beside = files.enter_context(_video(side_by_side, driving, sound, config))
-        still = scaled(portrait)
-        for frame, shown in zip(frames, driving.frames(), strict=True):
-            main.add(frame)
-            beside.add(np.concatenate([still, scaled(shown), scaled(frame)], axis=1))
+        comparison_writer = stack.enter_context(_open_video_writer(side_by_side, driving, sound, config))
+        scaled_portrait = scaled(portrait)
+        for frame, driving_frame in zip(frames, driving.frames(), strict=True):
+            result_writer.add(frame)
+            comparison_writer.add(np.concatenate([scaled_portrait, scaled(driving_frame), scaled(frame)], axis=1))
 
 
 def find_sound(driving: DrivingVideo) -> tuple[bool, str | None]:
-    """Whether the driving video has sound, and a note if that sound cannot be decoded. Decodes all of it to find out."""
-    heard = False
+    """Check whether the driving video has usable audio, by decoding all of it.
+
+    Returns:
+        Whether there is usable audio, and a note for the user if the audio cannot be decoded (otherwise None).
+    """
+    has_audio = False
     try:
-        for _ in _sound(driving):
-            heard = True
+        for _ in _iter_audio_blocks(driving):
+            has_audio = True
     except (av.FFmpegError, ValueError) as error:
         reason = (error.strerror if isinstance(error, av.FFmpegError) else None) or error
         return False, f"the audio of {driving.path} cannot be decoded ({reason}); the result is silent"
-    return heard, None
+    return has_audio, None
 
 
-def _sound(driving: DrivingVideo) -> Iterator[NDArray[np.float32]]:
+def _iter_audio_blocks(driving: DrivingVideo) -> Iterator[NDArray[np.float32]]:
+    """Return an iterator over the audio during the driving video's sampled frames, in blocks. It is empty if there is
+    no audio.
+    """
     if not driving.probed.has_audio:
         return iter(())
     return sound_blocks(str(driving.path), driving.start_s, len(driving) / driving.fps, driving.probed.joined)
 
 
 @contextmanager
-def _video(path: Path, driving: DrivingVideo, sound: bool, config: SampleVideoConfig) -> Iterator[Mp4Writer]:
-    blocks = _sound(driving) if sound else iter(())
+def _open_video_writer(
+    path: Path, driving: DrivingVideo, with_audio: bool, config: SampleVideoConfig
+) -> Iterator[Mp4Writer]:
+    """Yield a writer for an MP4 file at the driving video's frame rate. The file replaces ``path`` only on success."""
+    audio_blocks = _iter_audio_blocks(driving) if with_audio else iter(())
     try:
         with (
             replacement(path) as stream,
-            Mp4Writer(stream.name, driving.fps, blocks, crf=config.crf, preset=config.preset, faststart=True) as writer,
+            Mp4Writer(
+                stream.name, driving.fps, audio_blocks, crf=config.crf, preset=config.preset, faststart=True
+            ) as writer,
         ):
             yield writer
     except OSError as error:

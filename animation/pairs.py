@@ -1,4 +1,4 @@
-"""Reads the table of a batch, which pairs portraits with driving videos."""
+"""Read the input table of ``faceloom animate --batch``, in which each row pairs a portrait with a driving video."""
 
 import os
 from collections.abc import Callable, Sequence
@@ -13,73 +13,91 @@ from faceloom.inputs.cell_values import local_file, whole
 from faceloom.storage.location import AnyPath, location
 
 COLUMNS = ("portrait", "driving")
+"""The columns that the table must have."""
 OPTIONAL = ("name", "seed")
-_KNOWN: tables.Columns = {
+"""The columns that the table may have."""
+_COLUMN_ALIASES: tables.Columns = {
     "portrait": ("image", "source_image", "reference"),
     "driving": ("driving_video", "driver"),
     "name": (),
     "seed": (),
 }
+"""The other headers that are accepted for each column."""
 _MAX_SEED = 2**63
+"""The exclusive upper bound of a seed."""
 
 
 @dataclass(frozen=True)
 class Row:
-    """A row of the table. The result is ``NAME.mp4`` in the folder of the batch."""
+    """One pair of a batch. Its result is written to ``NAME.mp4`` in the batch's output folder."""
 
     name: str
     portrait: Path
     driving: Path
     seed: int
     _is_sample: bool = False
-    """Whether it gets the timing of a held-out sample (:mod:`faceloom.animation.windows`)."""
+    """Whether the pair comes from a held-out dataset, and so gets the timing of training (see
+    :mod:`faceloom.animation.windows`).
+    """
 
     def pair(self, folder: AnyPath) -> Pair:
-        """The pair, with its result in ``folder``."""
+        """Return this row as a :class:`Pair` whose result is written to ``folder``."""
         folder = location(folder)
         return Pair(self.portrait, self.driving, folder / f"{self.name}.mp4")
 
 
 def read_pairs(table: AnyPath, seed: int, say: Callable[[str], None] = lambda _note: None) -> list[Row]:
-    """Read the rows of ``table``: columns portrait and driving, and optionally name and seed.
+    """Read the pairs of a table with the columns ``portrait`` and ``driving``, and optionally ``name`` and ``seed``.
 
-    Paths are relative to the table's folder. A row without a name is named after its two files, and a row without a seed
-    gets ``seed``. ``say`` receives a note about columns that are not used. Raises :class:`UserError` that names the line and
-    the remedy. Does not check that the files exist.
+    Paths are relative to the table's folder, and the files need not exist. A row without a name is named after its two
+    files.
+
+    Args:
+        seed: The seed for rows that have none.
+        say: Receives a note about columns that are not used.
+
+    Raises:
+        UserError: If the table is empty or invalid. The message names the bad line and the remedy.
     """
     table = location(table)
-    opened = tables.Table(table, _KNOWN, COLUMNS, "--batch", held=True, full=True)
-    if opened.others:
-        say(f"{table}: not used: {', '.join(opened.others)}")
+    input_table = tables.Table(table, _COLUMN_ALIASES, COLUMNS, "--batch", held=True, full=True)
+    if input_table.others:
+        say(f"{table}: not used: {', '.join(input_table.others)}")
     folder = table.absolute().parent
-    asked = [_read(row, folder, seed) for row in opened]
-    if not asked:
+    requests = [_parse_row(row, folder, seed) for row in input_table]
+    if not requests:
         raise UserError(f"{table} has no pairs; add one line per pair below the header {','.join(COLUMNS)}")
-    names = name_all(asked)
-    return [Row(name, one.portrait, one.driving, one.seed) for name, one in zip(names, asked, strict=True)]
+    names = name_all(requests)
+    return [
+        Row(name, request.portrait, request.driving, request.seed)
+        for name, request in zip(names, requests, strict=True)
+    ]
 
 
 def refuse_absent(rows: Sequence[Row], table: AnyPath) -> None:
-    """Raise :class:`UserError` if no row has both its files, as when the table has been moved."""
+    """Raise :class:`UserError` if no row has both of its files, as happens when the table has been moved."""
     table = location(table)
     for row in rows:
         if os.path.exists(row.portrait) and os.path.exists(row.driving):  # noqa: PTH110 - raises nothing on a closed folder
             return
-    absent = next(path for path in (rows[0].portrait, rows[0].driving) if not os.path.exists(path))  # noqa: PTH110
+    missing_path = next(path for path in (rows[0].portrait, rows[0].driving) if not os.path.exists(path))  # noqa: PTH110
     raise UserError(
-        f"{table}: no pair has both its files, for example {absent} does not exist; paths are relative to the table's folder"
+        f"{table}: no pair has both its files, for example {missing_path} does not exist; paths are relative to the "
+        "table's folder"
     )
 
 
-def _read(row: tables.Row, folder: Path, seed: int) -> Asked:
+def _parse_row(row: tables.Row, folder: Path, default_seed: int) -> Asked:
+    """Parse one row of the table, and resolve its paths against ``folder``."""
     portrait, driving = (row.read(column, lambda text: local_file(text, folder)) for column in COLUMNS)
     if portrait is None or driving is None:
         raise row.bad("portrait" if portrait is None else "driving", "is empty; name the file")
-    given = row.read("seed", _seed)
-    return Asked(row, row.text("name"), portrait, driving, seed if given is None else given)
+    row_seed = row.read("seed", _parse_seed)
+    return Asked(row, row.text("name"), portrait, driving, default_seed if row_seed is None else row_seed)
 
 
-def _seed(text: str) -> int:
+def _parse_seed(text: str) -> int:
+    """Parse a seed, or raise ``ValueError`` if it is not a whole number from 0 to 2**63 - 1."""
     seed = whole(text)
     if seed >= _MAX_SEED:
         raise ValueError(f"is not a whole number from 0 to {_MAX_SEED - 1}")

@@ -1,4 +1,14 @@
-"""The pipeline, in the style of diffusers: animates a portrait with landmarks that were drawn on it (SkyReels-A1 §3)."""
+"""A pipeline in the style of diffusers, which animates a portrait from drawings of driving landmarks (SkyReels-A1 §3).
+
+The transformer is conditioned on three inputs:
+
+- The *canvas*, which is the portrait in the model's frame size. Its latent is the *reference*.
+- The landmark *drawings*, one per frame, which the *guider* encodes.
+- The *face tokens*, which are an embedding of the portrait's aligned face.
+
+A long video is generated in overlapping *windows* of 49 frames, which meet at *seams* (see
+:mod:`faceloom.animation.windows`). The *release* is SkyReels-A1's published weights and inference code.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -36,19 +46,27 @@ from faceloom.training.networks.model import PortraitModel
 
 Frames = Sequence[np.ndarray] | np.ndarray
 OnStep = Callable[[int, int], None]
+"""A progress callback. It receives the number of finished denoising steps, and their total number over all windows."""
 
 
 class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
-    """Animates a portrait with landmarks that were drawn on it.
+    """Animates a portrait from drawings of landmarks that have been retargeted to it.
 
-    Its parts are registered as modules, so ``to``, ``enable_model_cpu_offload`` and ``set_progress_bar_config`` work as in
-    diffusers. ``vae`` is ``None`` for the codec ``pixels``. ``image_encoder`` (SigLIP) is ``None`` if the face tokens need
-    no network. ``scheduler`` may be replaced by another ``CogVideoXDDIMScheduler`` or ``CogVideoXDPMScheduler``.
+    Its parts are registered as modules, so ``to``, ``enable_model_cpu_offload`` and ``set_progress_bar_config`` work as
+    in diffusers.
+
+    Args:
+        face_projector: Projects the face tokens for the transformer.
+        guider: Encodes the landmark drawings.
+        scheduler: A ``CogVideoXDDIMScheduler`` or ``CogVideoXDPMScheduler``. It may be replaced by another one later.
+        vae: The VAE, or None for a model with the codec ``pixels``.
+        image_encoder: SigLIP's vision encoder, or None if the face tokens do not come from SigLIP.
+        trained_on: The input format that the model was trained on.
     """
 
     model_cpu_offload_seq = "image_encoder->face_projector->guider->transformer->vae"
     memory: MemoryPlan | None = None
-    """How it uses memory, if :func:`faceloom.animation.loading.load_pipeline` has loaded it."""
+    """The memory plan, if the pipeline was loaded by :func:`faceloom.animation.loading.load_pipeline`."""
 
     def __init__(
         self,
@@ -81,38 +99,44 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         siglip_model: str | None = None,
         adapter: str | Path | None = None,
     ) -> Self:
-        """Load the pipeline of ``checkpoint``: SkyReels-A1's release, or what ``faceloom export`` wrote in either layout.
+        """Load the pipeline of a checkpoint.
 
-        ``dtype`` is that of transformer, projector, guider and VAE: by default float32 on the CPU, and bfloat16 on a GPU,
-        or float16 below compute capability 8.0.
-        SigLIP always runs in float32, as in curation. ``siglip_model`` is needed if the one of training is not found.
-        ``adapter`` is the export of an adapter that was trained on ``checkpoint``.
-        Raises :class:`UserError` that says what is missing and where to get it.
+        Args:
+            checkpoint: SkyReels-A1's release, or a whole model that ``faceloom export`` wrote, in either of its layouts.
+            dtype: The precision of the transformer, projector, guider and VAE. The default is float32 on the CPU, and
+                on a GPU bfloat16, or float16 below compute capability 8.0. SigLIP always runs in float32, as it does
+                when a dataset is built.
+            siglip_model: The folder or id of the SigLIP model used in training. It is needed if that is not found
+                automatically.
+            adapter: An exported LoRA adapter that was trained on this checkpoint.
+
+        Raises:
+            UserError: If something is missing. The message says where to get it.
         """
-        target = torch_device(device, "device")
+        target_device = torch_device(device, "device")
         if dtype is None:
-            dtype = choose_dtype(target)
+            dtype = choose_dtype(target_device)
         pipeline = cls._load(find_checkpoint(checkpoint, siglip_model, adapter), dtype)
-        return pipeline.to(target)  # type: ignore[no-any-return]
+        return pipeline.to(target_device)  # type: ignore[no-any-return]
 
     @classmethod
-    def _load(cls, found: Found, dtype: torch.dtype) -> Self:
-        """Load all parts into main memory."""
-        model = load_model(found, dtype)
+    def _load(cls, checkpoint: Found, dtype: torch.dtype) -> Self:
+        """Load all parts of a checkpoint into main memory, and assemble the pipeline."""
+        model = load_model(checkpoint, dtype)
         assert model.guider is not None
         return cls(
             transformer=model.transformer,
             face_projector=model.face,
             guider=model.guider,
-            scheduler=load_scheduler(found.scheduler),
-            vae=load_picture_vae(found, dtype),
-            image_encoder=load_image_encoder(found),
-            trained_on=found.trained_on,
+            scheduler=load_scheduler(checkpoint.scheduler),
+            vae=load_picture_vae(checkpoint, dtype),
+            image_encoder=load_image_encoder(checkpoint),
+            trained_on=checkpoint.trained_on,
         )
 
     @property
     def layout(self) -> Layout:
-        """Which pictures make up a window (:mod:`faceloom.animation.windows`)."""
+        """Which frames make up a window of 49 (see :mod:`faceloom.animation.windows`)."""
         return self.trained_on.layout
 
     @property
@@ -122,12 +146,14 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
 
     @property
     def fps(self) -> int:
-        """Frames per second."""
+        """The frame rate at which the model was trained."""
         return self.trained_on.fps
 
     @property
     def inertia(self) -> float:
-        """How much the rotation of SMIRK's head is smoothed."""
+        """The smoothing of the head's rotation in SMIRK's landmarks: the fraction that each frame takes from the
+        previous one.
+        """
         return self.trained_on.inertia
 
     @property
@@ -170,39 +196,47 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         on_step: OnStep | None = None,
         _is_sample: bool = False,
     ) -> Iterator[np.ndarray]:
-        """Yield one frame uint8 [H, W, 3] for each of ``drawings``, in order. Windows are computed when they are needed.
+        """Return an iterator over the generated frames, uint8 ``[H, W, 3]``, one for each drawing.
 
-        - ``canvas`` uint8 [H, W, 3]: the portrait in the model's frame, ``height`` × ``width``;
-        - ``face`` uint8 [512, 512, 3]: its face, aligned (:func:`faceloom.curation.face_tokens._face_tokens.align_face`);
-        - ``drawings`` uint8 [T, H, W, 3], or a sequence whose slices are such arrays: the driving landmarks on the
-          portrait in that frame, in ``style``, at ``fps``;
-        - ``reference_drawing`` uint8 [H, W, 3]: the portrait's own landmarks (style ``a1_2d``), for the layout
-          ``ref1+48``.
+        Each window is computed when its frames are needed. On one machine, the same arguments give bit-identical frames.
 
-        ``steps`` are those of the scheduler. ``guidance`` is the strength of guidance by the face
-        (:func:`faceloom.training.diffusion.sampling.sample`). Equal arguments give equal bits on one machine; the noise is
-        drawn on the CPU from ``seed``. Windows share ``overlap`` frames or up to three more
-        (:mod:`faceloom.animation.windows`), and meet as ``seams`` says. ``on_step`` is called with the number of steps done
-        and that of all steps.
+        Args:
+            canvas: The portrait in the model's frame of :attr:`height` × :attr:`width` px, uint8 ``[H, W, 3]``.
+            face: The portrait's face, uint8 ``[512, 512, 3]``, aligned by
+                :func:`faceloom.curation.face_tokens._face_tokens.align_face`.
+            drawings: The driving landmarks on the canvas, in :attr:`style` and at :attr:`fps`. This is uint8
+                ``[T, H, W, 3]``, or a sequence whose slices are such arrays.
+            reference_drawing: The portrait's own landmarks in the style ``a1_2d``, uint8 ``[H, W, 3]``. The layout
+                ``ref1+48`` requires it.
+            steps: The number of denoising steps per window.
+            guidance: The scale of classifier-free guidance by the face (see
+                :func:`faceloom.training.diffusion.sampling.sample`).
+            seed: The seed of the noise, which is drawn on the CPU.
+            overlap: The minimum number of frames that neighbouring windows share. They may share up to three more (see
+                :mod:`faceloom.animation.windows`).
+            seams: How neighbouring windows are joined.
+            on_step: Called with the number of finished steps, and the total number over all windows.
+            _is_sample: Whether the input comes from a held-out dataset, and so gets the timing of training.
 
-        Raises :class:`UserError` immediately if pictures do not fit the model, or if ``steps`` or ``overlap`` is not
-        possible, and later if the model computes NaN or infinity.
+        Raises:
+            UserError: Immediately if an image does not fit the model, or if ``steps`` or ``overlap`` is out of range.
+                During iteration if the model computes NaN or infinity.
         """
         self._check_pictures(canvas, face, drawings, reference_drawing)
         check_steps(steps, self.scheduler.config)
         if not 0 <= overlap <= MOST_OVERLAP:
             raise UserError(f"overlap must be from 0 to {MOST_OVERLAP} frames, not {overlap}")
         if self.trained_on.is_preview:
-            preview = PreviewModel(self.transformer, self.face_projector, self.guider)
-            return animate_portrait(preview, canvas, reference_drawing, drawings, on_step)
-        plan = windows(len(drawings), self.layout, overlap, _is_sample)
+            preview_model = PreviewModel(self.transformer, self.face_projector, self.guider)
+            return animate_portrait(preview_model, canvas, reference_drawing, drawings, on_step)
+        window_plan = windows(len(drawings), self.layout, overlap, _is_sample)
         return self._generate_frames(
-            plan, canvas, face, drawings, reference_drawing, steps, guidance, seed, seams, on_step
+            window_plan, canvas, face, drawings, reference_drawing, steps, guidance, seed, seams, on_step
         )
 
     def _generate_frames(
         self,
-        plan: Sequence[Window],
+        window_plan: Sequence[Window],
         canvas: np.ndarray,
         face: np.ndarray,
         drawings: Frames,
@@ -213,117 +247,139 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         seams: Seams,
         on_step: OnStep | None,
     ) -> Iterator[np.ndarray]:
+        """Denoise and decode the planned windows one after another, and yield the joined frames. See :meth:`__call__`."""
         device = self._execution_device
         generator = torch.Generator().manual_seed(seed)
-        schedule = {**self.scheduler.config, "_class_name": type(self.scheduler).__name__}
+        scheduler_config = {**self.scheduler.config, "_class_name": type(self.scheduler).__name__}
         model = PortraitModel(self.transformer, self.face_projector, self.guider)
         reference: Tensor | None = None
         with repeatable_inference():
-            tokens = self._face_tokens(face).to(device, self.transformer.dtype)
-        ties = Ties(seams, steps)
-        done = 0
-        total = steps * len(plan)
-        if device.type == "cpu":
-            _warn_if_large(self.transformer, total * (2 if guidance > 1 else 1))
-        with self.progress_bar(total=total) as bar:
+            face_tokens = self._face_tokens(face).to(device, self.transformer.dtype)
 
-            def make(window: Window) -> np.ndarray:
+        ties = Ties(seams, steps)
+        num_steps_done = 0
+        num_steps = steps * len(window_plan)
+        if device.type == "cpu":
+            _warn_if_slow_on_cpu(self.transformer, num_steps * (2 if guidance > 1 else 1))
+        with self.progress_bar(total=num_steps) as bar:
+
+            def generate_window(window: Window) -> np.ndarray:
+                """Denoise one window, and return its 49 decoded frames."""
                 nonlocal reference
-                if reference is None or seams == "release":  # which makes each window as if it were the first
+                # The release generates each window as if it were the first, so it samples the reference latent again.
+                if reference is None or seams == "release":
                     with repeatable_inference():
                         reference = self._encode_reference(canvas, generator, model.latent_shape[0])
                 noise = ties.begin(window, torch.randn(1, *model.latent_shape, generator=generator))
 
-                def stepped(_step: int, latents: Tensor) -> Tensor:
-                    nonlocal done
-                    done += 1
+                def after_step(_step: int, latents: Tensor) -> Tensor:
+                    """Report progress, and blend the latents that this window shares with the previous one."""
+                    nonlocal num_steps_done
+                    num_steps_done += 1
                     bar.update()
                     if on_step is not None:
-                        on_step(done, total)
+                        on_step(num_steps_done, num_steps)
                     return ties.after_step(latents)
 
-                control = window_drawings(window, drawings, reference_drawing if self.layout == "ref1+48" else None)
+                drawing_frames = window_drawings(
+                    window, drawings, reference_drawing if self.layout == "ref1+48" else None
+                )
                 with repeatable_inference():
-                    landmarks = model.landmark_latents(torch.from_numpy(control)[None].to(device))
+                    landmarks = model.landmark_latents(torch.from_numpy(drawing_frames)[None].to(device))
                     latents = sample(
                         model,
-                        schedule,
+                        scheduler_config,
                         reference=reference.to(device, self.transformer.dtype),
                         landmarks=landmarks.to(self.transformer.dtype),
-                        face_tokens=tokens,
+                        face_tokens=face_tokens,
                         noise=noise.to(device),
                         steps=steps,
                         guidance=guidance,
                         generator=generator,
-                        on_step=stepped,
+                        on_step=after_step,
                     )
                     return self._decode(latents)
 
             try:
-                yield from joined(plan, make, seams)
+                yield from joined(window_plan, generate_window, seams)
             finally:
                 self.maybe_free_model_hooks()
 
-    def _encode_reference(self, canvas: np.ndarray, generator: torch.Generator, frames: int) -> Tensor:
-        """Scaled latents [1, F, 16, h, w]: the portrait in latent 0, then zeros. A VAE's latent is sampled."""
+    def _encode_reference(self, canvas: np.ndarray, generator: torch.Generator, num_latent_frames: int) -> Tensor:
+        """Encode the portrait as scaled latents ``[1, F, 16, h, w]``, with the portrait in latent frame 0 and zeros
+        after it.
+
+        With a VAE, the latent is sampled from the encoder's distribution.
+        """
         pixels = torch.tensor(canvas).permute(2, 0, 1)[None, :, None].float() / 127.5 - 1
         if self.vae is None:
             latent = shrunk(pixel_latents(pixels), self.trained_on.shrink)
         else:
-            encoded = self.vae.encode(pixels.to(self._execution_device, self.vae.dtype)).latent_dist
-            latent = self.vae.config.scaling_factor * encoded.sample(generator)
-        return functional.pad(latent.transpose(1, 2), (0, 0, 0, 0, 0, 0, 0, frames - 1))
+            distribution = self.vae.encode(pixels.to(self._execution_device, self.vae.dtype)).latent_dist
+            latent = self.vae.config.scaling_factor * distribution.sample(generator)
+        return functional.pad(latent.transpose(1, 2), (0, 0, 0, 0, 0, 0, 0, num_latent_frames - 1))
 
     def _face_tokens(self, face: np.ndarray) -> Tensor:
-        """Face tokens [1, 729, 1152], rounded to float16 as in a dataset."""
+        """Return the face tokens of an aligned face, ``[1, 729, 1152]``, rounded to float16 as they are in a dataset."""
         if self.image_encoder is None:
             return torch.from_numpy(PatchTokens()(face))[None]
         pixels = torch.from_numpy(siglip_pixels(face, self.image_encoder.config.image_size))[None]
         pixels = pixels.to(self._execution_device, self.image_encoder.dtype)
-        hidden: Tensor = self.image_encoder(pixel_values=pixels).last_hidden_state
-        return hidden.half()
+        tokens: Tensor = self.image_encoder(pixel_values=pixels).last_hidden_state
+        return tokens.half()
 
     def _decode(self, latents: Tensor) -> np.ndarray:
-        """Scaled latents float32 [1, F, 16, h, w] → pictures uint8 [4F−3, H, W, 3]."""
+        """Decode scaled latents, float32 ``[1, F, 16, h, w]``, to frames, uint8 ``[4F−3, H, W, 3]``."""
         _check_finite(latents, "model")
         if self.vae is None:
             return whole_frames(PixelsCodec().decode, latents, 1.0)
-        unscaled = latents.transpose(1, 2) / self.vae.config.scaling_factor
-        pixels = self.vae.decode(unscaled.to(self.vae.dtype)).sample[0]
+        vae_latents = latents.transpose(1, 2) / self.vae.config.scaling_factor
+        pixels = self.vae.decode(vae_latents.to(self.vae.dtype)).sample[0]
         _check_finite(pixels, "model's VAE")
         return to_frames(pixels)
 
     def _check_pictures(
         self, canvas: np.ndarray, face: np.ndarray, drawings: Frames, reference_drawing: np.ndarray | None
     ) -> None:
-        picture = (self.height, self.width, 3)
+        """Raise :class:`UserError` if an input is missing or has the wrong shape or dtype. Only the first drawing is
+        checked.
+        """
+        frame_shape = (self.height, self.width, 3)
         if not len(drawings):
             raise UserError("there are no drawings; give at least one")
         if self.layout == "ref1+48" and reference_drawing is None:
             raise UserError("this model also needs a drawing of the portrait's own landmarks; give reference_drawing")
-        for name, given, shape in (
-            ("canvas", canvas, picture),
+        for name, image, expected_shape in (
+            ("canvas", canvas, frame_shape),
             ("face", face, (FACE_SIZE, FACE_SIZE, 3)),
-            ("a drawing", np.asarray(drawings[:1])[0], picture),
-            ("reference_drawing", reference_drawing, picture),
+            ("a drawing", np.asarray(drawings[:1])[0], frame_shape),
+            ("reference_drawing", reference_drawing, frame_shape),
         ):
-            if given is not None and (given.shape != shape or given.dtype != np.uint8):
-                raise UserError(f"{name} must be uint8 {list(shape)}, not {given.dtype} {list(given.shape)}")
+            if image is not None and (image.shape != expected_shape or image.dtype != np.uint8):
+                raise UserError(f"{name} must be uint8 {list(expected_shape)}, not {image.dtype} {list(image.shape)}")
 
 
 def _check_finite(values: Tensor, source: str) -> None:
-    """Refuse NaN and infinity, which would become black or white frames."""
+    """Raise :class:`UserError` if ``values`` contains NaN or infinity, which would become black or white frames.
+
+    Args:
+        source: The name of what computed the values, for the message.
+    """
     if not values.isfinite().all():
-        on_old_gpu = "; on this GPU, first try --set load.dtype=fp32" if is_old_gpu(values.device) else ""
+        fp32_advice = "; on this GPU, first try --set load.dtype=fp32" if is_old_gpu(values.device) else ""
         raise UserError(
             f"the {source} computed NaN or infinity, so there is no video; its weights are damaged or its numbers "
-            f"overflow: download it again, or export an earlier checkpoint{on_old_gpu}"
+            f"overflow: download it again, or export an earlier checkpoint{fp32_advice}"
         )
 
 
-def _warn_if_large(transformer: Any, passes: int) -> None:
+def _warn_if_slow_on_cpu(transformer: Any, num_forward_passes: int) -> None:
+    """Warn about the time that the animation will take on the CPU, estimated from its FLOPs, if the transformer is large."""
     if transformer.num_parameters() >= LARGE_MODEL_PARAMETERS:
-        sizes = transformer.config
-        tokens = LATENT_FRAMES * sizes.sample_height * sizes.sample_width / sizes.patch_size**2
-        width = sizes.num_attention_heads * sizes.attention_head_dim
-        warn_about_cpu_time("this animation", passes * sizes.num_layers * tokens * width * (24 * width + 4 * tokens))
+        config = transformer.config
+        num_tokens = LATENT_FRAMES * config.sample_height * config.sample_width / config.patch_size**2
+        hidden_size = config.num_attention_heads * config.attention_head_dim
+        warn_about_cpu_time(
+            "this animation",
+            num_forward_passes * config.num_layers * num_tokens * hidden_size * (24 * hidden_size + 4 * num_tokens),
+        )

@@ -1,4 +1,9 @@
-"""Reads a portrait and frames it: from a picture to the 480×720 canvas that the model animates, with the face on it."""
+"""Read a portrait, and choose the part of it that the model animates.
+
+That part is the crop *window*. Resized to the model's 720×480 frame, it is the *canvas*, which has black side *bars* if
+the image is too narrow. A portrait is *stitched* if the generated frames are blended back into the full image. A *seam*
+is then an edge of the window that lies inside the image. The *release* is SkyReels-A1's published inference code.
+"""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -24,14 +29,23 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.training.encoding.drawings import REFERENCE_STYLE
 
 FOREHEAD = 10
+"""The index of the landmark at the top of the forehead."""
 CHIN = 152
-_MAX_SIDE, _MAX_PIXELS = 4096, 36_864 * 256
-"""Limits for a video that players can be expected to decode: H.264 level 5.2."""
+"""The index of the landmark at the bottom of the chin."""
+_MAX_SIDE = 4096
+"""The longest side in px of a video that players can be expected to decode (H.264 level 5.2)."""
+_MAX_PIXELS = 36_864 * 256
+"""The most pixels per frame that players can be expected to decode (H.264 level 5.2)."""
 _FEATHER_FRACTION = 0.08
-"""Width of the seam, where frame and picture are blended, as a share of the window's height."""
-_ROOMIER, _FACE_Y = 4 / 3, 0.48
-"""How much a window grows for the hair, and how far down it the face's centre lies. By default, 0.83 heights of the face
-are then clear above the forehead. Training's crops aim at 0.42, which would take a smaller face than they have."""
+"""The width of the band in which a generated frame is blended into the image, as a fraction of the window's height."""
+_HAIR_MARGIN_SCALE = 4 / 3
+"""The factor by which a window is enlarged to include the hair.
+
+With the default settings, 0.83 face heights are then clear above the forehead. The crops of the training data aim at
+0.42, which would take a smaller face than they have.
+"""
+_FACE_CENTRE_Y = 0.48
+"""The distance of the face's centre from the top of the window, as a fraction of the window's height."""
 
 Stitch = Literal["auto", "always", "never"]
 
@@ -57,24 +71,25 @@ class PortraitConfig(Section):
 
 @dataclass(frozen=True, eq=False)
 class Portrait:
-    """A picture with one face, and the part of it that the model animates."""
+    """An image, the face in it, and the part of the image that the model animates."""
 
     picture: Picture
-    """uint8 RGB [H, W, 3], both sides even."""
+    """The image, uint8 RGB ``[H, W, 3]``, with even sides."""
     record: LandmarkRecord
-    """The face: a record of one frame, normalised to ``picture``."""
+    """The face's landmarks, as a record of one frame. The coordinates are normalised to the image."""
     window: CropWindow
-    """The part of ``picture`` that the canvas shows."""
+    """The crop of the image that the canvas shows."""
     stitched: bool
-    """Whether the model's frames are put back into ``picture``."""
+    """Whether the generated frames are blended back into the full image."""
     notes: tuple[str, ...]
-    """Remarks about the picture, for the user."""
+    """Remarks about the image, for the user."""
     _keeps_look: bool = False
+    """The value of :attr:`PortraitConfig.keep_look`."""
 
     @cached_property
     def canvas(self) -> NDArray[np.uint8]:
-        """The portrait in the model's frame, uint8 RGB [480, 720, 3]."""
-        # Copied, because Pillow's result is read-only, which torch warns about.
+        """The crop window resized to the model's frame, uint8 RGB ``[480, 720, 3]``."""
+        # Copy the array, because Pillow's result is read-only, which torch warns about.
         return np.array(render_window(self.picture, self.window))
 
     @cached_property
@@ -89,47 +104,52 @@ class Portrait:
 
     @property
     def box(self) -> Box:
-        """The face in px of ``picture``."""
+        """The bounding box of the face, in px of the image."""
         return landmark_box(self.record.points[0], self.record.width, self.record.height)
 
     @property
     def _seams(self) -> tuple[bool, bool, bool, bool]:
-        """Whether the picture goes on beyond the window's left, top, right and bottom."""
+        """Whether the image continues beyond the window's left, top, right and bottom edge."""
         window = self.window
         (height, width) = self.picture.shape[:2]
         return window.x > 0, window.y > 0, window.x + window.w < width, window.y + window.h < height
 
     @property
     def _face_bounds(self) -> Box:
-        """Where the face may travel without taking the head into a bar or seam, in px of the canvas."""
+        """The box within which the face may move without taking the head into a black bar or a seam, in px of the canvas."""
         left, right = self.window.valid_x0x1
         if not (self.stitched and self._keeps_look):
             return Box(left, 0, right, HEIGHT)
-        head_px = np.array([0.4, 0.7, 0.4, 0.3]) * face_height_px(self.record) * self.window.upscale
-        margins = (head_px + _FEATHER_FRACTION * HEIGHT) * self._seams
+
+        # Leave room for the head on the left, top, right and bottom, in face heights, wherever that edge is a seam.
+        head_margins_px = np.array([0.4, 0.7, 0.4, 0.3]) * face_height_px(self.record) * self.window.upscale
+        margins = (head_margins_px + _FEATHER_FRACTION * HEIGHT) * self._seams
         return Box(*(margins * (1, 1, -1, -1) + (left, 0, right, HEIGHT)).tolist())
 
     def in_canvas(self, points: NDArray[np.floating]) -> NDArray[np.float32]:
-        """Convert ``points[..., 478, 2]``, normalised to the picture, to px of the canvas."""
+        """Convert landmarks ``[..., 478, 2]`` from coordinates normalised to the image to px of the canvas."""
         window = self.window
         crop = (window.x, window.y, window.w, window.h)
         return to_crop(points, (self.record.width, self.record.height), crop, (WIDTH, HEIGHT))
 
 
 def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> Portrait:
-    """Read the portrait in the image file ``path``.
+    """Read an image file, find the largest face in it, and choose the crop to animate.
 
-    The largest face is used. A picture that is too large for a video is scaled down first. Raises :class:`UserError` that
-    names the file and the remedy if the file cannot be read, if it shows no face or one below ``config.min_face_px``, or if
-    with ``stitch: never`` part of the face is outside the frame.
+    An image that is too large for a video is scaled down first.
+
+    Raises:
+        UserError: If the file cannot be read, if it shows no face or one below ``config.min_face_px``, or if part of
+            the face is outside the frame with ``stitch: never``. The message names the file and the remedy.
     """
     path = location(path)
     notes = []
-    picture, shrunk = _fitting(read_image(path))
-    if shrunk:
-        notes.append(f"{path} is too large for a video; it is scaled down to {picture.shape[1]}x{picture.shape[0]} px")
+    image, was_shrunk = _fit_to_video_limits(read_image(path))
+    if was_shrunk:
+        notes.append(f"{path} is too large for a video; it is scaled down to {image.shape[1]}x{image.shape[0]} px")
+
     with naming(path, "portrait"):
-        record, faces = find_portrait(picture, reader)
+        record, faces = find_portrait(image, reader)
     if len(faces) > 1:
         notes.append(f"{path} shows {len(faces)} faces; the largest is animated")
     face_px = face_height_px(record)
@@ -138,73 +158,84 @@ def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> 
             f"{path}: the face is {face_px:.0f} px high, but at least {config.min_face_px:g} px are needed; give a "
             "larger picture with --portrait"
         )
-    window, stitched = _window(record, face_px, config)
-    if not stitched and window.part_inside(_box(record)) < 1:
+
+    window, is_stitched = _choose_crop(record, face_px, config)
+    if not is_stitched and window.part_inside(_get_clipped_face_box(record)) < 1:
         raise UserError(
             f"{path}: part of the face is outside the centre crop that the model sees; use --stitch auto, or crop the "
             "picture to 3:2 around the face"
         )
-    return Portrait(picture, record, window, stitched, tuple(notes), config.keep_look)
+    return Portrait(image, record, window, is_stitched, tuple(notes), config.keep_look)
 
 
 def face_height_px(record: LandmarkRecord) -> float:
-    """Distance from forehead to chin in px, in the first frame of ``record``."""
-    ends = record.points[0, [FOREHEAD, CHIN], :2] * [record.width, record.height]
-    return float(np.linalg.norm(ends[0] - ends[1]))
+    """Return the distance from forehead to chin in px, in the first frame of ``record``."""
+    endpoints_px = record.points[0, [FOREHEAD, CHIN], :2] * [record.width, record.height]
+    return float(np.linalg.norm(endpoints_px[0] - endpoints_px[1]))
 
 
-def _window(record: LandmarkRecord, face_px: float, config: PortraitConfig) -> tuple[CropWindow, bool]:
-    """The window that the model sees, and whether the result is put back into the picture."""
-    box = _box(record)
+def _choose_crop(record: LandmarkRecord, face_height: float, config: PortraitConfig) -> tuple[CropWindow, bool]:
+    """Return the crop window that the model sees, and whether its output is blended back into the image.
+
+    Args:
+        face_height: The distance from forehead to chin, in px.
+    """
+    box = _get_clipped_face_box(record)
     boxes = np.array([[box.x0, box.y0, box.x1, box.y1]])
-    whole = (0, 0, record.width, record.height)
-    released = choose_window(boxes, face_px, whole, "", CropConfig(mode="release"))
-    small = face_px / released.h < config.stitch_below or released.part_inside(box) < 1
+    image_region = (0, 0, record.width, record.height)
+    release_window = choose_window(boxes, face_height, image_region, "", CropConfig(mode="release"))
+    is_small_or_cut_off = face_height / release_window.h < config.stitch_below or release_window.part_inside(box) < 1
+
     if config.stitch == "never":
-        return released, False
-    if config.stitch == "auto" and not small:
-        if not config.keep_look or abs(released.w - record.width) <= 2:  # 3:2, but for rounding
-            return released, False
-        # A narrow picture only loses its bars, and has no seam. A centre crop of a wide one may cut the hair.
-        return (released if released.pad_share else _place_window(record, record.height)), True
+        return release_window, False
+    if config.stitch == "auto" and not is_small_or_cut_off:
+        # A difference of up to 2 px means that the image is 3:2, apart from rounding.
+        if not config.keep_look or abs(release_window.w - record.width) <= 2:
+            return release_window, False
+        # For a narrow image, stitching only removes the bars, and there is no seam. For a wide one, a centre crop may
+        # cut off the hair, so place the window around the face.
+        return (release_window if release_window.pad_share else _place_window(record, record.height)), True
     if config.keep_look:
-        return _place_window(record, _ROOMIER * face_px / config.window_share), True
-    # Enlargement is not limited here, because pictures that are too small have been refused.
-    framing = CropConfig(
+        return _place_window(record, _HAIR_MARGIN_SCALE * face_height / config.window_share), True
+    # Enlargement is not limited here, because faces that are too small have already been refused.
+    crop_config = CropConfig(
         mode="portrait",
         portrait_min_share=config.window_share,
         portrait_max_share=config.window_share,
         max_upscale=HEIGHT,
     )
-    return choose_window(boxes, face_px, whole, "", framing), True
+    return choose_window(boxes, face_height, image_region, "", crop_config), True
 
 
 def _place_window(record: LandmarkRecord, height_px: float) -> CropWindow:
-    """Put a window of ``height_px`` around the face, within the picture. Where that is too narrow, it gets equal bars."""
+    """Return a 3:2 window around the face that is ``height_px`` high, or as high as the image if that is less.
+
+    The window stays inside the image. If the image is too narrow, it gets black bars of equal width on both sides.
+    """
     height = min(2 * round(height_px / 2), record.height)
     width = height * WIDTH // HEIGHT
-    face_x, face_y = _box(record).centre
-    spare = record.width - width
-    x = spare // 2 if spare < 0 else np.clip(face_x - width / 2, 0, spare)
-    y = np.clip(face_y - _FACE_Y * height, 0, record.height - height)
+    face_x, face_y = _get_clipped_face_box(record).centre
+    spare_width = record.width - width
+    x = spare_width // 2 if spare_width < 0 else np.clip(face_x - width / 2, 0, spare_width)
+    y = np.clip(face_y - _FACE_CENTRE_Y * height, 0, record.height - height)
     return CropWindow(int(x), int(y), width, height, "portrait", (0, record.width))
 
 
-def _box(record: LandmarkRecord) -> Box:
-    """The bounding box of the face, clipped to the picture."""
+def _get_clipped_face_box(record: LandmarkRecord) -> Box:
+    """Return the bounding box of the face in px, clipped to the image."""
     box = landmark_box(record.points[0], record.width, record.height)
     x0, x1 = np.clip([box.x0, box.x1], 0, record.width)
     y0, y1 = np.clip([box.y0, box.y1], 0, record.height)
     return Box(float(x0), float(y0), float(x1), float(y1))
 
 
-def _fitting(picture: Picture) -> tuple[Picture, bool]:
-    """The picture with even sides and a size that a video can have, and whether it was scaled down for that."""
-    height, width = picture.shape[:2]
+def _fit_to_video_limits(image: Picture) -> tuple[Picture, bool]:
+    """Return the image with even sides and a size that a video can have, and whether it had to be scaled down."""
+    height, width = image.shape[:2]
     scale = min(1.0, _MAX_SIDE / max(height, width), (_MAX_PIXELS / (height * width)) ** 0.5)
     if scale < 1:
         size = (max(1, int(width * scale)), max(1, int(height * scale)))
-        picture = np.asarray(cv2.resize(picture, size, interpolation=cv2.INTER_AREA))
-    # A missing line or column is invisible, but stretching is not.
-    height, width = (side // 2 * 2 or side for side in picture.shape[:2])
-    return np.ascontiguousarray(picture[:height, :width]), scale < 1
+        image = np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA))
+    # Crop to even sides, because a missing row or column is invisible, but stretching is not.
+    height, width = (side // 2 * 2 or side for side in image.shape[:2])
+    return np.ascontiguousarray(image[:height, :width]), scale < 1

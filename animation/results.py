@@ -1,4 +1,8 @@
-"""The results of a batch: a Parquet table that is rewritten whenever a pair is decided."""
+"""Read and write the results of a batch, as a Parquet table with one row per pair of a portrait and a driving video.
+
+The table is rewritten whenever a pair finishes or fails. Its metadata records the *run*: the code's revision, the
+checkpoint's digest and the settings. A batch can be resumed only if these are unchanged.
+"""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -17,6 +21,7 @@ from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import AnyPath, location
 
 TABLE = "animations.parquet"
+"""The file name of the table in the batch's output folder."""
 
 SCHEMA = pa.schema(
     [
@@ -24,8 +29,8 @@ SCHEMA = pa.schema(
         pa.field("portrait", pa.string(), nullable=False),
         pa.field("driving", pa.string(), nullable=False),
         pa.field("seed", pa.int64(), nullable=False),
-        pa.field("outcome", pa.string(), nullable=False),  # animated, failed
-        pa.field("stage", pa.string()),  # of a failure: prepare, animate, worker
+        pa.field("outcome", pa.string(), nullable=False),  # "animated" or "failed"
+        pa.field("stage", pa.string()),  # Where a failure occurred: prepare, animate or worker.
         pa.field("error", pa.string()),
         pa.field("message", pa.string()),
         pa.field("frames", pa.int32()),
@@ -35,14 +40,21 @@ SCHEMA = pa.schema(
         pa.field("sound", pa.bool_()),
         pa.field("stitched", pa.bool_()),
         pa.field("notes", pa.list_(pa.string())),
-        pa.field("seconds", pa.float64()),  # spent on the pair
+        pa.field("seconds", pa.float64()),  # The time spent on the pair.
     ]
 )
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of a pair: a video, or a failure in the step prepare or animate, or of its worker."""
+    """The result of one pair: either a video or a failure.
+
+    Attributes:
+        row: The pair.
+        made: The finished video, or None if the pair failed.
+        failure: The error from preparing or animating the pair, or from losing its worker. None on success.
+        seconds: The time spent on the pair.
+    """
 
     row: Row
     made: Animation | None
@@ -50,8 +62,8 @@ class Outcome:
     seconds: float
 
     def cells(self) -> dict[str, Any]:
-        """The pair's row of the table."""
-        made = self.made
+        """Return the pair's row for the table of results, keyed by column name."""
+        animation = self.made
         failure = self.failure
         cells: dict[str, Any] = {
             "name": self.row.name,
@@ -63,23 +75,37 @@ class Outcome:
         }
         if failure is not None:
             cells |= {"stage": failure.stage, "error": failure.error, "message": failure.message}
-        if made is not None:
-            cells |= {"frames": made.frames, "fps": made.fps, "width": made.width, "height": made.height}
-            cells |= {"sound": made.sound, "stitched": made.stitched, "notes": list(made.notes)}
+        if animation is not None:
+            cells |= {
+                "frames": animation.frames,
+                "fps": animation.fps,
+                "width": animation.width,
+                "height": animation.height,
+            }
+            cells |= {"sound": animation.sound, "stitched": animation.stitched, "notes": list(animation.notes)}
         return cells
 
 
 def write_results(folder: AnyPath, cells: Sequence[Mapping[str, Any]], run: Mapping[str, str]) -> None:
-    """Write the table of ``folder``, whole or not at all. ``run`` is what determines the videos apart from their pairs."""
+    """Write the table of results in ``folder`` atomically.
+
+    Args:
+        cells: The table's rows.
+        run: What determines the videos apart from their inputs. It is stored as the table's metadata.
+    """
     folder = location(folder)
     table = pa.Table.from_pylist([dict(row) for row in cells], SCHEMA.with_metadata(dict(run)))
     write_atomic(folder / TABLE, lambda stream: pq.write_table(table, stream))
 
 
 def read_results(folder: AnyPath, run: Mapping[str, str]) -> dict[str, dict[str, Any]]:
-    """The rows of an earlier table of ``folder``, by name; empty if there is none.
+    """Return the rows of the table in ``folder``, keyed by the pair's name, or an empty dict if there is no table.
 
-    Raises :class:`UserError` if the table cannot be read, or if its videos were made with another ``run``.
+    Args:
+        run: The revision, checkpoint digest and settings with which the videos must have been made.
+
+    Raises:
+        UserError: If the table cannot be read, or if its metadata differs from ``run``.
     """
     folder = location(folder)
     path = folder / TABLE
@@ -89,10 +115,10 @@ def read_results(folder: AnyPath, run: Mapping[str, str]) -> dict[str, dict[str,
         table = pq.read_table(path)
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{path} cannot be read ({error}); delete it to animate all pairs again") from None
-    stored = {key.decode(): value.decode() for key, value in (table.schema.metadata or {}).items()}
-    before = {key: stored.get(key) for key in run}
-    if before != dict(run):
-        changes = "\n".join(f"  {change}" for change in differences(before, dict(run)))
+    metadata = {key.decode(): value.decode() for key, value in (table.schema.metadata or {}).items()}
+    stored_run = {key: metadata.get(key) for key in run}
+    if stored_run != dict(run):
+        changes = "\n".join(f"  {change}" for change in differences(stored_run, dict(run)))
         raise UserError(
             f"the videos in {folder} were made differently; choose another --out, or undo the change:\n{changes}"
         )
@@ -100,7 +126,7 @@ def read_results(folder: AnyPath, run: Mapping[str, str]) -> dict[str, dict[str,
 
 
 def _read_settings(folder: AnyPath) -> dict[str, Any]:
-    """Read the recorded settings of the batch in ``folder``; empty if it has no readable table."""
+    """Return the recorded settings of the batch in ``folder``, or an empty dict if it has no readable table."""
     try:
         return dict(json.loads((pq.read_schema(location(folder) / TABLE).metadata or {})[b"config"]))
     except (pa.ArrowException, OSError, KeyError, ValueError):
@@ -108,13 +134,25 @@ def _read_settings(folder: AnyPath) -> dict[str, Any]:
 
 
 def still_holds(cells: Mapping[str, Any], row: Row, folder: AnyPath) -> bool:
-    """Whether ``cells``, from an earlier run, describe a video of ``row`` that exists and is newer than both its files."""
+    """Return whether an earlier result is still valid for a pair.
+
+    It must be a success with the same input paths and seed, and its video must exist and be no older than both inputs.
+
+    Args:
+        cells: The row from the earlier table of results.
+        row: The pair that is requested now.
+    """
     folder = location(folder)
-    asked = {"portrait": str(row.portrait), "driving": str(row.driving), "seed": row.seed, "outcome": "animated"}
-    if any(cells.get(name) != value for name, value in asked.items()):
+    expected_cells = {
+        "portrait": str(row.portrait),
+        "driving": str(row.driving),
+        "seed": row.seed,
+        "outcome": "animated",
+    }
+    if any(cells.get(name) != value for name, value in expected_cells.items()):
         return False
     try:
-        made = row.pair(folder).out.stat().st_mtime_ns
-        return all(path.stat().st_mtime_ns <= made for path in (row.portrait, row.driving))
+        video_mtime_ns = row.pair(folder).out.stat().st_mtime_ns
+        return all(path.stat().st_mtime_ns <= video_mtime_ns for path in (row.portrait, row.driving))
     except OSError:
         return False

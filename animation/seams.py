@@ -1,4 +1,9 @@
-"""Ties neighbouring windows together while they are denoised, so that both make the frames that they share alike."""
+"""Tie neighbouring windows together during denoising, so that both generate their shared frames alike.
+
+A long video is generated in overlapping *windows* of 49 frames (see :mod:`faceloom.animation.windows`), which meet at
+*seams*. The last latents of each window are saved after every step, and the next window blends its first latents with
+them. The seam mode ``release`` does this as SkyReels-A1's published inference code does.
+"""
 
 import torch
 from torch import Tensor
@@ -7,47 +12,60 @@ from faceloom.animation.windows import MOST_LATENTS, Seams, Window
 
 
 class Ties:
-    """What each window takes over from the one before it. Latents are [1, F, 16, h, w]."""
+    """Carries noise and latents from each window over to the next one. All latents are ``[1, F, 16, h, w]``.
+
+    Call :meth:`begin` at the start of each window, and :meth:`after_step` after each of its denoising steps.
+    """
 
     def __init__(self, seams: Seams, steps: int) -> None:
         self._seams = seams
         self._steps = steps
         self._before: list[Tensor] = []
-        self._path: list[Tensor] = []  # the last latents of this window: its noise, then those after each step
+        """The saved latents of the previous window, in the form of ``_trajectory``. It is empty during the first window."""
+        self._trajectory: list[Tensor] = []
+        """The last latent frames of the current window: first in its initial noise, and then after each step."""
 
     def begin(self, window: Window, noise: Tensor) -> Tensor:
-        """The noise of ``window``. Latents shared with the window before keep theirs, but not with seams of the release."""
+        """Start a new window, and return its initial noise.
+
+        With ``faded`` seams, the latents that it shares with the previous window get that window's noise. Otherwise
+        ``noise`` is returned unchanged.
+        """
         self._window = window
-        self._before = self._path
-        self._path = []
+        self._before = self._trajectory
+        self._trajectory = []
         if self._before and window.shared_latents and self._seams == "faded":
             noise = noise.clone()
-            first = window.first_shared
-            shared = window.shared_latents
-            noise[:, first : first + shared] = self._before[0][:, -shared:]
-        self._path.append(noise[:, -MOST_LATENTS:])
+            first_shared = window.first_shared
+            num_shared = window.shared_latents
+            noise[:, first_shared : first_shared + num_shared] = self._before[0][:, -num_shared:]
+        self._trajectory.append(noise[:, -MOST_LATENTS:])
         return noise
 
     def after_step(self, latents: Tensor) -> Tensor:
-        """The latents to continue with: those that both windows share fade from the one into the other.
+        """Save the latents after a denoising step, and return those to continue with.
 
-        Latent 0 is left alone, because it stands for one picture, and its counterpart for four.
+        The shared latents fade from the previous window's values into this window's. With ``release`` seams, this
+        happens only between 30% and 80% of the steps. Latent 0 is left alone, because it encodes one frame, while its
+        counterpart in the previous window encodes four.
         """
-        self._path.append(latents[:, -MOST_LATENTS:])
-        step = len(self._path) - 1
-        end = self._window.first_shared + self._window.shared_latents
-        if not self._before or end < 2:
+        self._trajectory.append(latents[:, -MOST_LATENTS:])
+        step = len(self._trajectory) - 1
+        shared_stop = self._window.first_shared + self._window.shared_latents
+        if not self._before or shared_stop < 2:
             return latents
         if self._seams == "faded":
-            earlier = self._before[step]
-            weight = torch.linspace(0, 1, end + 1)[1:-1]
+            previous_latents = self._before[step]
+            weight = torch.linspace(0, 1, shared_stop + 1)[1:-1]
         elif 3 * self._steps < 10 * step < 8 * self._steps:
-            # The release fades from latents that are one step ahead, and the first of them is taken over as it is.
-            earlier = self._before[step + 1]
-            weight = torch.linspace(0, 1, end)[:-1]
+            # The release fades from latents that are one step ahead, and copies the first of them unchanged.
+            previous_latents = self._before[step + 1]
+            weight = torch.linspace(0, 1, shared_stop)[:-1]
         else:
             return latents
-        tied = latents.clone()
+        blended_latents = latents.clone()
         weight = weight[:, None, None, None].to(latents.device)
-        tied[:, 1:end] = torch.lerp(earlier[:, 1 - end :], latents[:, 1:end], weight)
-        return tied
+        blended_latents[:, 1:shared_stop] = torch.lerp(
+            previous_latents[:, 1 - shared_stop :], latents[:, 1:shared_stop], weight
+        )
+        return blended_latents

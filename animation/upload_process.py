@@ -1,4 +1,9 @@
-"""Work on uploaded files in a separate process, which is replaced if it crashes or hangs."""
+"""Process uploaded files in a child process, which is replaced if it crashes or hangs.
+
+The parent sends a request through a pipe. The child replies with ``(kind, payload)`` messages: any number of
+``progress`` messages, and then one of ``answer`` (the result), ``refused`` (a message for the user) or ``failed`` (a
+traceback).
+"""
 
 import signal
 import threading
@@ -20,53 +25,63 @@ AskT_contra = TypeVar("AskT_contra", contravariant=True)
 AnswerT_co = TypeVar("AnswerT_co", covariant=True)
 
 Report = Callable[[str, int, int], None]
+"""A progress callback. It receives the name of the task, the number of finished units and the total number of units."""
 
 
 class Work(Protocol[AskT_contra, AnswerT_co]):
-    """What the process does: it answers requests and reports progress. A :class:`UserError` is also an answer."""
+    """The handler that answers requests in the child process. If it raises :class:`UserError`, the user gets the message."""
 
     def __call__(self, ask: AskT_contra, report: Report) -> AnswerT_co:
-        """Answer ``ask``, or raise an error."""
+        """Return the answer to the request ``ask``, passing any progress to ``report``."""
         ...
 
 
 class Apart(Generic[AskT, AnswerT]):
-    """A process that does the work returned by ``make(*arguments)``. It starts with the first request and is kept.
+    """A child process that answers requests. It starts with the first request, and is reused for later ones.
 
-    ``make``, its arguments, requests and answers must be picklable. Threads may share it: requests are answered one at a
-    time.
+    The factory, its arguments, the requests and the answers must be picklable. Threads may share an instance, because
+    requests are answered one at a time.
+
+    Args:
+        make: A factory that is called in the child process, and returns the handler of requests.
+        *arguments: The factory's arguments.
+        deadline_s: How long one request may take before the process is killed.
     """
 
     def __init__(self, make: Callable[..., Work[AskT, AnswerT]], *arguments: Any, deadline_s: float) -> None:
-        self._start = (make, arguments)
+        self._factory_and_arguments = (make, arguments)
         self._deadline_s = deadline_s
         self._lock = threading.Lock()
         self._child: Child | None = None
 
     def ask(self, ask: AskT, report: Report = lambda *_: None) -> AnswerT:
-        """The answer to a request. Raises the :class:`UserError` of the work, and one if the process dies or is too slow."""
+        """Send a request to the child process, and wait for its answer.
+
+        Raises:
+            UserError: If the handler raises an error, or if the process dies or misses its deadline.
+        """
         with self._lock:
             connection = self._ensure_process()
-            until = time.monotonic() + self._deadline_s
+            deadline = time.monotonic() + self._deadline_s
             try:
                 connection.send(ask)
-                while connection.poll(max(0.0, until - time.monotonic())):
-                    kind, told = connection.recv()
+                while connection.poll(max(0.0, deadline - time.monotonic())):
+                    kind, payload = connection.recv()
                     if kind == "progress":
-                        report(*told)
+                        report(*payload)
                     elif kind == "answer":
-                        return told  # type: ignore[no-any-return]
+                        return payload  # type: ignore[no-any-return]
                     elif kind == "refused":
-                        raise UserError(told)
+                        raise UserError(payload)
                     else:
-                        logger.error("work on an upload failed:\n%s", told)
+                        logger.error("work on an upload failed:\n%s", payload)
                         raise UserError(
                             "an internal error occurred, which your files did not cause; see the server's log"
                         )
             except (EOFError, OSError):
-                out_of_memory = self._child is not None and self._child.was_killed
+                was_killed = self._child is not None and self._child.was_killed
                 self.close()
-                if out_of_memory:
+                if was_killed:
                     raise UserError(
                         "the system stopped this work, probably because memory ran out; try again later, or smaller files"
                     ) from None
@@ -77,7 +92,7 @@ class Apart(Generic[AskT, AnswerT]):
             except UserError:
                 raise
             except BaseException:
-                # The answer that is still due must not be given to the next request.
+                # Kill the process, because its pending answer would otherwise be taken for that of the next request.
                 self.close()
                 raise
             self.close()
@@ -86,37 +101,41 @@ class Apart(Generic[AskT, AnswerT]):
             )
 
     def close(self) -> None:
-        """End the process, whatever it is doing."""
+        """Kill the child process, whatever it is doing. A later request starts a new one."""
         if self._child is not None:
             self._child.kill()
         self._child = None
 
     def _ensure_process(self) -> Connection:
+        """Start the child process if none is alive, and return the connection to it."""
         if self._child is None or not self._child.lives:
             self.close()
-            self._child = Child(_serve, *self._start)
+            self._child = Child(_serve_requests, *self._factory_and_arguments)
         return self._child.connection
 
 
-def _serve(connection: Connection, make: Callable[..., Work[Any, Any]], arguments: tuple[Any, ...]) -> None:
+def _serve_requests(
+    connection: Connection, make_handler: Callable[..., Work[Any, Any]], arguments: tuple[Any, ...]
+) -> None:
+    """Answer requests until the parent closes the connection. This is the main loop of the child process."""
     import traceback
 
     # Ctrl-C is handled by the server, which then ends this process.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    work: Work[Any, Any] | None = None
+    handler: Work[Any, Any] | None = None
     while True:
         try:
-            ask = connection.recv()
+            request = connection.recv()
         except EOFError:
             return
         try:
-            work = work or make(*arguments)
-            answer = "answer", work(ask, lambda *told: connection.send(("progress", told)))
+            handler = handler or make_handler(*arguments)
+            reply = "answer", handler(request, lambda *progress: connection.send(("progress", progress)))
         except UserError as error:
-            answer = "refused", str(error)
+            reply = "refused", str(error)
         except MemoryError:
-            answer = "refused", "this machine ran out of memory; try again later, or smaller files"
+            reply = "refused", "this machine ran out of memory; try again later, or smaller files"
         except Exception:
-            answer = "failed", traceback.format_exc()
+            reply = "failed", traceback.format_exc()
         with suppress(BrokenPipeError):
-            connection.send(answer)
+            connection.send(reply)

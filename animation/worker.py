@@ -1,4 +1,8 @@
-"""The worker of a batch: it loads the model once, and returns an outcome for each pair, even if the pair fails."""
+"""The Ray worker of ``faceloom animate --batch``.
+
+It loads the model once, and then animates *pairs* of a portrait and a driving video. A pair that fails gets an outcome
+too.
+"""
 
 import time
 from dataclasses import replace
@@ -20,9 +24,9 @@ from faceloom.runtime.failures import Failure
 
 
 class PairAnimator:
-    """Animates pairs with the model of ``checkpoint`` and writes their videos to ``folder``.
+    """Animates pairs with the model of ``checkpoint``, and writes their videos to ``folder``.
 
-    Raises :class:`UserError` if a model is missing.
+    Creating it raises :class:`UserError` if a model is missing or does not fit into memory.
     """
 
     def __init__(self, checkpoint: str, config: AnimateConfig, folder: str) -> None:
@@ -35,33 +39,39 @@ class PairAnimator:
         torch.set_num_threads(config.batch.threads)
         self._config = config
         self._folder = Path(folder)
-        found = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)
-        backend = config.landmarks or found.trained_on.backend
-        # The model takes long to load, so a missing file is reported first.
-        self._reader = FaceReader(backend, "faceloom animate", found.extra_models)
+        checkpoint_info = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)
+        backend = config.landmarks or checkpoint_info.trained_on.backend
+        # Create the face reader first, so that its missing files are reported before the slow loading of the model.
+        self._reader = FaceReader(backend, "faceloom animate", checkpoint_info.extra_models)
         try:
             self._model: Animator = load_pipeline(checkpoint, config.load, min(1.0, config.batch.gpus) or 1.0)
         except OutOfMemoryError as error:
-            raise UserError(str(error)) from None  # of a worker that cannot start, only such a message is shown
+            # If a worker cannot start, the user sees its message only if it is a plain UserError.
+            raise UserError(str(error)) from None
 
     def animate(self, row: Row) -> tuple[Outcome, None]:
-        """Animate ``row`` and return its outcome. There is no payload, since the video is written here."""
-        began = time.monotonic()
+        """Animate one pair, and return its outcome and None.
+
+        The engine expects a payload as the second value, but there is none, because the worker writes the video itself.
+        An error becomes a failed outcome, unless the machine is to blame. It is then raised, so that another worker can
+        try the pair.
+        """
+        start_time = time.monotonic()
         config = self._config.model_copy(update={"seed": row.seed})
         stage = "prepare"
         try:
             prepared = prepare(row.pair(self._folder), self._model, self._reader, config)
             stage = "animate"
-            made = animate(replace(prepared, _is_sample=row._is_sample), self._model, config)
-            if told := getattr(getattr(self._model, "memory", None), "told", ""):
-                made = replace(made, notes=(*made.notes, told))
-            return Outcome(row, made, None, time.monotonic() - began), None
+            animation = animate(replace(prepared, _is_sample=row._is_sample), self._model, config)
+            if memory_note := getattr(getattr(self._model, "memory", None), "told", ""):
+                animation = replace(animation, notes=(*animation.notes, memory_note))
+            return Outcome(row, animation, None, time.monotonic() - start_time), None
         except Exception as error:
             failure = Failure.of(error, stage, of_item=isinstance(error, UserError))
             if failure.of_item and error.__context__ is not None:
                 # The class of the cause, such as TruncatedVideoError, says more than UserError.
                 failure = replace(failure, error=type(error.__context__).__name__)
-            return Outcome(row, None, failure, time.monotonic() - began), None
+            return Outcome(row, None, failure, time.monotonic() - start_time), None
 
 
 AnimateWorker: Any = make_gpu_actor(PairAnimator)
