@@ -1,8 +1,14 @@
-"""The files of the stored analysis: for each block, one Parquet file per table, and a record that lists them.
+"""Write and read the *analysis*: the intermediate results of curation, such as shots, faces and landmarks.
 
-``analysis/part-00042.json`` has the sha256 of each ``analysis/TABLE/part-00042.parquet``, and of the block's ledger fragment.
-It is written after the tables and before the fragment, so the analysis is committed with its block and belongs to no other.
-Every table has a ``clip_id``, and one row group per clip. What the other columns mean is not known here.
+A *block* is a run of clips that are committed together, and its number is called ``part``. It is committed by writing
+its *fragment* of the ledger (the table of per-clip results). For each block, the analysis has one Parquet file per
+table, and a record that lists them.
+
+The record ``analysis/part-00042.json`` holds the sha256 of each ``analysis/TABLE/part-00042.parquet``, and of the
+block's ledger fragment. It is written after the tables and before the fragment, so the analysis is committed with its
+block and cannot be mistaken for that of another.
+
+Every listed table has a column ``clip_id``, and one row group per clip. This module does not interpret the other columns.
 """
 
 import hashlib
@@ -24,84 +30,106 @@ from faceloom.storage._whole_files import file_names, file_sizes, make_folder, r
 
 ANALYSIS_FOLDER = "analysis"
 VERSION = 1
-"""Of the folder's layout. A table that changes raises its own revision instead, which is part of the key of its rows."""
+"""The version of the folder's layout. A table that changes increases its own revision instead, which is part of the key
+of its rows.
+"""
 EXPORT_TABLE = "export"
-"""The checksums of exported files, which come after the block is committed. No record lists it, and it has no ``clip_id``."""
-_TABLE_NAME = r"^[a-z][a-z0-9_]*$"
+"""The table with the checksums of exported files. It is written after its block is committed, so no record lists it. It
+has no ``clip_id``.
+"""
+_TABLE_NAME_PATTERN = r"^[a-z][a-z0-9_]*$"
 
 ClipTables = Mapping[str, pa.Table]
-"""The rows of one clip, by the name of their table."""
+"""Maps the name of a table to one clip's rows in it."""
 
 
 class AnalysisError(UserError):
-    """The analysis of a block is damaged, belongs to another block, or has a version that cannot be read."""
+    """The analysis of a block is missing or damaged, belongs to another block, or has a version that cannot be read."""
 
 
 class AnalysisRecord(SealedRecord):
-    """``analysis/part-NNNNN.json``."""
+    """The content of ``analysis/part-NNNNN.json``, which lists the tables of one block.
+
+    Attributes:
+        version: The :data:`VERSION` of the layout with which the block was written.
+        ledger: The sha256 of the block's ledger fragment.
+        tables: Maps the name of each table to the sha256 of its file.
+    """
 
     version: int
     ledger: Sha256
-    tables: Mapping[Annotated[str, StringConstraints(pattern=_TABLE_NAME)], Sha256]
+    tables: Mapping[Annotated[str, StringConstraints(pattern=_TABLE_NAME_PATTERN)], Sha256]
 
 
 def record_path(root: Path, part: int) -> Path:
-    """The record of the analysis of block ``part``."""
+    """Return the path of the JSON record that lists the analysis tables of block ``part``."""
     return root / ANALYSIS_FOLDER / f"{part_name(part)}.json"
 
 
 def table_path(root: Path, table: str, part: int) -> Path:
-    """One table of the analysis of block ``part``."""
+    """Return the path of one analysis table of block ``part``."""
     return root / ANALYSIS_FOLDER / table / f"{part_name(part)}.parquet"
 
 
 def parse_analysis_part(path: Path) -> int | None:
-    """The block whose record or table ``path`` is, by its name and folder; None for any other file."""
-    found = re.fullmatch(r"part-([0-9]+)\.(json|parquet)", path.name)
-    if found is None or path.stem != part_name(int(found[1])):
+    """Return the block number of an analysis record or table, judged by its path alone. Return None for any other file."""
+    match = re.fullmatch(r"part-([0-9]+)\.(json|parquet)", path.name)
+    if match is None or path.stem != part_name(int(match[1])):
         return None
-    return int(found[1]) if (found[2] == "json") == (path.parent.name == ANALYSIS_FOLDER) else None
+
+    # Records lie directly in the analysis folder, and tables in its subfolders.
+    return int(match[1]) if (match[2] == "json") == (path.parent.name == ANALYSIS_FOLDER) else None
 
 
 def list_parts_in_folder(folder: Path) -> list[int]:
-    """The blocks that have a file in one of the :func:`list_analysis_folders`, ascending."""
+    """Return the sorted numbers of the blocks that have a file in ``folder``, which is one of
+    :func:`list_analysis_folders`.
+    """
     return sorted(part for name in file_names(folder) if (part := parse_analysis_part(folder / name)) is not None)
 
 
 def list_analysed_parts(root: Path) -> list[int]:
-    """The blocks that have a record, ascending. Those without a ledger fragment are not committed."""
+    """Return the sorted numbers of the blocks that have an analysis record, including blocks that are not committed yet."""
     return list_parts_in_folder(root / ANALYSIS_FOLDER)
 
 
 def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
-    """For each block, the checksum of its ledger fragment, a space and the size of ``table``; empty without analysis.
+    """Return a version string for each block, by which the catalogue (the cache of small tables) notices changes to
+    ``table``.
 
-    The catalogue needs more than the checksum, because a takedown or the user can change the analysis alone.
+    The string is the checksum of the block's ledger fragment, a space, and the size of the table's file. It is empty
+    for a block without analysis. The checksum alone is not enough, because a takedown (a removal of footage) or the
+    user can change the analysis without changing the ledger.
     """
-    names = file_names(root / ANALYSIS_FOLDER)
+    stored_names = file_names(root / ANALYSIS_FOLDER)
     sizes = file_sizes(root / ANALYSIS_FOLDER / table)
     return [
-        f"{ledger} {sizes.get(f'{part_name(part)}.parquet')}" if f"{part_name(part)}.json" in names else ""
-        for part, ledger in enumerate(record.ledger)
+        f"{fragment_sha256} {sizes.get(f'{part_name(part)}.parquet')}"
+        if f"{part_name(part)}.json" in stored_names
+        else ""
+        for part, fragment_sha256 in enumerate(record.ledger)
     ]
 
 
 def list_analysis_folders(root: Path) -> list[Path]:
-    """The folder of the records, then that of each table; none if the dataset has no analysis."""
+    """Return the folder of the records, followed by the folder of each table. The list is empty if there is no analysis."""
     folder = root / ANALYSIS_FOLDER
     names = sorted(file_names(folder))
-    return [folder, *(folder / name for name in names if re.match(_TABLE_NAME, name))] if names else []
+    return [folder, *(folder / name for name in names if re.match(_TABLE_NAME_PATTERN, name))] if names else []
 
 
 def remove_analysis(root: Path, part: int) -> None:
-    """Delete the analysis of block ``part``, the record first, if there is one."""
+    """Delete the analysis of block ``part``, if it has one. The record is deleted before the tables."""
     if folders := list_analysis_folders(root):
         record_path(root, part).unlink(missing_ok=True)
         _remove_tables(root, part, [folder.name for folder in folders[1:]])
 
 
 def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
-    """Delete the analysis of all other blocks, the records first. Nobody may be writing one."""
+    """Delete the analysis of every block that is not in ``committed``, the records first.
+
+    No other process may be writing an analysis at the same time.
+    """
     for folder in list_analysis_folders(root):
         for path in (folder / name for name in file_names(folder)):
             if (part := parse_analysis_part(path)) is not None and part not in committed:
@@ -109,15 +137,20 @@ def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
 
 
 def _remove_tables(root: Path, part: int, names: Iterable[str]) -> None:
+    """Delete the files of block ``part`` in the tables ``names``, where they exist."""
     for name in names:
-        with suppress(NotADirectoryError):  # somebody's file, not a table's folder
+        with suppress(NotADirectoryError):  # The name belongs to a user's file, not to a table's folder.
             table_path(root, name, part).unlink(missing_ok=True)
 
 
 def write_analysis(root: Path, part: int, clips: Iterable[ClipTables], fragment: bytes, *, fresh: bool = False) -> None:
-    """Write the analysis of block ``part``, whose ledger ``fragment`` has these bytes. ``clips`` are taken one at a time.
+    """Write the analysis tables of block ``part``, and then their record.
 
-    Unless the block is known to be ``fresh``, the whole folder is listed to remove the tables of an earlier attempt.
+    Args:
+        clips: The tables of each clip, which are consumed one clip at a time.
+        fragment: The bytes of the block's ledger fragment, whose sha256 goes into the record.
+        fresh: Whether the block is known to have no files yet. Otherwise the whole folder is listed, to remove the
+            tables of an earlier attempt.
     """
     buffers: dict[str, pa.BufferOutputStream] = {}
     writers: dict[str, pq.ParquetWriter] = {}
@@ -125,7 +158,7 @@ def write_analysis(root: Path, part: int, clips: Iterable[ClipTables], fragment:
         for name, rows in tables.items():
             if name not in writers:
                 buffers[name] = pa.BufferOutputStream()
-                writers[name] = _writer(buffers[name], rows.schema)
+                writers[name] = _open_writer(buffers[name], rows.schema)
             if len(rows):
                 writers[name].write_table(rows)
     hashes = {}
@@ -138,7 +171,7 @@ def write_analysis(root: Path, part: int, clips: Iterable[ClipTables], fragment:
 
 
 def _write_table(root: Path, name: str, part: int, buffer: pa.BufferOutputStream) -> str:
-    """Returns the file's sha256."""
+    """Write ``buffer`` atomically as the table ``name`` of block ``part``, and return the file's sha256."""
     data = buffer.getvalue().to_pybytes()
     path = table_path(root, name, part)
     make_folder(path.parent)
@@ -146,32 +179,42 @@ def _write_table(root: Path, name: str, part: int, buffer: pa.BufferOutputStream
     return _sha256(data)
 
 
-def _write_record(root: Path, part: int, tables: Mapping[str, str], ledger: str) -> None:
+def _write_record(root: Path, part: int, table_hashes: Mapping[str, str], fragment_sha256: str) -> None:
+    """Write the record of block ``part``, with the sha256 of each table and of the ledger fragment."""
     make_folder(root / ANALYSIS_FOLDER)
-    write_atomic(record_path(root, part), AnalysisRecord(version=VERSION, ledger=ledger, tables=tables).to_bytes())
+    write_atomic(
+        record_path(root, part), AnalysisRecord(version=VERSION, ledger=fragment_sha256, tables=table_hashes).to_bytes()
+    )
 
 
-def _writer(sink: pa.BufferOutputStream, schema: pa.Schema) -> pq.ParquetWriter:
+def _open_writer(sink: pa.BufferOutputStream, schema: pa.Schema) -> pq.ParquetWriter:
+    """Create a Parquet writer with the compression settings of the analysis."""
     # Neighbouring landmarks share their high bytes, which compress only if they are stored together.
-    lists = (field for field in schema if pa.types.is_list(field.type) and field.type.value_type == pa.float32())
+    float_list_fields = (
+        field for field in schema if pa.types.is_list(field.type) and field.type.value_type == pa.float32()
+    )
     return pq.ParquetWriter(
         sink,
         schema,
         compression="zstd",
         use_dictionary=False,
-        use_byte_stream_split=[f"{field.name}.list.element" for field in lists],
+        use_byte_stream_split=[f"{field.name}.list.element" for field in float_list_fields],
         write_statistics=["clip_id"],
     )
 
 
 def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRecord:
-    """The record of block ``part``. Raises :class:`AnalysisError` unless it is whole, and was written for this block.
+    """Read the analysis record of block ``part``, and check that it was written for this block.
 
-    ``ledger`` is the sha256 of the block's ledger fragment, if that is known. Otherwise the fragment is read.
+    Args:
+        ledger: The sha256 of the block's ledger fragment. If None, the fragment is read to compute it.
+
+    Raises:
+        AnalysisError: If the record is missing or damaged, has another version, or belongs to another ledger fragment.
     """
     path = record_path(root, part)
-    remedy = _remedy(part)
-    data = _read(path, part)
+    remedy = _format_delete_advice(part)
+    data = _read_file(path, part)
     try:
         record = AnalysisRecord.from_bytes(data, path, remedy)
     except UserError as error:
@@ -180,7 +223,7 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
         raise AnalysisError(
             f"{path} has version {record.version}, but this Faceloom reads version {VERSION}; upgrade it, or {remedy}"
         )
-    if record.ledger != (ledger or _sha256(_read(ledger_path(root, part), part))):
+    if record.ledger != (ledger or _sha256(_read_file(ledger_path(root, part), part))):
         raise AnalysisError(
             f"{path} was written for another ledger than {ledger_path(root, part)}: it belongs to another dataset or "
             f"block, or an older Faceloom has taken clips down; {remedy}"
@@ -189,21 +232,31 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
 
 
 def read_with_fragment(root: Path, part: int) -> tuple[AnalysisRecord, bytes]:
-    """Like :func:`read_record`, with the bytes of the ledger fragment that it has checked."""
-    fragment = _read(ledger_path(root, part), part)
+    """Return the analysis record of block ``part``, and the bytes of the ledger fragment against which it was checked.
+
+    Raises:
+        AnalysisError: If either file cannot be read, or they do not belong together.
+    """
+    fragment = _read_file(ledger_path(root, part), part)
     return read_record(root, part, _sha256(fragment)), fragment
 
 
 def read_table(root: Path, name: str, part: int, record: AnalysisRecord) -> bytes:
-    """The bytes of a table that ``record`` lists. Raises :class:`AnalysisError` if they are missing or differ."""
+    """Return the bytes of a table that ``record`` lists. Raise :class:`AnalysisError` if the file is unreadable or
+    altered.
+    """
     path = table_path(root, name, part)
-    if _sha256(data := _read(path, part)) != record.tables[name]:
-        raise AnalysisError(f"{path} is not the file that its record lists (its sha256 differs); {_remedy(part)}")
+    if _sha256(data := _read_file(path, part)) != record.tables[name]:
+        raise AnalysisError(
+            f"{path} is not the file that its record lists (its sha256 differs); {_format_delete_advice(part)}"
+        )
     return data
 
 
 def read_columns(root: Path, name: str, part: int, record: AnalysisRecord, columns: Sequence[str]) -> pa.Table:
-    """Those ``columns`` of a table that ``record`` lists. Raises like :func:`read_table`."""
+    """Read some columns of a table that ``record`` lists. Raise :class:`AnalysisError` if the file is unreadable or
+    altered.
+    """
     file = pq.ParquetFile(pa.BufferReader(read_table(root, name, part, record)))
     if not file.num_row_groups:  # pyarrow 18 cannot read such a file
         return file.schema_arrow.empty_table().select(columns)
@@ -213,7 +266,7 @@ def read_columns(root: Path, name: str, part: int, record: AnalysisRecord, colum
 def check_export_table(root: Path, part: int) -> None:
     """Raise :class:`AnalysisError` unless the :data:`EXPORT_TABLE` of a block can be read and its pages are intact."""
     path = table_path(root, EXPORT_TABLE, part)
-    data = _read(path, part)
+    data = _read_file(path, part)
     try:
         pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read(use_threads=False)
     except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
@@ -221,38 +274,50 @@ def check_export_table(root: Path, part: int) -> None:
 
 
 class BlockAnalysis:
-    """The analysis of block ``part`` of the dataset ``root``, in memory as it is stored, with every byte checked.
+    """The whole analysis of one block, checked against its record and held in memory in its compressed form.
 
-    Raises :class:`AnalysisError`, also if there is none.
+    Creating it raises :class:`AnalysisError` if the analysis is missing or damaged.
     """
 
     def __init__(self, root: Path, part: int) -> None:
         self.record = read_record(root, part)
         self._part = part
         self._files: dict[str, pq.ParquetFile] = {}
-        self._groups: dict[str, dict[str, list[int]]] = {}
+        self._row_groups: dict[str, dict[str, list[int]]] = {}
+        """Maps a clip id, and then the name of a table, to the numbers of the clip's row groups in that table."""
         for name in self.record.tables:
             data = read_table(root, name, part, self.record)
             file = self._files[name] = pq.ParquetFile(pa.BufferReader(data))
             for group in range(file.num_row_groups):
                 clip_id = file.read_row_group(group, ["clip_id"], use_threads=False)["clip_id"][0].as_py()
-                self._groups.setdefault(clip_id, {}).setdefault(name, []).append(group)
+                self._row_groups.setdefault(clip_id, {}).setdefault(name, []).append(group)
 
     @property
     def clip_ids(self) -> list[str]:
-        """The clips of the manifest that have rows."""
-        return list(self._groups)
+        """The ids of the clips that have rows in any table. These are clips of the manifest (the input list), not
+        samples.
+        """
+        return list(self._row_groups)
 
     def read_clip_tables(self, clip_id: str) -> ClipTables:
-        """The rows of one clip. Tables without any are left out."""
-        groups = self._groups.get(clip_id, {})
-        return {name: self._files[name].read_row_groups(own, use_threads=False) for name, own in groups.items()}
+        """Return one clip's rows in each table. Tables in which it has no rows are omitted."""
+        groups_by_table = self._row_groups.get(clip_id, {})
+        return {
+            name: self._files[name].read_row_groups(groups, use_threads=False)
+            for name, groups in groups_by_table.items()
+        }
 
     def count_stored_bytes(self, clip_id: str) -> int:
-        """The bytes that the rows of one clip take in the files."""
-        own = self._groups.get(clip_id, {})
-        groups = (self._files[name].metadata.row_group(group) for name in own for group in own[name])
-        return sum(group.column(at).total_compressed_size for group in groups for at in range(group.num_columns))
+        """Return the compressed size in bytes of one clip's rows in all tables."""
+        groups_by_table = self._row_groups.get(clip_id, {})
+        groups = (
+            self._files[name].metadata.row_group(group) for name in groups_by_table for group in groups_by_table[name]
+        )
+        return sum(
+            group.column(column_index).total_compressed_size
+            for group in groups
+            for column_index in range(group.num_columns)
+        )
 
     def write_without(
         self,
@@ -261,42 +326,55 @@ class BlockAnalysis:
         fragment: bytes | None,
         left_of: Mapping[str, Callable[[pa.Table], pa.Table]],
     ) -> None:
-        """Write into the dataset ``out`` the tables that lose rows of these clips, and the record.
+        """Write the block's analysis without the rows of ``clip_ids`` into the folder ``out``.
 
-        ``fragment`` has the new bytes of the block's ledger fragment, if it changes. A table that loses all its rows is
-        written without any, because a replacement of files cannot delete one. The tables that ``left_of`` names keep what
-        it returns for the rows of each clip instead, whether that is one of these or not.
+        Only the tables that change are written, followed by the record. A table that loses all its rows is written as
+        a file of no rows, since the mechanism that later puts these files in place cannot delete one.
+
+        Args:
+            fragment: The new bytes of the block's ledger fragment, or None if it does not change.
+            left_of: Maps the name of a table to a function that takes one clip's rows and returns those that stay. In
+                such a table, the function decides for every clip, and ``clip_ids`` is ignored.
         """
         hashes = dict(self.record.tables)
         for name, file in self._files.items():
-            gone = {group for clip_id in clip_ids for group in self._groups.get(clip_id, {}).get(name, ())}
-            read = partial(file.read_row_group, use_threads=False)
+            removed_groups = {
+                group for clip_id in clip_ids for group in self._row_groups.get(clip_id, {}).get(name, ())
+            }
+            read_group = partial(file.read_row_group, use_threads=False)
             groups = range(file.num_row_groups)
-            left = {group: left_of[name](read(group)) for group in groups if name in left_of}
-            if all(rows.equals(read(group)) for group, rows in left.items()) and gone <= left.keys():
+            filtered_groups = {group: left_of[name](read_group(group)) for group in groups if name in left_of}
+
+            # Skip a table that does not change.
+            if (
+                all(rows.equals(read_group(group)) for group, rows in filtered_groups.items())
+                and removed_groups <= filtered_groups.keys()
+            ):
                 continue
             buffer = pa.BufferOutputStream()
-            with _writer(buffer, file.schema_arrow) as writer:
+            with _open_writer(buffer, file.schema_arrow) as writer:
                 for group in groups:
-                    if len(rows := left.get(group, () if group in gone else read(group))):
+                    if len(rows := filtered_groups.get(group, () if group in removed_groups else read_group(group))):
                         writer.write_table(rows)
             hashes[name] = _write_table(out, name, self._part, buffer)
         _write_record(out, self._part, hashes, self.record.ledger if fragment is None else _sha256(fragment))
 
 
-def _read(path: Path, part: int) -> bytes:
+def _read_file(path: Path, part: int) -> bytes:
+    """Return the bytes of a file of block ``part``. Raise :class:`AnalysisError` if it is missing or cannot be read."""
     try:
         return read_bytes(path)
     except FileNotFoundError:
-        what = "is missing"
+        fault = "is missing"
     except OSError as error:
-        what = f"cannot be read ({error.strerror or error})"
-    except UserError as error:  # of a remote storage
-        what = f"cannot be read ({error})"
-    raise AnalysisError(f"{path} {what}; restore it, or {_remedy(part)}")
+        fault = f"cannot be read ({error.strerror or error})"
+    except UserError as error:  # A remote storage reports its failures this way.
+        fault = f"cannot be read ({error})"
+    raise AnalysisError(f"{path} {fault}; restore it, or {_format_delete_advice(part)}")
 
 
-def _remedy(part: int) -> str:
+def _format_delete_advice(part: int) -> str:
+    """Return the advice, for an error message, to delete the analysis of block ``part``."""
     stem = part_name(part)
     return (
         f"delete {ANALYSIS_FOLDER}/{stem}.json and {ANALYSIS_FOLDER}/*/{stem}.parquet: the dataset works without them"
@@ -304,4 +382,5 @@ def _remedy(part: int) -> str:
 
 
 def _sha256(data: bytes) -> str:
+    """Return the sha256 of ``data`` in hexadecimal."""
     return hashlib.sha256(data).hexdigest()

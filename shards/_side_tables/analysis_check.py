@@ -1,4 +1,9 @@
-"""Checks the stored analysis of a dataset. A block without one is whole, but a block with a part of one is not."""
+"""Verify the stored *analysis* of a dataset: the intermediate results of curation, such as shots, faces and landmarks.
+
+The analysis has several tables and one record for each *block*, a run of clips that is committed by writing its
+fragment of the ledger (the table of per-clip results). A block's number is called ``part``. A block without any
+analysis is fine, but one with an incomplete analysis is a problem.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -25,31 +30,38 @@ from faceloom.storage._whole_files import file_names, is_temporary, part_numbers
 
 
 def check_analysis(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[Problem]:
-    """All problems in the folder ``analysis``. ``resume`` says how to go on with an interrupted run.
+    """Yield every problem in the folder ``analysis``. Each worker holds only one table in memory at a time.
 
-    A worker has one table in memory at a time.
+    Args:
+        resume: The advice on how to continue an interrupted run, for use in messages.
     """
     try:
-        for path, message in _faults(root, dataset, resume):
+        for path, message in _iter_faults(root, dataset, resume):
             yield Problem(str(path.relative_to(root)), None, message)
     except OSError as error:
         yield Problem(ANALYSIS_FOLDER, None, f"cannot be listed ({error}); fix its permissions, or delete it")
 
 
-def _faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tuple[Path, str]]:
+def _iter_faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tuple[Path, str]]:
+    """Yield the path and a message for each damaged, missing or unexpected file of the analysis."""
     folders = list_analysis_folders(root)
-    fragments = set(part_numbers(root / LEDGER_FOLDER)) if folders else set()
-    exported = set(list_parts_in_folder(root / ANALYSIS_FOLDER / EXPORT_TABLE))
-    listed: dict[int, set[str] | None] = {}  # the tables of each block; None if its record cannot be trusted
-    parts = [part for part in list_analysed_parts(root) if part in fragments]
-    # The hash that the dataset lists, so that a damaged ledger fragment is not blamed on the analysis.
-    blocks = ((part, dataset.ledger[part] if part < len(dataset.ledger) else None, part in exported) for part in parts)
-    checked = map_large_parts(
+    committed_parts = set(part_numbers(root / LEDGER_FOLDER)) if folders else set()
+    exported_parts = set(list_parts_in_folder(root / ANALYSIS_FOLDER / EXPORT_TABLE))
+    tables_by_part: dict[int, set[str] | None] = {}  # None means that the block's record cannot be trusted.
+    parts = [part for part in list_analysed_parts(root) if part in committed_parts]
+    # Compare with the hash that the dataset's record lists, so that a damaged ledger fragment is not blamed on the
+    # analysis.
+    blocks = (
+        (part, dataset.ledger[part] if part < len(dataset.ledger) else None, part in exported_parts) for part in parts
+    )
+    block_results = map_large_parts(
         [root], partial(_check_block, root), blocks, len(parts), count_shard_bytes(dataset, parts)
     )
-    for part, (tables, faults) in zip(parts, checked, strict=True):
-        listed[part] = tables
+    for part, (tables, faults) in zip(parts, block_results, strict=True):
+        tables_by_part[part] = tables
         yield from faults
+
+    # Look for files that should not be there.
     for folder in folders:
         for path in (folder / name for name in sorted(file_names(folder))):
             if is_temporary(path):
@@ -57,19 +69,29 @@ def _faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tuple[P
             elif (block := parse_analysis_part(path)) is None:
                 if path not in folders or path.is_file():
                     yield path, "unexpected file: not part of the analysis; move it away"
-            elif block not in fragments:
+            elif block not in committed_parts:
                 yield path, f"no ledger fragment commits block {block}; {resume}, or delete it"
             elif (
-                folder != folders[0] and (tables := listed.get(block, set())) is not None and folder.name not in tables
+                folder != folders[0]
+                and (tables := tables_by_part.get(block, set())) is not None
+                and folder.name not in tables
             ):
                 yield path, "no record of the analysis lists this table, so nothing reads it; delete it"
 
 
 def _check_block(root: Path, block: tuple[int, str | None, bool]) -> tuple[set[str] | None, list[tuple[Path, str]]]:
-    """The tables that a block may have, and its faults."""
-    part, ledger, is_exported = block
+    """Check the analysis record of one block, and the tables that belong to it.
+
+    Args:
+        block: The block's number, the sha256 of its ledger fragment if that is known, and whether it has an export table.
+
+    Returns:
+        The names of the tables that the block may have, or None if its record cannot be trusted; and the path and a
+        message for each fault.
+    """
+    part, fragment_sha256, is_exported = block
     try:
-        record = read_record(root, part, ledger)
+        record = read_record(root, part, fragment_sha256)
     except AnalysisError as error:
         return None, [(record_path(root, part), str(error))]
     faults = []

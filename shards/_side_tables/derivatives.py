@@ -1,7 +1,10 @@
-"""``derivatives/``: where the exports, repacks, second cuts and training runs of a dataset are, so that takedowns find them.
+"""Record in ``derivatives/`` where everything that was made from a dataset lies, so that a takedown can find it.
 
-A second cut also records the builds that it reuses, as its origins, and a repack records its originals.
-Each has its own file, so that no lease is needed.
+A *takedown* removes footage or a person from a dataset and from its derivatives. These are exports, training runs,
+evaluations, *repacks* (copies of the samples in new tars) and *second cuts* (builds that reuse this one). The links
+also point back: a second cut records the builds that it reuses as its *origins*, and a repack records its *originals*.
+
+Each entry has a file of its own, so writers need no lock.
 """
 
 import hashlib
@@ -29,49 +32,63 @@ Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", 
 
 
 class Derivative(SealedRecord):
-    """Something that was made from the dataset, at the absolute ``path`` or URL."""
+    """An entry that points to something that was made from the dataset, or to a dataset that it was made from.
+
+    Attributes:
+        path: The absolute path or URL of the derivative.
+    """
 
     kind: Kind
     path: str
     relative: str | None = None
-    """The way from the dataset, which holds when both move together."""
+    """The path relative to the dataset, which stays valid when both move together. It is None if either is remote."""
     dataset_id: str | None = None
-    """The lasting id of a dataset, once it is complete. Another dataset may take its place."""
+    """If the entry points to a complete dataset, its lasting id. This reveals when another dataset has taken its place."""
     blocks: int | None = None
-    """How many blocks the dataset had when a run began."""
+    """For a training run, the number of blocks (groups of clips) that the dataset had when the run began."""
     owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
-    """For an export: the way from it to its dataset, which tells that from its copies."""
+    """For an export, the path from the export to its dataset, which distinguishes that dataset from copies of it."""
     through: str | None = Field(None, exclude_if=lambda through: through is None)
-    """The entry of the origin that this was made from. It counts only when that origin is gone."""
+    """If this was made from an origin of the dataset, the file name of that origin's entry. Such an entry counts only
+    when the origin is gone.
+    """
 
     @classmethod
     def from_output(
         cls, root: Path, kind: Kind, out: Path, dataset_id: str | None = None, blocks: int | None = None
     ) -> "Derivative":
-        """Describe ``out``, which was made from the dataset ``root``."""
+        """Create the entry with which the dataset ``root`` points to the folder ``out``."""
         relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
-        back = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
-        owner = back if kind == "export" else None
+        path_to_dataset = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
+        owner = path_to_dataset if kind == "export" else None
         return cls(
             kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
         )
 
     @property
     def name(self) -> str:
-        """Its file in the folder."""
-        place = os.fsencode(
+        """The name of the entry's file in ``derivatives/``."""
+        identity = os.fsencode(
             f"{self.kind} {self.relative or self.path} {self.dataset_id if self.kind == 'repack' else ''}{self.through or ''}"
         )
-        return f"{hashlib.sha256(place).hexdigest()[:16]}.json"
+        return f"{hashlib.sha256(identity).hexdigest()[:16]}.json"
 
     def list_candidate_paths(self, root: Path) -> list[Path]:
-        """Where it may be today, the likeliest place first."""
-        near = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
-        return [*dict.fromkeys([*near, location(self.path)])]
+        """Return the paths at which the derivative may be now: first the one relative to ``root``, if any, then the
+        absolute one.
+        """
+        relative_paths = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
+        return [*dict.fromkeys([*relative_paths, location(self.path)])]
 
 
 def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
-    """Tell the dataset ``root`` of ``derivative``. Whoever may only read the dataset gets a warning."""
+    """Store an entry in the dataset ``root``. If that fails, as in a read-only dataset, log a warning instead of raising.
+
+    No warning is logged for an entry of the kind ``original``.
+
+    Args:
+        replaces: Whether to overwrite an existing entry with the same file name.
+    """
     file = root / DERIVATIVES_FOLDER / derivative.name
     try:
         with suppress(FileNotFoundError, PermissionError):
@@ -79,11 +96,11 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
                 return
         if not is_remote(root) and not file.parent.is_dir():
             make_folder(file.parent)
-            with suppress(OSError):  # whoever may write to the dataset may register
+            with suppress(OSError):  # Everybody who may write to the dataset should be able to add entries.
                 file.parent.chmod(root.stat().st_mode)
         write_atomic(file, derivative.to_bytes())
     except (OSError, UserError, NotImplementedError, ValueError) as error:
-        if derivative.kind == "original":  # a run says so if it misses the build
+        if derivative.kind == "original":  # A training run reports it if it cannot find the original build.
             return
         reason = getattr(error, "strerror", None) or error
         logger.warning(
@@ -92,13 +109,13 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
 
 
 def list_derivative_files(root: Path) -> list[Path]:
-    """One for each derivative."""
+    """Return the sorted paths of the entries in ``derivatives/``, one for each derivative."""
     folder = root / DERIVATIVES_FOLDER
     return [folder / name for name in sorted(file_names(folder)) if fnmatchcase(name, "[!.]*.json")]
 
 
 def read_derivative(file: Path) -> Derivative:
-    """Raises :class:`UserError` if the file is damaged, and ``OSError`` if it cannot be read."""
+    """Read one entry. Raise :class:`UserError` if its file is damaged, and ``OSError`` if it cannot be read."""
     remedy = (
         f"restore it from a backup, or run: "
         f"faceloom verify {quote_path(file.parent.parent)} --forget {DERIVATIVES_FOLDER}"
@@ -107,5 +124,7 @@ def read_derivative(file: Path) -> Derivative:
 
 
 def read_derivatives(root: Path) -> list[Derivative]:
-    """All that the dataset ``root`` knows of. Raises like :func:`read_derivative`."""
+    """Read all entries of the dataset ``root``. Raise :class:`UserError` for a damaged one, and ``OSError`` for an
+    unreadable one.
+    """
     return [read_derivative(file) for file in list_derivative_files(root)]

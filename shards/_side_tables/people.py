@@ -1,7 +1,10 @@
-"""``people.parquet``: who is seen in each lane of a dataset. A lane is one face in one shot; one with samples is a track.
+"""Define, read and write ``people.parquet``, which says which person each lane of a dataset shows.
 
-It lies beside the ledger, because it changes when footage is added, and neither the dataset nor its layers should. It has
-no embeddings: those stay in the stored analysis.
+A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The table is kept apart from
+the *ledger* (the table of per-clip results), because it changes when footage is added, and that should change neither
+the dataset's checksum nor the layers that depend on it. It holds no face embeddings: those stay in the stored analysis.
+
+The option ``--person`` *chooses* some people. Only their samples then reach exports and training.
 """
 
 from collections.abc import Mapping
@@ -27,6 +30,7 @@ from faceloom.storage._whole_files import _serialise_table, make_folder, write_a
 
 PEOPLE_NAME = "people.parquet"
 PEOPLE_REPAIR_COMMAND = "people"
+"""The subcommand that makes the table again."""
 SCHEMA = pa.schema(
     [
         pa.field("lane_id", pa.string(), nullable=False),
@@ -46,17 +50,28 @@ SCHEMA = pa.schema(
         pa.field("chosen", pa.bool_(), nullable=False),
     ]
 )
-"""``clip_id`` is that of the manifest's clip or piece. ``lane``, the times and ``face`` are as in the ledger's stretches.
-``track`` is null without samples. ``person_name`` is a reviewer's name, or else a ``person_id`` of the user's list after
-its dataset: ``set/anna``. A lane is ``sure`` if it is well within the limit of its person, and clearly no other. ``may_be``
-has the other people whom it may show. The samples of a lane that is not ``chosen`` reach no export and no training run."""
+"""The columns of the table, which has one row per lane.
+
+- ``clip_id`` is the id of the clip in the manifest (the input list), or of the piece into which a long clip was split.
+- ``lane``, the times and ``face`` mean the same as in the ledger's stretches (its time spans with one outcome).
+- ``track`` is null for a lane without samples.
+- ``person_name`` is the name that a reviewer gave. Otherwise it is a ``person_id`` from the user's list, prefixed with
+  its dataset: ``set/anna``.
+- ``sure`` says that the lane is well within the distance limit of its person, and clearly shows no other.
+- ``may_be`` lists the other people whom the lane may show.
+- ``chosen`` is False if the lane's samples must reach no export and no training run.
+"""
 COLUMNS = ("person", "person_name")
-"""Those that join the ledger."""
-_CHOICE = b"choice"
-"""In the metadata after a choice: ``yes``, and the ids of chosen people whom a reviewer has split off."""
+"""The columns that are joined to the ledger."""
+_CHOICE_KEY = b"choice"
+"""The metadata key that exists once people were chosen. Its value is ``yes``, followed by the ids of the chosen people
+whom a reviewer has split off.
+"""
 _STREAMED_BYTES = 64 << 20
+"""A file of at least this size is written straight from its buffer, instead of being copied into ``bytes`` first."""
 
 EMBEDDINGS_TABLE = "embeddings"
+"""The table of the stored analysis that holds the face embeddings."""
 EMBEDDING_COLUMNS = {
     "lane": pa.int32(),
     "t0_s": pa.float64(),
@@ -71,19 +86,27 @@ EMBEDDING_COLUMNS = {
     "best_box": pa.list_(pa.float64()),
     "stranger": pa.list_(pa.float32()),
 }
-"""Of that table of the analysis, which has a row for each lane. ``embedding`` is the mean over some ``frames``, and people
-are compared by its Euclidean distance. Height and turn are their medians. The best of them is shown at ``best_s``, counted
-like ``t0_s``, with the face in ``best_box``: x0, y0, x1, y1 as shares of the frame. ``stranger`` is null, unless several
-frames seem to show somebody else, as after a missed cut. It is their mean: the lane may show that person, too."""
+"""The columns of :data:`EMBEDDINGS_TABLE`, which has one row per lane.
+
+- ``embedding`` is the mean over a number of frames, which is given in ``frames``. People are compared by its Euclidean
+  distance.
+- ``face_height_px`` and ``turn_deg`` are medians over these frames.
+- ``best_s`` is the time of the best of these frames, on the same clock as ``t0_s``. ``best_box`` is the face in it: x0,
+  y0, x1, y1 as fractions of the frame.
+- ``stranger`` is null unless several frames seem to show somebody else, as after a missed cut. It is then their mean
+  embedding, and the lane may show that person too.
+"""
 
 
 def has_strict_people(config: Mapping[str, Any]) -> bool:
-    """Whether a dataset's ``config`` has ``people.strict``."""
+    """Return whether ``people.strict`` is set in a dataset's stored configuration."""
     return bool(config.get("people", {}).get("strict"))
 
 
 def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
-    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
+    """Read ``people.parquet``, or return an empty table if the dataset has none. Raise :class:`UserError` if it is lost
+    or damaged.
+    """
     path = root / PEOPLE_NAME
     try:
         if (source := open_dataset_file(root, PEOPLE_NAME, PEOPLE_REPAIR_COMMAND, columns=columns)) is None:
@@ -96,32 +119,47 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
 
 
 def make_lane_keys(people: pa.Table) -> pa.Array:
-    """For each row, a text that the lane has in every build with the same census: the source, its start and its place."""
+    """Return a string key for each lane, made of its source, its start time and its face box.
+
+    A lane has the same key in every build with the same census (the sparse face detection).
+    """
     face = people["face"].combine_chunks()
-    sides = [pc.list_element(pc.fill_null(face, [0.0] * 4), side) for side in range(4)]
-    numbers = (
-        pc.round(pc.multiply(each, 1000)).cast(pa.int64()).cast(pa.string()) for each in (people["t0_s"], *sides)
+    box_coordinates = [pc.list_element(pc.fill_null(face, [0.0] * 4), side) for side in range(4)]
+    rounded_numbers = (
+        pc.round(pc.multiply(column, 1000)).cast(pa.int64()).cast(pa.string())
+        for column in (people["t0_s"], *box_coordinates)
     )
-    return pc.binary_join_element_wise(people["dataset"], people["source_key"], *numbers, "/").combine_chunks()
+    return pc.binary_join_element_wise(people["dataset"], people["source_key"], *rounded_numbers, "/").combine_chunks()
 
 
 def write_people(root: Path, people: pa.Table, base: str = "") -> None:
-    """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
+    """Write ``people.parquet``, and add it to the dataset's inventory.
+
+    Args:
+        base: The dataset's checksum, if searching that dataset for people would give this very table. Otherwise empty.
+    """
     write_encoded_people(root, encode_people(people, base), chosen=has_person_choice(people))
 
 
 def encode_people(people: pa.Table, base: str) -> pa.Buffer:
-    """The file of :func:`write_people`. Unlike bytes, a task returns it without a copy."""
-    notes = {
+    """Serialise the table as the content of ``people.parquet``, with the dataset checksum ``base`` in its metadata.
+
+    The result is an Arrow buffer, which a Ray task can return without a copy, unlike ``bytes``.
+    """
+    metadata = {
         key: value
-        for key, value in _notes(people).items()
-        if key in (_CHOICE, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
+        for key, value in _get_metadata(people).items()
+        if key in (_CHOICE_KEY, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
     }
-    return pa.py_buffer(_serialise_table(people.replace_schema_metadata({**notes, b"base": base})))
+    return pa.py_buffer(_serialise_table(people.replace_schema_metadata({**metadata, b"base": base})))
 
 
 def write_encoded_people(root: Path, encoded: pa.Buffer, *, chosen: bool) -> None:
-    """Write the ``encoded`` table. ``chosen`` is its :func:`has_person_choice`."""
+    """Write the result of :func:`encode_people` as ``people.parquet``, and add it to the dataset's inventory.
+
+    Args:
+        chosen: The result of :func:`has_person_choice` for the table, which the inventory stores.
+    """
     make_folder(root)
     write_atomic(
         root / PEOPLE_NAME, bytes(encoded) if len(encoded) < _STREAMED_BYTES else lambda file: file.write(encoded)
@@ -130,42 +168,55 @@ def write_encoded_people(root: Path, encoded: pa.Buffer, *, chosen: bool) -> Non
 
 
 def has_person_choice(people: pa.Table) -> bool:
-    """Whether ``--person`` has chosen among the ``people``, even if it has chosen all that there are so far."""
-    return _CHOICE in _notes(people) or not pc.all(people["chosen"], min_count=0).as_py()
+    """Return whether ``--person`` has chosen among the people, even if it chose everybody who has been found so far."""
+    return _CHOICE_KEY in _get_metadata(people) or not pc.all(people["chosen"], min_count=0).as_py()
 
 
 def mark_chosen_people(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | None) -> pa.Table:
-    """``people`` of whom those with the ids ``chosen`` are chosen. None: everybody is, also whoever is found later."""
-    views = {"chosen": "person"} | (
+    """Return the table with exactly the given people marked as chosen.
+
+    Args:
+        chosen: The ids of the people to choose. None clears the choice, so that everybody counts, including people who
+            are found later.
+    """
+    # A reviewed table also keeps the people as they were before the review, with their own column of flags.
+    id_column_by_flag = {"chosen": "person"} | (
         {PRE_REVIEW_COLUMNS["chosen"]: PRE_REVIEW_COLUMNS["person"]} if is_reviewed(people) else {}
     )
-    others = {key: value for key, value in _notes(people).items() if key != _CHOICE}
+    other_metadata = {key: value for key, value in _get_metadata(people).items() if key != _CHOICE_KEY}
     if chosen is None:
-        return with_columns(people, **dict.fromkeys(views, pa.repeat(True, len(people)))).replace_schema_metadata(
-            others
-        )
-    people = with_columns(people, **{name: pc.is_in(people[ids], chosen) for name, ids in views.items()})
-    splits = (
+        return with_columns(
+            people, **dict.fromkeys(id_column_by_flag, pa.repeat(True, len(people)))
+        ).replace_schema_metadata(other_metadata)
+    people = with_columns(
+        people, **{name: pc.is_in(people[id_column], chosen) for name, id_column in id_column_by_flag.items()}
+    )
+    split_ids = (
         set(chosen.to_pylist()) - set(people[PRE_REVIEW_COLUMNS["person"]].unique().to_pylist())
         if is_reviewed(people)
         else ()
     )
-    return people.replace_schema_metadata({**others, _CHOICE: " ".join(["yes", *sorted(splits)])})
+    return people.replace_schema_metadata({**other_metadata, _CHOICE_KEY: " ".join(["yes", *sorted(split_ids)])})
 
 
 def get_chosen_split_ids(people: pa.Table) -> set[str]:
-    """The ids of chosen people who exist only by a reviewer's split."""
-    return set(_notes(people).get(_CHOICE, b"").decode().split()[1:])
+    """Return the ids of the chosen people who exist only because a reviewer split them off from another person."""
+    return set(_get_metadata(people).get(_CHOICE_KEY, b"").decode().split()[1:])
 
 
-def _notes(people: pa.Table) -> dict[bytes, bytes]:
+def _get_metadata(people: pa.Table) -> dict[bytes, bytes]:
+    """Return the table's metadata, or an empty dictionary if it has none."""
     return people.schema.metadata or {}
 
 
 def join_people_columns(rows: pa.Table, people: pa.Table) -> pa.Table:
-    """Rows of a ledger with the :data:`COLUMNS` of their tracks; null where ``people`` does not have the track."""
-    at = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
+    """Return the ledger ``rows`` with the :data:`COLUMNS` of their tracks, which are null for tracks that ``people``
+    lacks.
+
+    A column that ``rows`` already has is left as it is.
+    """
+    lane_indices = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
     for name in COLUMNS:
         if name not in rows.column_names:  # a user's own measure may have made one
-            rows = rows.append_column(name, people[name].combine_chunks().take(at))
+            rows = rows.append_column(name, people[name].combine_chunks().take(lane_indices))
     return rows

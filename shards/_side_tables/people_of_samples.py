@@ -1,4 +1,8 @@
-"""Reads ``people.parquet`` for the samples of a dataset."""
+"""Read selected rows and columns of ``people.parquet``, which can be too large to load whole.
+
+The table says which person each *lane* shows. A lane is one face tracked through one shot, and a *track* is a lane that
+has samples.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,12 +21,16 @@ from faceloom.storage.location import is_remote
 
 
 def has_people(root: Path) -> bool:
-    """Whether the dataset ``root`` has the table. Raises :class:`UserError` if it is lost."""
+    """Return whether the dataset has ``people.parquet``. Raise :class:`UserError` if it must have one, but has lost it."""
     return has_file(root, PEOPLE_NAME) or open_dataset_file(root, PEOPLE_NAME, PEOPLE_REPAIR_COMMAND) is not None
 
 
 def iter_people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
-    """These ``columns`` of :func:`read_people`, some rows at a time. The first table is empty."""
+    """Yield some columns of ``people.parquet`` in batches. The first table is empty, so there is always at least one.
+
+    Raises:
+        UserError: If the file is lost or damaged.
+    """
     yield SCHEMA.empty_table().select(columns)
     path = root / PEOPLE_NAME
     try:
@@ -38,17 +46,24 @@ def iter_people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
 
 
 def read_matching_lanes(root: Path, column: str, values: pa.Array, columns: list[str]) -> pa.Table:
-    """``columns`` of the lanes that have one of the ``values`` in ``column``. Memory holds only those lanes."""
+    """Return the lanes whose value in ``column`` is one of ``values``. The other lanes are not kept in memory.
+
+    Args:
+        columns: The columns to return.
+    """
     batches = iter_people_batches(root, list(dict.fromkeys([*columns, column])))
     return pa.concat_tables(batch.filter(pc.is_in(batch[column], values)).select(columns) for batch in batches)
 
 
 def read_reviewed_tracks(root: Path) -> pa.Array:
-    """The tracks of the people whom a reviewer has named, merged or split. That overrules the names of the user's list."""
+    """Return the ids of the tracks of people whom a reviewer has named, merged or split.
+
+    Such a decision takes precedence over the names in the user's list of clips.
+    """
     try:
         path = root / PEOPLE_NAME
         is_reviewed = REVIEWED_COLUMN in pq.read_schema(fetch_columns(path, []) if is_remote(path) else path).names
-    except (pa.ArrowException, OSError):  # whoever reads the people reports the damage
+    except (pa.ArrowException, OSError):  # The code that reads the table itself reports the damage.
         is_reviewed = False
     if not is_reviewed:
         return pa.array([], pa.string())

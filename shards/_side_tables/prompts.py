@@ -1,6 +1,7 @@
-"""``prompts.json``: what a build was asked to make its prompts of. It is no part of the dataset's checksum.
+"""Read and write ``prompts.json``, which stores the options from which a build makes its captions and prompts.
 
-A dataset of ``curate``, or of a build that a released version began, has none.
+The file is not covered by the dataset's checksum. A dataset that ``curate`` made, or whose build a released version
+began, has none.
 """
 
 from pathlib import Path
@@ -11,22 +12,31 @@ from faceloom.shards._format.record import SealedRecord
 
 PROMPTS_NAME = "prompts.json"
 PROMPTS_ADVICE = "give `build` its --caption, --trigger and --captioner again, or "
+"""The advice in the error message about a lost ``prompts.json``."""
 
 
 class PromptsRecord(SealedRecord):
-    """The options of these names, and what the stored captions were made for."""
+    """The content of ``prompts.json``: the build's caption options, and what the stored captions were made for.
+
+    Attributes:
+        caption: The value of ``--caption``.
+        trigger: The value of ``--trigger``, the word that calls up the trained person or style.
+        captioner: The value of ``--captioner``.
+    """
 
     caption: str | None = None
     trigger: str | None = None
     captioner: str | None = None
     described: str | None = None
-    """The fingerprint of the crops and lengths that the measured captions are true of."""
+    """The fingerprint of the crops and clip lengths that the captions made from measurements describe."""
     asked: str | None = None
-    """The fingerprint of the captioner and the question whose answers are stored."""
+    """The fingerprint of the captioning model and of the question whose answers are stored."""
 
 
 def read_prompts(root: Path) -> PromptsRecord | None:
-    """The record of the dataset ``root``, if it has one. Raises :class:`UserError` if it cannot be read."""
+    """Read ``prompts.json``, or return None if the dataset has none. Raise :class:`UserError` if it is lost or
+    unreadable.
+    """
     path = root / PROMPTS_NAME
     try:
         if (data := read_dataset_file(root, PROMPTS_NAME, PROMPTS_ADVICE)) is None:
@@ -37,6 +47,6 @@ def read_prompts(root: Path) -> PromptsRecord | None:
 
 
 def write_prompts(root: Path, record: PromptsRecord) -> None:
-    """Replace the record, whole or not at all."""
+    """Replace ``prompts.json`` atomically, and add it to the dataset's inventory."""
     record.write(root / PROMPTS_NAME)
     add_to_inventory(root, [PROMPTS_NAME])

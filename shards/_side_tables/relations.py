@@ -1,4 +1,7 @@
-"""``relations.parquet``: what :func:`faceloom.managing.relations.relate` has found. Reading it needs no SciPy."""
+"""Read ``relations.parquet``, which says which clips are near-duplicates and which may show the same person.
+
+:func:`faceloom.managing.relations.relate` computes the table. This module is separate so that reading it needs no SciPy.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,20 +23,28 @@ SCHEMA = pa.schema(
         pa.field("person_group", pa.string(), nullable=False),
     ]
 )
+"""The columns of the table. ``copy_of`` names a better clip with the same footage, if there is one. ``person_group`` is
+equal for clips that may show the same person or share a source.
+"""
 COLUMNS = ("copy_of", "person_group")
+"""The columns that are joined to the ledger, the table of per-clip results."""
 
 
 def read_relations_table(root: Path) -> pa.Table | None:
-    """None if nobody has looked for copies. Raises :class:`UserError` if the table is lost or damaged."""
+    """Read the table, or return None if nobody has searched for copies. Raise :class:`UserError` if it is lost or
+    damaged.
+    """
     try:
         source = open_dataset_file(root, RELATIONS_NAME, COPIES_REPAIR_COMMAND)
         return None if source is None else pq.read_table(source, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
-        raise _damaged(root, error) from None
+        raise _make_damage_error(root, error) from None
 
 
 def iter_relation_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
-    """These ``columns`` of :func:`read_relations_table`, some rows at a time."""
+    """Yield some columns of the table in batches, or nothing if there is none. Raise :class:`UserError` if it is lost
+    or damaged.
+    """
     try:
         if (source := open_dataset_file(root, RELATIONS_NAME, COPIES_REPAIR_COMMAND)) is None:
             return
@@ -41,16 +52,20 @@ def iter_relation_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
             for batch in file.iter_batches(columns=columns, use_threads=False):
                 yield pa.Table.from_batches([batch])
     except (pa.ArrowException, OSError) as error:
-        raise _damaged(root, error) from None
+        raise _make_damage_error(root, error) from None
 
 
-def _damaged(root: Path, error: Exception) -> UserError:
+def _make_damage_error(root: Path, error: Exception) -> UserError:
+    """Create the error for an unreadable ``relations.parquet``, with the command that makes it again."""
     return UserError(f"{root / RELATIONS_NAME} cannot be read ({error}); run: faceloom {COPIES_REPAIR_COMMAND} {root}")
 
 
 def related(rows: pa.Table, relations: pa.Table) -> pa.Table:
-    """Rows of a ledger with the columns ``copy_of`` and ``person_group``. A window has those of its track or clip."""
-    at = pc.index_in(get_track_ids(rows), relations["clip_id"].combine_chunks())
+    """Return the ledger ``rows`` with the columns ``copy_of`` and ``person_group`` added.
+
+    A sample gets the values of its track (all samples of one face in one shot), or else of its clip.
+    """
+    relation_indices = pc.index_in(get_track_ids(rows), relations["clip_id"].combine_chunks())
     for name in COLUMNS:
-        rows = rows.append_column(name, relations[name].combine_chunks().take(at))
+        rows = rows.append_column(name, relations[name].combine_chunks().take(relation_indices))
     return rows

@@ -1,7 +1,8 @@
-"""What ``people.parquet`` has in addition once reviewers have named, merged or split somebody.
+"""Define what ``people.parquet`` holds in addition once reviewers have named, merged or split people.
 
-The usual columns then show the people as reviewed. The columns :data:`PRE_REVIEW_COLUMNS` keep them as the faces were sorted, so that
-the decisions can be applied anew, or undone, without comparing any face.
+The table has one row per *lane*, a face tracked through one shot. After a review, its usual columns show the people as
+reviewed. The :data:`PRE_REVIEW_COLUMNS` keep the result of the automatic clustering, so that the decisions can be
+applied again, or undone, without comparing any faces.
 """
 
 import json
@@ -14,38 +15,51 @@ PRE_REVIEW_COLUMNS = {
     "may_be": "found_may_be",
     "chosen": "found_chosen",
 }
-REVIEWED_COLUMN, SPLIT_OFF_COLUMN = "reviewed", "split_off"
-"""Columns: whether a decision is about the lane's person, and whether a split lists the lane."""
-APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY = b"applied", b"followed"
-"""In the metadata: a hash of the decisions that the table shows, and :func:`get_decision_targets` as JSON."""
+"""Maps each column that a review changes to the column that keeps its original values."""
+REVIEWED_COLUMN = "reviewed"
+"""The column that says whether a decision concerns the lane's person."""
+SPLIT_OFF_COLUMN = "split_off"
+"""The column that says whether a split lists the lane."""
+APPLIED_DECISIONS_KEY = b"applied"
+"""The metadata key of a hash of the decisions that the table reflects."""
+DECISION_TARGETS_KEY = b"followed"
+"""The metadata key of the result of :func:`get_decision_targets`, as JSON."""
 
 
 def is_reviewed(people: pa.Table) -> bool:
-    """Whether the whole table ``people`` has the further columns."""
+    """Return whether the table has the additional columns of a review. It must have been read with all its columns."""
     return REVIEWED_COLUMN in people.column_names
 
 
 def revert_review(people: pa.Table) -> pa.Table:
-    """The whole table ``people`` as it would be without the decisions."""
-    for name, found in PRE_REVIEW_COLUMNS.items() if is_reviewed(people) else ():
-        people = people.set_column(people.schema.get_field_index(name), people.schema.field(name), people[found])
+    """Return the table as it would be without the reviewers' decisions. It must have been read with all its columns."""
+    for name, pre_review_name in PRE_REVIEW_COLUMNS.items() if is_reviewed(people) else ():
+        people = people.set_column(
+            people.schema.get_field_index(name), people.schema.field(name), people[pre_review_name]
+        )
     return drop_review_columns(people)
 
 
 def drop_review_columns(people: pa.Table) -> pa.Table:
-    """The whole table ``people`` as if its faces had been sorted like this, for a dataset that does not get the decisions."""
+    """Return the table without the columns and metadata of a review, as if the clustering had given the reviewed people.
+
+    This is for a new dataset that does not get the decisions. The table must have been read with all its columns.
+    """
     if not is_reviewed(people):
         return people
-    notes = {
+    metadata = {
         key: value
         for key, value in (people.schema.metadata or {}).items()
         if key not in (APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
     }
     return people.drop_columns(
         [*PRE_REVIEW_COLUMNS.values(), REVIEWED_COLUMN, SPLIT_OFF_COLUMN]
-    ).replace_schema_metadata(notes)
+    ).replace_schema_metadata(metadata)
 
 
 def get_decision_targets(people: pa.Table) -> dict[str, str]:
-    """The person whom a drop or keep is about, by its id, if a later split may have parted them from its places."""
+    """Return a mapping from the id of a decision that drops or keeps a person to that person's present id.
+
+    It covers the decisions whose person a later split may have separated from the lanes that the decision names.
+    """
     return dict(json.loads((people.schema.metadata or {}).get(DECISION_TARGETS_KEY, b"{}")))

@@ -1,6 +1,8 @@
-"""``sides.parquet``: who was held out of a dataset's repacks, and who was trained on. Later repacks keep these sides.
+"""Read and write ``sides.parquet``, which remembers on which side of a train/validation split each track and person was.
 
-Tracks and people are stored as hashes, as in a receipt. So a takedown has nothing to erase here.
+Such a split is made by a *repack*, which copies samples into a new dataset. Later repacks keep everybody on the same
+side. A *track* is one face, tracked through one shot, that has samples. Tracks and people are stored as hashes, so a
+takedown (a removal of footage or of a person) has nothing to erase here.
 """
 
 import hashlib
@@ -16,20 +18,23 @@ from faceloom.storage._whole_files import write_table
 
 SIDES_NAME = "sides.parquet"
 SCHEMA = pa.schema({"split": pa.string(), "key": pa.binary(8), "held": pa.bool_()})
-"""``split`` is the share and the seed, such as ``0.02 0``. ``key`` is from :func:`hash_ids`."""
+"""The columns of the table. ``split`` is the held-out fraction and the seed, such as ``0.02 0``. ``key`` comes from
+:func:`hash_ids`, and ``held`` is True for the held-out side.
+"""
 
 
 def hash_ids(ids: pa.Array) -> pa.Array:
-    """The key of each track's or person's id; null for null."""
-    coded = ids.dictionary_encode()
+    """Return the 8-byte hash of each track's or person's id. A null stays null."""
+    encoded_ids = ids.dictionary_encode()
     keys = [
-        hashlib.blake2b(each.encode(), digest_size=8, person=b"side").digest() for each in coded.dictionary.to_pylist()
+        hashlib.blake2b(unique_id.encode(), digest_size=8, person=b"side").digest()
+        for unique_id in encoded_ids.dictionary.to_pylist()
     ]
-    return pa.array(keys, pa.binary(8)).take(coded.indices)
+    return pa.array(keys, pa.binary(8)).take(encoded_ids.indices)
 
 
 def read_split_sides(root: Path) -> pa.Table:
-    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is damaged."""
+    """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is damaged."""
     try:
         if (source := open_dataset_file(root, SIDES_NAME)) is None:
             return SCHEMA.empty_table()
@@ -41,10 +46,18 @@ def read_split_sides(root: Path) -> pa.Table:
 
 
 def add_split_sides(root: Path, sides: pa.Table, command: str) -> None:
-    """Add rows to the table. Whoever was ever trained on stays so. Raises :class:`UserError` and ``OSError``."""
+    """Merge ``sides`` into the stored table. A track or person that was ever on the training side of a split stays there.
+
+    Args:
+        command: The name of the running command, for the lock file.
+
+    Raises:
+        UserError: If the stored table is damaged, or another command holds the lock.
+        OSError: If the table cannot be written.
+    """
     with lease_for_writing(root, command, "sides"):
-        before = read_split_sides(root)
-        rows = pa.concat_tables([before, sides]).group_by(["split", "key"]).aggregate([("held", "all")])
+        stored_sides = read_split_sides(root)
+        rows = pa.concat_tables([stored_sides, sides]).group_by(["split", "key"]).aggregate([("held", "all")])
         rows = rows.select(["split", "key", "held_all"]).rename_columns(SCHEMA.names)
-        if not (rows := rows.sort_by([("split", "ascending"), ("key", "ascending")])).equals(before):
+        if not (rows := rows.sort_by([("split", "ascending"), ("key", "ascending")])).equals(stored_sides):
             write_table(root / SIDES_NAME, rows)

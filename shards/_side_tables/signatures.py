@@ -1,7 +1,10 @@
-"""The signatures of a dataset's kept clips, by which copies and people are found again: ``signatures/part-NNNNN.parquet``.
+"""Store and load the *signatures* of a dataset's kept clips: fingerprints for finding near-duplicates and people.
 
-They are about 100 bytes for each second of a clip, and describe the face only, so that they survive whatever is done to the
-picture around it. No reader of samples needs them. Datasets of earlier releases have none.
+They lie in ``signatures/part-NNNNN.parquet``, one file per *part* (a block of clips), and take about 100 bytes per
+second of a clip. A signature samples the clip at regular times, called *looks*. It describes only the face, so that it
+survives whatever is done to the image around it.
+
+Readers of samples do not need signatures, and datasets of earlier releases have none.
 """
 
 import io
@@ -26,20 +29,26 @@ from faceloom.storage._whole_files import make_folder, parquet_source, parquet_s
 SIGNATURE_FOLDER = "signatures"
 
 LOOKS_PER_S = 6
-"""A copy may begin at any moment. At two looks a second, lively faces would look alike in none."""
+"""The number of looks per second. A copy may begin at any moment, and at two looks per second, a lively face would
+match in none of them.
+"""
 
 FREQUENCIES = np.array(
-    sorted(((y, x) for y in range(12) for x in range(12) if x + y), key=lambda at: (sum(at), at))[:64]
+    sorted(((y, x) for y in range(12) for x in range(12) if x + y), key=lambda frequency: (sum(frequency), frequency))[
+        :64
+    ]
 )
-"""Which coefficients of the cosine transform of a face give the bits of its hash, the lowest frequencies first: ``[64, 2]``,
-vertical and horizontal."""
+"""The coefficients of a face's cosine transform that give the bits of its hash, as ``[64, 2]`` pairs of vertical and
+horizontal frequency. The lowest frequencies come first.
+"""
 MIRRORED = np.packbits(FREQUENCIES[:, 1] % 2 == 1, bitorder="little").view(np.uint64)[0]
 """The bits that differ between the hash of a face and that of its mirror image."""
 TURNED = (0, 2)
-"""The columns of the motion whose sign changes in a mirror: yaw and roll."""
+"""The columns of the motion whose sign changes in a mirror image: yaw and roll."""
 MOTIONS = 9
+"""The number of motion values per look, which describe the head pose and the expression."""
 LOST = -128
-"""A value of the motion where the face was not found."""
+"""The motion value of a look in which no face was found."""
 
 SCHEMA = pa.schema(
     [
@@ -53,11 +62,13 @@ SCHEMA = pa.schema(
 
 @dataclass(frozen=True, eq=False)
 class Signature:
-    """What a clip shows.
+    """The fingerprint of one clip, with ``T`` looks at :data:`LOOKS_PER_S`.
 
-    ``faces``, uint64 ``[T]``, are hashes of the upright face, six times a second; 0 where there is none. ``motion``, int8
-    ``[T, 9]``, is how it moves meanwhile. ``person``, float16 ``[D]`` of length 1, is the mean embedding of the face, if a
-    recognition network has seen it.
+    Attributes:
+        faces: The perceptual hash of the upright face in each look, uint64 ``[T]``. It is 0 where there is no face.
+        motion: The quantised head pose and expression in each look, int8 ``[T, 9]``.
+        person: The mean face embedding, float16 ``[D]`` with unit norm, or None if no recognition model has seen the
+            face.
     """
 
     faces: npt.NDArray[np.uint64]
@@ -66,39 +77,45 @@ class Signature:
 
 
 def write_signatures(root: Path, part: int, signatures: Sequence[tuple[str, Signature]]) -> None:
-    """Write the signatures of part ``part``, each with its clip id. Equal signatures give equal bytes."""
+    """Write the signatures of ``part``, given as pairs of a clip id and its signature. Equal signatures give equal bytes."""
     rows = [
         {
             "clip_id": clip_id,
-            "faces": each.faces.astype("<u8").tobytes(),
-            "motion": each.motion.tobytes(),
-            "person": None if each.person is None else each.person.astype("<f2").tobytes(),
+            "faces": signature.faces.astype("<u8").tobytes(),
+            "motion": signature.motion.tobytes(),
+            "person": None if signature.person is None else signature.person.astype("<f2").tobytes(),
         }
-        for clip_id, each in signatures
+        for clip_id, signature in signatures
     ]
-    _write(root, part, pa.Table.from_pylist(rows, SCHEMA))
+    _write_part_file(root, part, pa.Table.from_pylist(rows, SCHEMA))
 
 
 def read_signatures(root: Path, columns: Sequence[str] = tuple(SCHEMA.names)) -> Iterator[pa.Table]:
-    """The signatures of ``root``, part by part: tables with these columns of :data:`SCHEMA`.
+    """Yield the stored signatures of a dataset, as one table per file with the given columns of :data:`SCHEMA`.
 
-    Raises :class:`UserError` that names a file which cannot be read.
+    Raises:
+        UserError: If a file cannot be read.
     """
     for path, source in parquet_sources(part_tables(root / SIGNATURE_FOLDER)):
-        with _explained(path), pq.ParquetFile(source) as file:
+        with _explain_read_errors(path), pq.ParquetFile(source) as file:
             yield file.read(columns=list(columns))
 
 
 def read_part(root: Path, part: int) -> pa.Table:
-    """The usable signatures of one part, without ``person``. Raises like :func:`read_signatures`."""
+    """Return the signatures of one part, without the column ``person`` and without those in an outdated format.
+
+    Raises:
+        UserError: If the part's file cannot be read.
+    """
     path = root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet"
-    with _explained(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
+    with _explain_read_errors(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
         table = file.read(["clip_id", "faces", "motion"], use_threads=False)
-    return table.filter(_even(table))
+    return table.filter(_has_current_format(table))
 
 
 @contextmanager
-def _explained(path: Path) -> Iterator[None]:
+def _explain_read_errors(path: Path) -> Iterator[None]:
+    """Turn an error in reading ``path`` within the ``with`` block into a :class:`UserError` with advice."""
     try:
         yield
     except (pa.ArrowException, OSError) as error:
@@ -108,20 +125,24 @@ def _explained(path: Path) -> Iterator[None]:
 
 
 def copy_signatures(source: Path, out: Path, clip_ids: pa.Array) -> None:
-    """Copy the signatures of these clips to another dataset."""
-    wanted = IdIndex(clip_ids)
+    """Copy the signatures of ``clip_ids`` from the dataset ``source`` to the dataset ``out``."""
+    clip_index = IdIndex(clip_ids)
     for part, table in enumerate(read_signatures(source)):
-        chosen = table.filter(wanted.find(table["clip_id"]).is_valid())
-        if len(chosen):
-            _write(out, part, chosen)
+        selected_rows = table.filter(clip_index.find(table["clip_id"]).is_valid())
+        if len(selected_rows):
+            _write_part_file(out, part, selected_rows)
 
 
 @dataclass(frozen=True)
 class Signatures:
-    """The signatures of N clips, one after the other. A clip without one has no rows.
+    """The concatenated signatures of ``N`` clips. A clip without a signature has no rows.
 
-    Clip n has ``faces[starts[n]:starts[n + 1]]`` and the same rows of ``motion``. ``persons`` has, for each length D of
-    embeddings, the numbers of the clips that have one, ``[P]``, and their embeddings, ``[P, D]``.
+    Attributes:
+        faces: The face hash of each look. Clip ``n`` has ``faces[starts[n]:starts[n + 1]]``.
+        motion: The motion values of the same looks, ``[looks, 9]``.
+        starts: The first row of each clip, followed by the total number of rows, ``[N + 1]``.
+        persons: Maps each embedding size ``D`` to the numbers of the clips with such an embedding, ``[P]``, and their
+            embeddings, ``[P, D]``.
     """
 
     faces: npt.NDArray[np.uint64]
@@ -132,64 +153,80 @@ class Signatures:
 
 @contextmanager
 def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple[Signatures, npt.NDArray[np.int64]]]:
-    """The signatures of all ``clips``, given as the clip ids of each dataset in ``roots``, and in which order they are.
+    """Load the signatures of clips from several datasets, for the duration of the ``with`` block.
 
-    The order has the position of each clip among all ``clips``. Signatures lie in temporary files, so they take no memory of
-    their own.
+    The arrays are memory-mapped from temporary files, so they take no memory of their own.
+
+    Args:
+        clips: The ids of the clips to load, for each dataset in ``roots``.
+
+    Yields:
+        The signatures, and their order: for each clip in the signatures, its position in the concatenation of ``clips``.
     """
     with tempfile.TemporaryDirectory(prefix="faceloom-signatures-") as folder:
-        faces, motion = (_Rows(Path(folder) / name) for name in ("faces", "motion"))
-        persons: dict[int, tuple[list[npt.NDArray[np.int64]], _Rows]] = {}
+        faces, motion = (_RowFile(Path(folder) / name) for name in ("faces", "motion"))
+        persons: dict[int, tuple[list[npt.NDArray[np.int64]], _RowFile]] = {}
         order = [np.empty(0, np.int64)]
-        before = 0
-        count = 0
+        num_earlier_clips = 0
+        num_gathered = 0
         for root, ids in zip(roots, clips, strict=True):
-            missing, index = np.ones(len(ids), bool), IdIndex(ids)
+            is_missing = np.ones(len(ids), bool)
+            index = IdIndex(ids)
             for table in read_signatures(root):
-                # Those of an earlier form have fewer looks than motions.
-                table = table.filter(_even(table))
-                at = index.find(table["clip_id"])
-                table, at = table.filter(pc.is_valid(at)), at.drop_null().to_numpy()
+                # Skip signatures in an earlier format, which have fewer face hashes than rows of motion.
+                table = table.filter(_has_current_format(table))
+                positions = index.find(table["clip_id"])
+                table = table.filter(pc.is_valid(positions))
+                positions = positions.drop_null().to_numpy()
                 faces.add(table["faces"], 8)
                 motion.add(table["motion"], MOTIONS)
-                numbers = np.arange(count, count + len(at))
-                for size in pc.unique(pc.binary_length(table["person"])).drop_null().to_pylist():
-                    of_size = pc.equal(pc.binary_length(table["person"]), size).fill_null(False)
-                    found, rows = persons.setdefault(size, ([], _Rows(Path(folder) / f"persons-{size}")))
-                    found.append(numbers[of_size.to_numpy()])
-                    rows.add(table["person"].filter(of_size), size)
-                missing[at] = False
-                order.append(at + before)
-                count += len(at)
-            rest = np.flatnonzero(missing)
-            order.append(rest + before)
-            count += len(rest)
+
+                # Embeddings of different sizes go into separate files.
+                clip_numbers = np.arange(num_gathered, num_gathered + len(positions))
+                for num_bytes in pc.unique(pc.binary_length(table["person"])).drop_null().to_pylist():
+                    has_size = pc.equal(pc.binary_length(table["person"]), num_bytes).fill_null(False)
+                    number_batches, rows = persons.setdefault(
+                        num_bytes, ([], _RowFile(Path(folder) / f"persons-{num_bytes}"))
+                    )
+                    number_batches.append(clip_numbers[has_size.to_numpy()])
+                    rows.add(table["person"].filter(has_size), num_bytes)
+                is_missing[positions] = False
+                order.append(positions + num_earlier_clips)
+                num_gathered += len(positions)
+
+            # The clips without a signature come last in their dataset, and have no rows.
+            missing_positions = np.flatnonzero(is_missing)
+            order.append(missing_positions + num_earlier_clips)
+            num_gathered += len(missing_positions)
             for rows in (faces, motion):
-                rows.skip(len(rest))
-            before += len(ids)
+                rows.skip(len(missing_positions))
+            num_earlier_clips += len(ids)
         yield (
             Signatures(
                 faces.read(np.dtype("<u8")).reshape(-1),
                 motion.read(np.dtype(np.int8)).reshape(-1, MOTIONS),
                 faces.starts,
                 {
-                    size // 2: (np.concatenate(found), rows.read(np.dtype("<f2")).reshape(-1, size // 2))
-                    for size, (found, rows) in persons.items()
+                    num_bytes // 2: (
+                        np.concatenate(number_batches),
+                        rows.read(np.dtype("<f2")).reshape(-1, num_bytes // 2),
+                    )
+                    for num_bytes, (number_batches, rows) in persons.items()
                 },
             ),
             np.concatenate(order),
         )
 
 
-def _even(table: pa.Table) -> pa.ChunkedArray:
-    """Which signatures have as many looks as motions."""
+def _has_current_format(table: pa.Table) -> pa.ChunkedArray:
+    """Return a mask of the signatures that have as many face hashes as rows of motion, as the current format requires."""
     return pc.equal(
         pc.divide(pc.binary_length(table["faces"]), 8), pc.divide(pc.binary_length(table["motion"]), MOTIONS)
     )
 
 
-class _Rows:
-    """A temporary file with the rows of one clip after the other."""
+class _RowFile:
+    """A temporary file that collects the fixed-size rows of many clips, one clip after the other."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -197,30 +234,31 @@ class _Rows:
         path.touch()
 
     def add(self, values: pa.ChunkedArray, row_bytes: int) -> None:
-        """Append the rows of further clips."""
+        """Append the rows of further clips. ``values`` has the bytes of one clip per element."""
         with self._path.open("ab") as stream:
             for value in values:
                 stream.write(value.as_buffer())
         self._lengths.append(pc.binary_length(values).to_numpy().astype(np.int64) // row_bytes)
 
-    def skip(self, clips: int) -> None:
-        """Go on after so many clips without rows."""
-        self._lengths.append(np.zeros(clips, np.int64))
+    def skip(self, num_clips: int) -> None:
+        """Record that the next clips have no rows."""
+        self._lengths.append(np.zeros(num_clips, np.int64))
 
     @property
     def starts(self) -> npt.NDArray[np.int64]:
-        """Where the rows of each clip begin, and where the last ones end."""
+        """The first row of each clip, followed by the total number of rows."""
         return np.cumsum(np.concatenate(self._lengths))
 
     def read(self, dtype: np.dtype[Any]) -> npt.NDArray[Any]:
-        """All rows as one array, which is read from the file when it is used."""
-        # A plain array, because taking parts of a memmap is slow.
+        """Return the whole file as a flat array, which is memory-mapped and so only read when it is used."""
+        # Convert to a plain array, because slicing a memmap is slow.
         return np.asarray(np.memmap(self._path, dtype, "r")) if self._path.stat().st_size else np.empty(0, dtype)
 
 
-def _write(root: Path, part: int, table: pa.Table) -> None:
+def _write_part_file(root: Path, part: int, table: pa.Table) -> None:
+    """Write a table of signatures atomically as the file of ``part``."""
     make_folder(root / SIGNATURE_FOLDER)
     buffer = io.BytesIO()
-    # Hashes and motion hardly shrink.
+    # Do not compress, because hashes and motion hardly shrink.
     pq.write_table(table, buffer, compression="none", use_dictionary=False, write_page_checksum=True)
     write_atomic(root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet", buffer.getvalue())

@@ -1,4 +1,8 @@
-"""The checksums of the sources as the stored analysis has them. Ledgers of older versions have none."""
+"""Read the checksums of source files from the stored *analysis*, the intermediate results of curation.
+
+They are needed because the *ledgers* (tables of per-clip results) of older versions have no checksums. A *block* is a
+run of clips that are committed together, and its number is called ``part``.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,37 +16,55 @@ from faceloom.shards._side_tables.analysis import AnalysisError, list_versions, 
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import map_parts
 
-_TABLE = "parts"
-_FILES = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
+_ANALYSIS_TABLE = "parts"
+"""The table of the analysis that holds the checksums."""
+_CHECKSUMS_SCHEMA = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
+"""The columns that are returned. ``source`` holds the checksum."""
 
 
 def read_stored_checksums(root: Path, parts: Sequence[int]) -> pa.Table:
-    """``clip_id`` and ``source`` of the analysed clips of ``parts``. An audio file counts only if it was used."""
+    """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed clips in ``parts``.
+
+    The checksum covers a separate audio file only if that was used.
+    """
     record = DatasetRecord.load(root)
 
     def read(part: int) -> pa.Table:
         return read_block_checksums(root, part, record.ledger[part] if part < len(record.ledger) else None)
 
     blocks = Catalogue(root, record).read_blocks(FILES_CATALOGUE_TABLE, parts, None, partial(map_parts, root, read))
-    return pa.concat_tables([_FILES.empty_table(), *blocks])
+    return pa.concat_tables([_CHECKSUMS_SCHEMA.empty_table(), *blocks])
 
 
 def read_block_checksums(root: Path, part: int, ledger: str | None = None) -> pa.Table:
-    """The same for one block, whose fragment has the sha256 ``ledger``. No rows if its analysis is missing or damaged."""
+    """Return the ``clip_id`` and the checksum, in the column ``source``, of the analysed clips in one block.
+
+    The table is empty if the block's analysis is missing or damaged.
+
+    Args:
+        ledger: The sha256 of the block's ledger fragment. If None, the fragment is read to compute it.
+    """
     with suppress(AnalysisError):
-        return _read_files(root, part, ledger)
-    return _FILES.empty_table()
+        return _read_checksums(root, part, ledger)
+    return _CHECKSUMS_SCHEMA.empty_table()
 
 
-def _read_files(root: Path, part: int, ledger: str | None) -> pa.Table:
-    if _TABLE not in (record := read_record(root, part, ledger)).tables:
-        return _FILES.empty_table()
-    rows = read_columns(root, _TABLE, part, record, _FILES.names).to_pylist()
-    return pa.Table.from_pylist(list({row["clip_id"]: row for row in rows if row["source"]}.values()), _FILES)
+def _read_checksums(root: Path, part: int, fragment_sha256: str | None) -> pa.Table:
+    """Return one row for each clip of a block that has a checksum. Raise :class:`AnalysisError` if the analysis is
+    unreadable.
+    """
+    if _ANALYSIS_TABLE not in (record := read_record(root, part, fragment_sha256)).tables:
+        return _CHECKSUMS_SCHEMA.empty_table()
+    rows = read_columns(root, _ANALYSIS_TABLE, part, record, _CHECKSUMS_SCHEMA.names).to_pylist()
+    return pa.Table.from_pylist(
+        list({row["clip_id"]: row for row in rows if row["source"]}.values()), _CHECKSUMS_SCHEMA
+    )
 
 
-def _extract(root: Path, part: int, version: str) -> pa.Table:
-    return _read_files(root, part, version.split()[0]) if version else _FILES.empty_table()
+def _make_block_table(root: Path, part: int, version: str) -> pa.Table:
+    """Return the checksums of one block for the catalogue, given its version from :func:`list_versions`."""
+    return _read_checksums(root, part, version.split()[0]) if version else _CHECKSUMS_SCHEMA.empty_table()
 
 
-FILES_CATALOGUE_TABLE = CatalogueTable("files", 1, _extract, partial(list_versions, _TABLE))
+FILES_CATALOGUE_TABLE = CatalogueTable("files", 1, _make_block_table, partial(list_versions, _ANALYSIS_TABLE))
+"""Declares how the catalogue, the cache of small tables, stores the checksums."""

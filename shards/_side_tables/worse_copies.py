@@ -1,6 +1,9 @@
-"""``copies.parquet``: the samples whose footage is in several sources of a dataset, and which of them are left out.
+"""Read and write ``copies.parquet``, which lists the samples whose footage occurs in several sources of a dataset.
 
-It lies beside the ledger, because it changes when footage is added, and neither the dataset nor its layers should.
+Such near-duplicates are called *copies*. A *worse copy* is a sample that exports and training leave out, because
+another source has better samples of the same footage. The table is kept apart from the ledger (the table of per-clip
+results), because it changes when footage is added, and that should change neither the dataset's checksum nor the layers
+that depend on it.
 """
 
 from pathlib import Path
@@ -17,6 +20,7 @@ from faceloom.storage._whole_files import write_table
 
 COPIES_NAME = "copies.parquet"
 COPIES_REPAIR_COMMAND = "copies"
+"""The subcommand that makes the table again."""
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),
@@ -28,11 +32,13 @@ SCHEMA = pa.schema(
         pa.field("better_samples", pa.list_(pa.string())),
     ]
 )
-"""Tracks that are connected by copies have the same ``footage``. Only a sample that is left out has ``better_*``."""
+"""The columns of the table, which has one row per sample. Tracks (the samples of one face in one shot) that are
+connected by copies have the same ``footage``. Only a worse copy has ``better_source`` and ``better_samples``.
+"""
 
 
 def read_copies(root: Path) -> pa.Table:
-    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
+    """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
     path = root / COPIES_NAME
     try:
         source = open_dataset_file(root, COPIES_NAME, COPIES_REPAIR_COMMAND)
@@ -44,29 +50,40 @@ def read_copies(root: Path) -> pa.Table:
 
 
 def write_copies(root: Path, copies: pa.Table, base: str = "") -> None:
-    """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
+    """Write ``copies.parquet``, and add it to the dataset's inventory.
+
+    Args:
+        base: The dataset's checksum, if searching that dataset for copies would give this very table. Otherwise empty.
+    """
     write_table(root / COPIES_NAME, copies.replace_schema_metadata({"base": base}))
     add_to_inventory(root, [COPIES_NAME])
 
 
 def get_base_checksum(copies: pa.Table) -> str | None:
-    """The ``base`` that the table was written with; None if there was no file."""
+    """Return the dataset checksum in a table's metadata, which may be empty. Return None if the table came from no file."""
     base = (copies.schema.metadata or {}).get(b"base")
     return None if base is None else str(base.decode())
 
 
 def select_worse_copies(copies: pa.Table) -> pa.Table:
-    """The rows of samples that exports and training leave out."""
+    """Return the rows of the samples that exports and training leave out because they have a better copy."""
     return copies.filter(pc.is_valid(copies["better_source"]))
 
 
 def drop_copy_rows(copies: pa.Table, gone: pa.Array) -> pa.Table:
-    """The table for a dataset that loses the samples ``gone``. A copy that loses a better sample is no longer left out."""
+    """Return the table without the samples whose ids are in ``gone``.
+
+    A worse copy that loses one of its better samples is no longer left out.
+    """
     copies = copies.filter(pc.invert(pc.is_in(copies["clip_id"], gone)))
-    better = copies["better_samples"].combine_chunks()
-    freed = np.zeros(len(copies), bool)
-    freed[pc.list_parent_indices(better).filter(pc.is_in(pc.list_flatten(better), gone)).to_numpy()] = True
-    rows = pa.array(np.arange(len(copies)), mask=freed)
+    better_samples = copies["better_samples"].combine_chunks()
+    is_freed = np.zeros(len(copies), bool)
+    is_freed[
+        pc.list_parent_indices(better_samples).filter(pc.is_in(pc.list_flatten(better_samples), gone)).to_numpy()
+    ] = True
+
+    # A masked index makes `take` return null.
+    rows = pa.array(np.arange(len(copies)), mask=is_freed)
     for name in ("better_source", "better_samples"):
         copies = copies.set_column(SCHEMA.get_field_index(name), SCHEMA.field(name), copies[name].take(rows))
     return copies
