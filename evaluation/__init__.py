@@ -1,6 +1,6 @@
-"""Measures how good an animated portrait is: as SkyReels-A1's paper (§5) describes it, and as its scripts compute it."""
+"""Metrics for animated portraits, both as SkyReels-A1's paper (§5) describes them and as its scripts compute them."""
 
-if __name__ == "evaluation":  # its former name
+if __name__ == "evaluation":  # The package was imported by its former top-level name.
     from faceloom._compat.names import answer
 
     __path__ = answer(__name__, __file__)

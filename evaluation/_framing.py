@@ -1,4 +1,8 @@
-"""Finds the part that two videos of different shapes have in common."""
+"""Crop a generated video (the *result*) or its ground truth, so that their pixels can be compared.
+
+Their aspect ratios can differ because the model sees a centre crop of a wide portrait, and pads a narrow one with black
+bars.
+"""
 
 from dataclasses import astuple, replace
 
@@ -7,44 +11,54 @@ import numpy as np
 from faceloom.evaluation.footage import Footage
 from faceloom.evaluation.track import FaceTrack
 
-_BAR_LEVELS = 16
-"""Highest mean of a black bar, of 255. A model draws the bars too, so they are not exactly black."""
-_SAME_PLACE = 0.04
-"""How far the sides of two faces may be apart, as a share of the face."""
+_MAX_BAR_LEVEL = 16
+"""The highest mean pixel value, out of 255, of a black bar. The model generates the bars too, so they are not exactly
+black.
+"""
+_MAX_BOX_OFFSET = 0.04
+"""How far the sides of two face boxes may be apart for them to count as aligned, as a fraction of the face's size."""
 
 
 def crop_to_same_shape(
     result: Footage, result_face: FaceTrack, truth: Footage, truth_face: FaceTrack
 ) -> tuple[Footage, Footage]:
-    """Cut the middle out of one video, so that it has the other's shape.
+    """Centre-crop one of two videos to the aspect ratio of the other, and return the result and the ground truth.
 
-    This must put the first faces on each other, or remove only black bars. Otherwise, both are returned as they are.
+    A crop is accepted if it aligns the faces in the first frames, or else if it removes only black bars. If no crop
+    does, both videos are returned unchanged.
     """
-    cuts = (_cut(result, truth), truth), (result, _cut(truth, result))
-    for made, true in cuts if result_face.found[0] and truth_face.found[0] else ():
-        one = _locate(result_face, result, made)
-        other = _locate(truth_face, truth, true)
-        if (np.abs(one - other) <= _SAME_PLACE * (other[1] - other[0])).all():
-            return made, true
-    for side, whole in enumerate((result, truth)):
-        frame = next(iter(whole))
-        inside = next(iter(cuts[side][side]))
-        if frame.sum() - inside.sum() <= _BAR_LEVELS * (frame.size - inside.size):
-            return cuts[side]
+    candidates = (_centre_crop(result, truth), truth), (result, _centre_crop(truth, result))
+
+    # Prefer a crop that puts the two faces in the same place.
+    for cropped_result, cropped_truth in candidates if result_face.found[0] and truth_face.found[0] else ():
+        result_corners = _locate_face(result_face, result, cropped_result)
+        truth_corners = _locate_face(truth_face, truth, cropped_truth)
+        if (np.abs(result_corners - truth_corners) <= _MAX_BOX_OFFSET * (truth_corners[1] - truth_corners[0])).all():
+            return cropped_result, cropped_truth
+
+    # Otherwise, accept a crop if the pixels that it removes from the first frame are nearly black.
+    for video_index, footage in enumerate((result, truth)):
+        frame = next(iter(footage))
+        cropped_frame = next(iter(candidates[video_index][video_index]))
+        if frame.sum() - cropped_frame.sum() <= _MAX_BAR_LEVEL * (frame.size - cropped_frame.size):
+            return candidates[video_index]
     return result, truth
 
 
-def _cut(footage: Footage, like: Footage) -> Footage:
-    scale = min(footage.width / like.width, footage.height / like.height)
-    width = max(1, round(scale * like.width))
-    height = max(1, round(scale * like.height))
+def _centre_crop(footage: Footage, template: Footage) -> Footage:
+    """Return the largest centre crop of ``footage`` that has the aspect ratio of ``template``."""
+    scale = min(footage.width / template.width, footage.height / template.height)
+    width = max(1, round(scale * template.width))
+    height = max(1, round(scale * template.height))
     x = (footage.width - width) // 2
     y = (footage.height - height) // 2
-    inside = np.s_[y : y + height, x : x + width]
-    return replace(footage, width=width, height=height, _read=lambda: (frame[inside] for frame in footage))
+    crop_slices = np.s_[y : y + height, x : x + width]
+    return replace(footage, width=width, height=height, _read=lambda: (frame[crop_slices] for frame in footage))
 
 
-def _locate(face: FaceTrack, whole: Footage, middle: Footage) -> np.ndarray:
-    """The corners [2, 2] of the first face, from the centre, as shares of the ``middle``."""
-    corners = np.reshape(astuple(face.box(0)), (2, 2)) - np.array([whole.width, whole.height]) / 2
-    return np.asarray(corners / np.array([middle.width, middle.height]))
+def _locate_face(face: FaceTrack, footage: Footage, cropped: Footage) -> np.ndarray:
+    """Return the corners ``[2, 2]`` of the face's box in frame 0, measured from the centre in fractions of the crop's
+    size.
+    """
+    corners = np.reshape(astuple(face.box(0)), (2, 2)) - np.array([footage.width, footage.height]) / 2
+    return np.asarray(corners / np.array([cropped.width, cropped.height]))

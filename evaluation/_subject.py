@@ -1,4 +1,10 @@
-"""Which face of a result is the portrait's, and whether the result has panels instead of one picture."""
+"""Decide which face in a generated video (the *result*) is the animated one.
+
+The portrait shows where that face should be. A result with more faces than its portrait probably has *panels*, such as
+the driving video beside the animation, and scoring it could measure the wrong face. A ``casting`` is the
+:class:`DrivingFaceSelector` that has chosen one person in a video, and its ``looks`` hold all faces in some sampled
+frames.
+"""
 
 from pathlib import Path
 
@@ -11,15 +17,25 @@ from faceloom.host._plural import pluralize
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-_LASTING = 0.25
-"""Share of a video that must show a number of faces. For a moment, a hand may pass for one."""
-_PANELS_ASPECT = 1.9
-"""Two panels change the aspect ratio by a factor of 2, and a square crop of 16:9 by 1.78."""
-_ROUNDING = 1.05  # models round the sides of a picture
+_MIN_FRAME_FRACTION = 0.25
+"""The fraction of the sampled frames that must show a number of faces for it to count. A hand may briefly pass for a
+face.
+"""
+_MIN_PANELS_ASPECT_CHANGE = 1.9
+"""The change of aspect ratio that suggests panels. Two panels change it by a factor of 2, and a square crop of 16:9 by
+1.78.
+"""
+_ASPECT_ROUNDING_FACTOR = 1.05
+"""The tolerance for aspect ratios, because models round the sides of an image."""
 
 
 class PortraitFace:
-    """The face that ``animate`` moves in a ``portrait`` (uint8 RGB), which may be missing."""
+    """The face that ``faceloom animate`` would animate in a portrait, which is used to find the same face in videos.
+
+    Args:
+        portrait: The portrait, uint8 RGB, or None if there is none. It may also show no face.
+        faces: The tracker that detects faces.
+    """
 
     def __init__(self, portrait: Frame | None, faces: FaceTracker) -> None:
         self._portrait = portrait
@@ -27,50 +43,60 @@ class PortraitFace:
         self._box: Box | None = None
         self._people = 0
         if portrait is not None:
-            person, self._people = faces._find_portrait(portrait)
-            self._box = person.box(0) if person.found[0] else None
+            face_track, self._people = faces._find_portrait(portrait)
+            self._box = face_track.box(0) if face_track.found[0] else None
 
     def make_casting(self, footage: Footage) -> DrivingFaceSelector:
-        """Prefer the person who is where the portrait has this face."""
+        """Choose the person to track in a video, preferring the one who is where the portrait has its face."""
         return self._faces._make_casting(footage, self._map_box(self._box, footage) if self._box else None)
 
     def describe_panels(self, result: Footage, casting: DrivingFaceSelector) -> str:
-        """Why the animated face cannot be told from the others, or nothing."""
-        shown = int(np.quantile([*map(len, casting.looks.values())], 1 - _LASTING, method="lower"))
-        if shown <= max(1, self._people) or self._is_framed_alike(result, casting):
+        """Return a message if the result seems to have panels that make the animated face ambiguous, or else an empty
+        string.
+        """
+        num_faces_shown = int(np.quantile([*map(len, casting.looks.values())], 1 - _MIN_FRAME_FRACTION, method="lower"))
+        if num_faces_shown <= max(1, self._people) or self._is_framed_like_portrait(result, casting):
             return ""
-        own = (
+        portrait_text = (
             f"its portrait shows {pluralize(self._people, 'face')}"
             if self._people
             else "no portrait says which to measure"
         )
-        return f"{result.name} shows {shown} faces, but {own}; if it has panels, crop it to the animated one"
+        return (
+            f"{result.name} shows {num_faces_shown} faces, but {portrait_text}; if it has panels, crop it to the "
+            "animated one"
+        )
 
     def describe_ambiguity(self, result: Footage, casting: DrivingFaceSelector) -> list[str]:
-        """A note if the measured face may be the wrong one."""
+        """Return a list with one note if the measured face may be the wrong one, and otherwise an empty list."""
         notes = casting.describe_people(Path(result.name), "the scores are of")
-        if notes or self._portrait is None or self._box is None or self._is_framed_alike(result, casting):
+        if notes or self._portrait is None or self._box is None or self._is_framed_like_portrait(result, casting):
             return notes
         height, width = self._portrait.shape[:2]
-        change = result.width * height / (result.height * width)
-        if self._people == 1 and max(change, 1 / change) < _PANELS_ASPECT:
+        aspect_change = result.width * height / (result.height * width)
+        if self._people == 1 and max(aspect_change, 1 / aspect_change) < _MIN_PANELS_ASPECT_CHANGE:
             return []
         return [f"{result.name} has no face where its portrait has; another person or panel may have been measured"]
 
-    def _is_framed_alike(self, result: Footage, casting: DrivingFaceSelector) -> bool:
-        """Whether the face is in its place, and no other is beside the portrait's picture."""
+    def _is_framed_like_portrait(self, result: Footage, casting: DrivingFaceSelector) -> bool:
+        """Return whether the result has a face where the portrait does, and no face outside the portrait's area."""
         if self._portrait is None or self._box is None:
             return False
         height, width = self._portrait.shape[:2]
-        if result.width / result.height > _ROUNDING * max(width / height, WIDTH / HEIGHT):
-            return False  # wider than the portrait and the model's canvas
-        place = self._map_box(self._box, result)
-        picture = self._map_box(Box(0, 0, width, height), result)
-        boxes = [face.box for faces in casting.looks.values() for face in faces]
-        return any(map(place.continues, boxes)) and all(picture.holds(box.centre) for box in boxes)
+        if result.width / result.height > _ASPECT_ROUNDING_FACTOR * max(width / height, WIDTH / HEIGHT):
+            return False  # The result is wider than both the portrait and the model's frame.
+        expected_box = self._map_box(self._box, result)
+        portrait_area = self._map_box(Box(0, 0, width, height), result)
+        face_boxes = [face.box for faces in casting.looks.values() for face in faces]
+        return any(map(expected_box.continues, face_boxes)) and all(
+            portrait_area.holds(box.centre) for box in face_boxes
+        )
 
     def _map_box(self, box: Box, footage: Footage) -> Box:
-        """From px of the portrait to px of ``footage``. Scaling, side bars and a centre crop all keep height and centre."""
+        """Convert a box from px of the portrait to px of a video.
+
+        This assumes that both show the same height and centre, which holds after scaling, side bars and a centre crop.
+        """
         assert self._portrait is not None
         height, width = self._portrait.shape[:2]
         scale = footage.height / height

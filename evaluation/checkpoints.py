@@ -1,4 +1,4 @@
-"""Loads PyTorch checkpoints that the user supplies into their networks."""
+"""Load user-supplied PyTorch checkpoints into the models that compute metrics."""
 
 import pickle
 from collections.abc import Callable
@@ -14,10 +14,13 @@ ModuleT = TypeVar("ModuleT", bound=nn.Module)
 
 
 def load_into(module: ModuleT, file: AnyPath, skip: Callable[[str], bool] = lambda _name: False) -> ModuleT:
-    """``module`` with the tensors of ``file``, except those whose names ``skip`` selects.
+    """Load the tensors of a checkpoint file into ``module``, and return the module. No code in the file is run.
 
-    No code in the file is run. Raises :class:`UserError` if it is not a checkpoint, or if its tensors do not match the
-    module.
+    Args:
+        skip: Returns True for the names of the tensors to ignore.
+
+    Raises:
+        UserError: If the file is not a checkpoint, or if its tensors do not match the module.
     """
     file = location(file)
     try:

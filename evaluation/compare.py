@@ -1,7 +1,8 @@
-"""Compares a result with its driving video and, if there is one, with the ground truth.
+"""Compare a generated video (the *result*) with its driving video and, if there is one, with the ground truth.
 
-Frames are compared by presentation time, at the result's rate. Frames without a face are left out and counted: every measure
-says how many of the result's frames it covers.
+Frames are matched by presentation time, at the result's frame rate. Face metrics skip frames without a face, so each
+value is a :class:`Measure`, which also says how many of the result's frames it covers. A *curve* holds one value per
+frame.
 """
 
 from collections.abc import Mapping
@@ -22,18 +23,27 @@ from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
 
-_IN_WORDS = {"driver": "driving video", "truth": "ground truth"}
-_NO_FACE = "no frame shows a face in both the result and the {other}"
-_POSE = ("yaw", "pitch", "roll", "pose")
+_ROLE_LABELS = {"driver": "driving video", "truth": "ground truth"}
+"""How messages refer to the two videos with which a result is compared."""
+_NO_FACE_REASON = "no frame shows a face in both the result and the {other}"
+_POSE_COLUMNS = ("yaw", "pitch", "roll", "pose")
+"""The names of the columns that :func:`pose_distance_deg` returns."""
 _ASPECT_TOLERANCE = 0.01
-_LEAST_SIDE_PX = 11
+"""The largest relative difference between two aspect ratios that count as equal."""
+_MIN_SIDE_PX = 11
+"""The shortest side of a frame whose pixels can be compared. It is the size of SSIM's window."""
 
 Curves = dict[str, NDArray[np.float64]]
 
 
 @dataclass(frozen=True, eq=False)
 class Compared:
-    """``measures`` by metric (:mod:`faceloom.evaluation.metrics`), and ``curves[T]`` by name, over the result's frames."""
+    """The outcome of comparing a result with another video.
+
+    Attributes:
+        measures: The value of each metric, keyed by its name in :mod:`faceloom.evaluation.metrics`.
+        curves: Named arrays ``[T]`` with one value for each frame of the result, or NaN where there is none.
+    """
 
     measures: dict[str, Measure]
     curves: Curves
@@ -42,118 +52,161 @@ class Compared:
 def compare_with_truth(
     results: Mapping[str, NDArray[np.uint8]], truth: AnyPath, faces: FaceTracker, fps: float = FPS
 ) -> dict[str, dict[str, Measure]]:
-    """Every metric ``truth_*`` of :mod:`faceloom.evaluation.metrics` for each of ``results`` against the video ``truth``.
+    """Compute the ``truth_*`` metrics of :mod:`faceloom.evaluation.metrics` for several results against one ground truth.
 
-    ``results`` are frames uint8 RGB ``[T, H, W, 3]`` at ``fps``, with the same T for all. They are compared frame by frame,
-    without a search for an offset. Raises :class:`faceloom.curation.footage.video.VideoError` for a file that cannot be read.
+    The videos are compared frame by frame, without a search for a time offset.
+
+    Args:
+        results: The frames of each result by name, uint8 RGB ``[T, H, W, 3]``, with the same T for all.
+        truth: The path of the ground-truth video.
+        fps: The frame rate of the results.
+
+    Returns:
+        The measures, keyed by the result's name and then by the metric's.
+
+    Raises:
+        VideoError: If the ground truth cannot be read.
     """
-    made = {name: of_frames(frames, fps, name) for name, frames in results.items()}
-    true = of_file(location(truth), fps, max(map(len, made.values())))
-    true_face = faces.track(true)
+    result_videos = {name: of_frames(frames, fps, name) for name, frames in results.items()}
+    truth_video = of_file(location(truth), fps, max(map(len, result_videos.values())))
+    truth_face = faces.track(truth_video)
     return {
-        name: against_truth(footage, faces.track(footage), true, true_face).measures for name, footage in made.items()
+        name: against_truth(footage, faces.track(footage), truth_video, truth_face).measures
+        for name, footage in result_videos.items()
     }
 
 
 def against_driver(result: FaceTrack, driver: FaceTrack, most_offset: int) -> Compared:
-    """Compare expression, head and lips of the result with those in the driving video.
+    """Compare the expression, head pose and lips of a result with those of its driving video.
 
-    ``driver`` may be longer. One offset, of at most ``most_offset`` frames in either direction, applies to all measures: the
-    one with the least expression distance. So a result that lags is not penalised for the delay.
+    All metrics use the one time offset that minimises the expression distance, so a result that lags is not penalised
+    for the delay.
+
+    Args:
+        driver: The face in the driving video. It may have more frames than the result.
+        most_offset: The largest offset to try in either direction, in frames.
     """
     offset = best_offset(result.blendshapes, driver.blendshapes, most_offset)
-    return _faces(result, driver.read(offset, len(result)), "driver", "", offset)
+    return _compare_faces(result, driver.read(offset, len(result)), "driver", "", offset)
 
 
 def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth_face: FaceTrack) -> Compared:
-    """As :func:`against_driver`, but with pixels as well, and without an offset.
+    """Compare the expression, head pose, lips and pixels of a result with the ground truth, without a time offset.
 
-    A ground truth of another size is resized to the result's. If its aspect ratio differs, pixels are compared only
-    inside bars or a centre crop.
+    A ground truth of another size is resized to the result's. If its aspect ratio differs, pixels are compared only if
+    removing black bars or taking a centre crop makes the two match.
     """
-    compared = _faces(result_face, truth_face.read(0, len(result)), "truth", "truth_", None)
-    if _not_comparable(result, truth):
+    face_comparison = _compare_faces(result_face, truth_face.read(0, len(result)), "truth", "truth_", None)
+    if _explain_size_mismatch(result, truth):
         result, truth = crop_to_same_shape(result, result_face, truth, truth_face)
-    pixels, error = _pixels(result, truth)
-    kept = {name: measure for name, measure in compared.measures.items() if name in METRICS}
-    return Compared(kept | pixels, compared.curves | {"truth_mae": error})
+    pixel_measures, mae_curve = _compare_pixels(result, truth)
+    face_measures = {name: measure for name, measure in face_comparison.measures.items() if name in METRICS}
+    return Compared(face_measures | pixel_measures, face_comparison.curves | {"truth_mae": mae_curve})
 
 
 def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_face: FaceTrack) -> Compared:
-    """The flicker of the result, and by how much it exceeds that of the driving video over as many frames."""
-    of_result = flicker(result, result_face)
-    of_driver = flicker(driver, driver_face)[: max(0, len(result) - 1)]
-    own = _average_flicker(of_result, "result")
-    other = _average_flicker(of_driver, "driving video")
-    difference = None if own.value is None or other.value is None else own.value - other.value
-    excess = Measure(difference, min(own.frames, other.frames), own.total, reason=own.reason or other.reason)
-    curve = np.concatenate([[np.nan], of_result])[: len(result)]
-    return Compared({"flicker": own, "flicker_excess": excess}, {"flicker": curve})
+    """Measure the flicker of a result, and by how much it exceeds that of the driving video over the same frames."""
+    result_flicker = flicker(result, result_face)
+    driver_flicker = flicker(driver, driver_face)[: max(0, len(result) - 1)]
+    result_mean = _average_flicker(result_flicker, "result")
+    driver_mean = _average_flicker(driver_flicker, "driving video")
+    difference = (
+        None if result_mean.value is None or driver_mean.value is None else result_mean.value - driver_mean.value
+    )
+    excess = Measure(
+        difference,
+        min(result_mean.frames, driver_mean.frames),
+        result_mean.total,
+        reason=result_mean.reason or driver_mean.reason,
+    )
+    curve = np.concatenate([[np.nan], result_flicker])[: len(result)]
+    return Compared({"flicker": result_mean, "flicker_excess": excess}, {"flicker": curve})
 
 
-def _average_flicker(pairs: NDArray[np.float64], video: str) -> Measure:
-    """The mean of ``pairs[T-1]``. It covers both frames of each pair that is not NaN."""
-    known = np.isfinite(pairs)
-    if not known.any():
-        return absent(f"no two neighbouring frames of the {video} show a face", len(pairs) + 1)
-    covered = np.append(known, False) | np.append(False, known)
-    return Measure(float(pairs[known].mean()), int(covered.sum()), len(covered))
+def _average_flicker(flicker_values: NDArray[np.float64], video_label: str) -> Measure:
+    """Average the flicker between neighbouring frames, ``[T-1]``. Each value that is not NaN covers both of its frames."""
+    is_measured = np.isfinite(flicker_values)
+    if not is_measured.any():
+        return absent(f"no two neighbouring frames of the {video_label} show a face", len(flicker_values) + 1)
+    is_covered = np.append(is_measured, False) | np.append(False, is_measured)
+    return Measure(float(flicker_values[is_measured].mean()), int(is_covered.sum()), len(is_covered))
 
 
-def _faces(result: FaceTrack, other: FaceTrack, name: str, prefix: str, offset: int | None) -> Compared:
-    """Compare two faces frame by frame. ``name`` is the key of ``other`` in ``_IN_WORDS``."""
-    nobody = _NO_FACE.format(other=_IN_WORDS[name])
+def _compare_faces(result: FaceTrack, other: FaceTrack, role: str, prefix: str, offset: int | None) -> Compared:
+    """Compare the expression, head pose and lips of two face tracks of equal length, frame by frame.
+
+    Args:
+        role: Which video ``other`` comes from, ``"driver"`` or ``"truth"``.
+        prefix: The prefix of the metrics' names.
+        offset: The time offset that has already been applied to ``other``. It is only recorded.
+    """
+    no_face_reason = _NO_FACE_REASON.format(other=_ROLE_LABELS[role])
     expression = expression_distance(result.blendshapes, other.blendshapes)
-    both = np.flatnonzero(np.isfinite(expression))
-    pose = pose_distance_deg(result.pose, other.pose)
-    turns = np.full_like(pose, np.nan)
-    if len(both):
-        turns = pose_distance_deg(since(result.pose, both[0]), since(other.pose, both[0]))
-    measures = {f"{prefix}expression": mean_of(expression, nobody, offset)}
-    for column, axis in enumerate(_POSE):
-        measures[f"{prefix}{axis}_deg"] = mean_of(pose[:, column], nobody, offset)
-        measures[f"{prefix}relative_{axis}_deg"] = mean_of(turns[:, column], nobody, offset)
-    correlation = lip_gap_correlation(result.lip_gap_cm, other.lip_gap_cm, _IN_WORDS[name], offset)
+    shared_frames = np.flatnonzero(np.isfinite(expression))
+    pose_errors = pose_distance_deg(result.pose, other.pose)
+    turn_errors = np.full_like(pose_errors, np.nan)
+    if len(shared_frames):
+        turn_errors = pose_distance_deg(since(result.pose, shared_frames[0]), since(other.pose, shared_frames[0]))
+
+    measures = {f"{prefix}expression": mean_of(expression, no_face_reason, offset)}
+    for column, axis in enumerate(_POSE_COLUMNS):
+        measures[f"{prefix}{axis}_deg"] = mean_of(pose_errors[:, column], no_face_reason, offset)
+        measures[f"{prefix}relative_{axis}_deg"] = mean_of(turn_errors[:, column], no_face_reason, offset)
+    correlation = lip_gap_correlation(result.lip_gap_cm, other.lip_gap_cm, _ROLE_LABELS[role], offset)
     measures[f"{prefix}lip_gap_correlation"] = correlation
+
     curves = {
         f"{prefix}expression": expression,
-        f"{prefix}pose_deg": pose[:, 3],
-        f"{prefix}relative_pose_deg": turns[:, 3],
+        f"{prefix}pose_deg": pose_errors[:, 3],
+        f"{prefix}relative_pose_deg": turn_errors[:, 3],
         "lip_gap_cm": result.lip_gap_cm,
-        f"{name}_lip_gap_cm": other.lip_gap_cm,
+        f"{role}_lip_gap_cm": other.lip_gap_cm,
     }
     return Compared(measures, curves)
 
 
-def _pixels(result: Footage, truth: Footage) -> tuple[dict[str, Measure], NDArray[np.float64]]:
-    error = np.full(len(result), np.nan)
-    names = ("truth_mae", "truth_psnr_db", "truth_ssim")
-    if reason := _not_comparable(result, truth):
-        return dict.fromkeys(names, absent(reason, len(result))), error
-    squares = np.full(len(result), np.nan)
-    similar = np.full(len(result), np.nan)
-    for number, (made, true) in enumerate(zip(result, truth, strict=False)):
-        fitted = _fitted(true, made)
-        error[number], squares[number] = absolute_error(made, fitted), squared_error(made, fitted)
-        similar[number] = structural_similarity(made, fitted)
-    mean_square = mean_of(squares, "the ground truth has no frames")
-    psnr = mean_square
-    if mean_square.value is not None:
-        db = psnr_db(mean_square.value)
-        known, why = (db, "") if np.isfinite(db) else (None, "infinite, because every pixel equals the ground truth")
-        psnr = Measure(known, mean_square.frames, mean_square.total, reason=why)
-    return dict(zip(names, (mean_of(error, ""), psnr, mean_of(similar, "")), strict=True)), error
+def _compare_pixels(result: Footage, truth: Footage) -> tuple[dict[str, Measure], NDArray[np.float64]]:
+    """Return the MAE, PSNR and SSIM of a result against the ground truth, and the MAE of each frame, ``[T]``.
+
+    The PSNR is computed from the mean squared error over all frames.
+    """
+    absolute_errors = np.full(len(result), np.nan)
+    metric_names = ("truth_mae", "truth_psnr_db", "truth_ssim")
+    if reason := _explain_size_mismatch(result, truth):
+        return dict.fromkeys(metric_names, absent(reason, len(result))), absolute_errors
+
+    squared_errors = np.full(len(result), np.nan)
+    ssim_values = np.full(len(result), np.nan)
+    for frame_index, (result_frame, truth_frame) in enumerate(zip(result, truth, strict=False)):
+        resized_truth = _resize_like(truth_frame, result_frame)
+        absolute_errors[frame_index] = absolute_error(result_frame, resized_truth)
+        squared_errors[frame_index] = squared_error(result_frame, resized_truth)
+        ssim_values[frame_index] = structural_similarity(result_frame, resized_truth)
+
+    mse = mean_of(squared_errors, "the ground truth has no frames")
+    psnr = mse
+    if mse.value is not None:
+        db = psnr_db(mse.value)
+        psnr_value, psnr_reason = (
+            (db, "") if np.isfinite(db) else (None, "infinite, because every pixel equals the ground truth")
+        )
+        psnr = Measure(psnr_value, mse.frames, mse.total, reason=psnr_reason)
+    return dict(
+        zip(metric_names, (mean_of(absolute_errors, ""), psnr, mean_of(ssim_values, "")), strict=True)
+    ), absolute_errors
 
 
-def _not_comparable(result: Footage, truth: Footage) -> str:
-    shapes = f"the result has {result.width}x{result.height} px and the ground truth {truth.width}x{truth.height}"
+def _explain_size_mismatch(result: Footage, truth: Footage) -> str:
+    """Return why the frame sizes of two videos rule out comparing their pixels, or an empty string if they do not."""
+    sizes_text = f"the result has {result.width}x{result.height} px and the ground truth {truth.width}x{truth.height}"
     if abs(result.width * truth.height / (result.height * truth.width) - 1) > _ASPECT_TOLERANCE:
-        return f"{shapes}: their aspect ratios differ"
-    return f"{shapes}: too small" if min(result.width, result.height) < _LEAST_SIDE_PX else ""
+        return f"{sizes_text}: their aspect ratios differ"
+    return f"{sizes_text}: too small" if min(result.width, result.height) < _MIN_SIDE_PX else ""
 
 
-def _fitted(frame: Frame, like: Frame) -> Frame:
-    if frame.shape == like.shape:
+def _resize_like(frame: Frame, template: Frame) -> Frame:
+    """Return ``frame`` resized to the size of ``template``."""
+    if frame.shape == template.shape:
         return frame
-    method = cv2.INTER_AREA if frame.shape[0] > like.shape[0] else cv2.INTER_CUBIC
-    return np.asarray(cv2.resize(frame, like.shape[1::-1], interpolation=method), np.uint8)
+    interpolation = cv2.INTER_AREA if frame.shape[0] > template.shape[0] else cv2.INTER_CUBIC
+    return np.asarray(cv2.resize(frame, template.shape[1::-1], interpolation=interpolation), np.uint8)

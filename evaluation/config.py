@@ -1,4 +1,4 @@
-"""The configuration of an evaluation."""
+"""The settings of ``faceloom evaluate``, which scores generated videos (the *results*)."""
 
 from typing import ClassVar, Literal
 

@@ -1,4 +1,4 @@
-"""A video as frames at a constant rate. It can be iterated many times, and is never held in memory as a whole."""
+"""Read a video as a sequence of frames that can be iterated many times. A file is never held in memory as a whole."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -18,7 +18,13 @@ Frame = NDArray[np.uint8]
 
 @dataclass(frozen=True)
 class Footage:
-    """``len`` frames, uint8 RGB ``[H, W, 3]``, at ``fps`` frames per second."""
+    """A video that yields its frames, uint8 RGB ``[H, W, 3]``, each time it is iterated. ``len`` gives their number.
+
+    Attributes:
+        name: How messages refer to the video. For a file, this is its path.
+        _count: The number of frames.
+        _read: Returns a new iterator over the frames.
+    """
 
     name: str
     fps: float
@@ -35,39 +41,61 @@ class Footage:
 
 
 def of_frames(frames: NDArray[np.uint8], fps: float, name: str = "frames") -> Footage:
-    """Footage of the given frames ``[T, H, W, 3]``."""
+    """Wrap an array of frames, uint8 RGB ``[T, H, W, 3]``, as :class:`Footage`."""
     _, height, width, _ = frames.shape
     return Footage(name, fps, width, height, len(frames), lambda: iter(frames))
 
 
 def of_file(path: AnyPath, fps: float | None = None, at_most: int | None = None) -> Footage:
-    """The frames of ``path`` resampled to ``fps`` frames per second: for each instant, the nearest by presentation time.
+    """Open a video file at a constant frame rate, taking for each instant the frame with the nearest presentation time.
 
-    Without ``fps``, the file's own rate is used. ``at_most`` limits the number of frames. Raises
-    :class:`faceloom.curation.footage.video.VideoError` if the file cannot be read. Damage later in the file is found only
-    when its frames are read.
+    Args:
+        fps: The frame rate. The default is the file's own.
+        at_most: The maximum number of frames.
+
+    Raises:
+        VideoError: If the file cannot be read, or has too many frames. Damage later in the file is found only when
+            those frames are read.
     """
     path = location(path)
-    probed = probe(str(path))
-    rate = fps or probed.fps or FPS
-    if probed.duration_s * rate > MAX_FRAMES:
-        raise OversizedVideoError(f"the timestamps of {path} span {probed.duration_s / 3600:.0f} hours; re-encode it")
-    shown = sample_indices(probed.pts_s, rate)[:at_most]
-    return Footage(str(path), rate, probed.width, probed.height, len(shown), lambda: _frames(probed, shown))
+    video_info = probe(str(path))
+    sample_fps = fps or video_info.fps or FPS
+    if video_info.duration_s * sample_fps > MAX_FRAMES:
+        raise OversizedVideoError(
+            f"the timestamps of {path} span {video_info.duration_s / 3600:.0f} hours; re-encode it"
+        )
+    frame_indices = sample_indices(video_info.pts_s, sample_fps)[:at_most]
+    return Footage(
+        str(path),
+        sample_fps,
+        video_info.width,
+        video_info.height,
+        len(frame_indices),
+        lambda: _decode_frames(video_info, frame_indices),
+    )
 
 
 def every_frame(path: AnyPath) -> Footage:
-    """All stored frames of ``path``, regardless of their presentation times. Raises as :func:`of_file`."""
+    """Open a video file with all its stored frames, regardless of their presentation times.
+
+    Raises:
+        VideoError: If the file cannot be read. Damage later in the file is found only when those frames are read.
+    """
     path = location(path)
-    probed = probe(str(path))
-    shown = np.arange(len(probed.pts_s))
+    video_info = probe(str(path))
+    frame_indices = np.arange(len(video_info.pts_s))
     return Footage(
-        str(path), probed.fps or FPS, probed.width, probed.height, len(shown), lambda: _frames(probed, shown)
+        str(path),
+        video_info.fps or FPS,
+        video_info.width,
+        video_info.height,
+        len(frame_indices),
+        lambda: _decode_frames(video_info, frame_indices),
     )
 
 
 def reference_image(path: AnyPath) -> Frame:
-    """A portrait, uint8 RGB ``[H, W, 3]``. Raises :class:`UserError` if it cannot be read."""
+    """Read a portrait as uint8 RGB ``[H, W, 3]``. Raise :class:`UserError` if it cannot be read."""
     path = location(path)
     try:
         return np.asarray(read_image(path), np.uint8)
@@ -76,5 +104,6 @@ def reference_image(path: AnyPath) -> Frame:
         raise UserError(f"{str(error).rsplit(';', 1)[0]}; choose another picture in --references") from None
 
 
-def _frames(probed: Probe, shown: NDArray[np.int64]) -> Iterator[Frame]:
-    return FrameReader(probed).frames(shown)
+def _decode_frames(video_info: Probe, frame_indices: NDArray[np.int64]) -> Iterator[Frame]:
+    """Return a new iterator that decodes the frames with these indices."""
+    return FrameReader(video_info).frames(frame_indices)

@@ -1,4 +1,4 @@
-"""Computes features of faces with torchvision's Inception v3: the 2048 numbers before its classifier.
+"""Compute features of faces with torchvision's Inception v3: the 2048 activations before its classifier.
 
 Szegedy et al., *Rethinking the Inception Architecture for Computer Vision* (2016).
 """
@@ -18,13 +18,15 @@ from faceloom.host.device import repeatable_inference
 from faceloom.storage.location import AnyPath, location
 
 _SIDE_PX = 299
-_MEAN = torch.tensor([0.485, 0.456, 0.406])
-_STD = torch.tensor([0.229, 0.224, 0.225])
-_BATCH = 16
+_IMAGENET_MEAN = torch.tensor([0.485, 0.456, 0.406])
+_IMAGENET_STD = torch.tensor([0.229, 0.224, 0.225])
+_BATCH_SIZE = 16
 
 
 class Inception:
-    """The network with the weights of ``file``. Raises :class:`UserError` if they are not its weights."""
+    """A feature extractor with the weights in ``file``. Creating it raises :class:`UserError` if they are not Inception
+    v3's.
+    """
 
     def __init__(self, file: AnyPath, device: torch.device) -> None:
         self._device = device
@@ -36,19 +38,24 @@ class Inception:
         self._model = model.to(device).eval()
 
     def features(self, faces: Sequence[Frame], normalised: bool) -> NDArray[np.float32]:
-        """Features ``[N, 2048]`` of faces uint8 RGB ``[H, W, 3]``, which are resized to 299 px.
+        """Return the features ``[N, 2048]`` of some faces.
 
-        ``normalised`` applies ImageNet's mean and deviation, as the network expects. SkyReels-A1's script does not do that.
+        Args:
+            faces: Images, uint8 RGB ``[H, W, 3]``. They are resized to 299×299 px.
+            normalised: Apply ImageNet's mean and standard deviation, as the model expects. SkyReels-A1's script does not.
         """
-        made = [np.empty((0, 2048), np.float32)]
-        for start in range(0, len(faces), _BATCH):
-            pixels = torch.stack([self._preprocess(face, normalised) for face in faces[start : start + _BATCH]])
+        feature_batches = [np.empty((0, 2048), np.float32)]
+        for start in range(0, len(faces), _BATCH_SIZE):
+            pixels = torch.stack([self._preprocess(face, normalised) for face in faces[start : start + _BATCH_SIZE]])
             with repeatable_inference():
-                made.append(self._model(pixels.to(self._device)).cpu().numpy())
-        return np.concatenate(made)
+                feature_batches.append(self._model(pixels.to(self._device)).cpu().numpy())
+        return np.concatenate(feature_batches)
 
     @staticmethod
     def _preprocess(face: Frame, normalised: bool) -> Tensor:
+        """Resize a face to a tensor ``[3, 299, 299]`` with values from 0 to 1, and optionally apply ImageNet's
+        normalisation.
+        """
         resized = Image.fromarray(face).resize((_SIDE_PX, _SIDE_PX), Image.Resampling.BILINEAR)
         pixels = torch.from_numpy(np.array(resized, np.float32) / 255)
-        return ((pixels - _MEAN) / _STD if normalised else pixels).permute(2, 0, 1)
+        return ((pixels - _IMAGENET_MEAN) / _IMAGENET_STD if normalised else pixels).permute(2, 0, 1)

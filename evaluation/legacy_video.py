@@ -1,5 +1,7 @@
-"""Measures one video as SkyReels-A1's scripts do: runs their networks on the frames they choose, then
-:mod:`faceloom.evaluation.legacy`.
+"""Score one generated video (the *result*) as SkyReels-A1's evaluation scripts do.
+
+This module runs the scripts' models on the frames that the scripts choose. The arithmetic of these *legacy* metrics is
+in :mod:`faceloom.evaluation.legacy`. The *reference* is the portrait that was animated.
 """
 
 from collections.abc import Callable
@@ -26,76 +28,111 @@ if TYPE_CHECKING:
 def legacy_measures(
     result: AnyPath, reference: Frame | None, driving: AnyPath | None, networks: Networks
 ) -> dict[str, Measure]:
-    """Those metrics of the mode ``legacy`` for which all ``networks`` are present.
+    """Compute the legacy metrics whose models are loaded in ``networks``, and return them by name.
 
-    Raises :class:`faceloom.curation.footage.video.VideoError` for a video that cannot be read.
+    Raises:
+        VideoError: If a video cannot be read.
     """
     result = location(result)
     driving = None if driving is None else location(driving)
     measures: dict[str, Measure] = {}
     if networks.scrfd is not None:
-        measures |= _similarities(result, reference, networks.scrfd, networks)
+        measures |= _measure_similarities(result, reference, networks.scrfd, networks)
         measures["legacy_expression"] = (
-            absent("there is no driving video") if driving is None else _expression(result, driving, networks.scrfd)
+            absent("there is no driving video")
+            if driving is None
+            else _measure_expression(result, driving, networks.scrfd)
         )
     if networks.openpose is not None:
         measures["legacy_pose"] = (
-            absent("there is no driving video") if driving is None else _pose(result, driving, networks.openpose)
+            absent("there is no driving video")
+            if driving is None
+            else _measure_pose(result, driving, networks.openpose)
         )
     return measures
 
 
-def _similarities(result: Path, reference: Frame | None, detector: Scrfd, networks: Networks) -> dict[str, Measure]:
-    looks: dict[str, Callable[[LegacyFace], NDArray[np.float32]]] = {}
+def _measure_similarities(
+    result: Path, reference: Frame | None, detector: Scrfd, networks: Networks
+) -> dict[str, Measure]:
+    """Compute FaceSim-Arc, FaceSim-Cur and the scripts' "FID" between the portrait and the result, where their models
+    exist.
+    """
+    embedders: dict[str, Callable[[LegacyFace], NDArray[np.float32]]] = {}
     if (arcface := networks.arcface) is not None:
-        looks["legacy_facesim_arc"] = lambda face: arcface.embed_aligned(face.for_arcface)
+        embedders["legacy_facesim_arc"] = lambda face: arcface.embed_aligned(face.for_arcface)
     if (curricularface := networks.curricularface) is not None:
-        looks["legacy_facesim_cur"] = lambda face: curricularface.embed_aligned(
+        embedders["legacy_facesim_cur"] = lambda face: curricularface.embed_aligned(
             np.asarray(cv2.resize(face.aligned, (112, 112)), np.uint8)
         )
     if (inception := networks.inception) is not None:
-        looks["legacy_fid"] = lambda face: inception.features([face.aligned], normalised=False)[0]
-    if not looks:
+        embedders["legacy_fid"] = lambda face: inception.features([face.aligned], normalised=False)[0]
+    if not embedders:
         return {}
+
     if reference is None:
-        return dict.fromkeys(looks, absent("there is no reference image"))
-    person = legacy_face(reference, detector)
-    if person is None:
-        return dict.fromkeys(looks, absent("the detector finds no face in the reference, where the script stops"))
-    probed = probe(str(result))
-    chosen = legacy.frames_of_similarity(len(probed.pts_s))
-    found = [legacy_face(frame, detector) for frame in FrameReader(probed).frames(chosen)]
-    seen = [face for face in found if face is not None]
-    frames = len({number for number, face in zip(chosen, found, strict=True) if face is not None})  # they may repeat
-    scores = {"legacy_fid": legacy.inception_distance}
+        return dict.fromkeys(embedders, absent("there is no reference image"))
+    reference_face = legacy_face(reference, detector)
+    if reference_face is None:
+        return dict.fromkeys(embedders, absent("the detector finds no face in the reference, where the script stops"))
+
+    video_info = probe(str(result))
+    frame_indices = legacy.frames_of_similarity(len(video_info.pts_s))
+    detections = [legacy_face(frame, detector) for frame in FrameReader(video_info).frames(frame_indices)]
+    faces = [face for face in detections if face is not None]
+    # Count distinct frames, because the indices repeat in a short video.
+    num_face_frames = len(
+        {frame_index for frame_index, face in zip(frame_indices, detections, strict=True) if face is not None}
+    )
+    score_functions = {"legacy_fid": legacy.inception_distance}
     return {
         name: Measure(
-            scores.get(name, legacy.similarity)(look(person), [look(face) for face in seen]), frames, len(set(chosen))
+            score_functions.get(name, legacy.similarity)(embed(reference_face), [embed(face) for face in faces]),
+            num_face_frames,
+            len(set(frame_indices)),
         )
-        for name, look in looks.items()
+        for name, embed in embedders.items()
     }
 
 
-def _expression(result: Path, driving: Path, detector: Scrfd) -> Measure:
-    total = len(every_frame(result))
-    points = []
-    for path, what in ((result, "result"), (driving, "driving video")):
-        found: list[NDArray[np.float32]] = []
-        for number, frame in enumerate(_resized(every_frame(path))):
+def _measure_expression(result: Path, driving: Path, detector: Scrfd) -> Measure:
+    """Compute the scripts' expression score. It has no value if any frame of either video lacks a face."""
+    num_frames = len(every_frame(result))
+    points_per_video = []
+    for path, video_label in ((result, "result"), (driving, "driving video")):
+        video_points: list[NDArray[np.float32]] = []
+        for frame_index, frame in enumerate(_resize_frames(every_frame(path))):
             face = legacy_face(frame, detector)
             if face is None:
-                reason = f"frame {number} of the {what} shows no face; the script then leaves out the video"
-                return Measure(None, 0, total, reason=reason)
-            found.append(face.points)
-        points.append(np.stack(found))
-    return Measure(legacy.expression(*points), total if len(found) >= LEAST_FRAMES else min(total, len(found)), total)
+                reason = f"frame {frame_index} of the {video_label} shows no face; the script then leaves out the video"
+                return Measure(None, 0, num_frames, reason=reason)
+            video_points.append(face.points)
+        points_per_video.append(np.stack(video_points))
+
+    # `video_points` now belongs to the driving video. If that is too short, so few frames are reported that the measure
+    # has no value.
+    return Measure(
+        legacy.expression(*points_per_video),
+        num_frames if len(video_points) >= LEAST_FRAMES else min(num_frames, len(video_points)),
+        num_frames,
+    )
 
 
-def _pose(result: Path, driving: Path, network: "OpenPose") -> Measure:
-    made, other = ([network.candidates(frame) for frame in _resized(every_frame(path))] for path in (result, driving))
-    seen, known = (sum(bool(len(peaks)) for peaks in video) for video in (made, other))
-    return Measure(legacy.pose(made, other), seen if known >= LEAST_FRAMES else min(seen, known), len(made))
+def _measure_pose(result: Path, driving: Path, pose_model: "OpenPose") -> Measure:
+    """Compute the scripts' pose score. It has no value if either video has too few frames with a detected joint."""
+    result_joints, driver_joints = (
+        [pose_model.candidates(frame) for frame in _resize_frames(every_frame(path))] for path in (result, driving)
+    )
+    num_result_frames, num_driver_frames = (
+        sum(bool(len(peaks)) for peaks in video_joints) for video_joints in (result_joints, driver_joints)
+    )
+    return Measure(
+        legacy.pose(result_joints, driver_joints),
+        num_result_frames if num_driver_frames >= LEAST_FRAMES else min(num_result_frames, num_driver_frames),
+        len(result_joints),
+    )
 
 
-def _resized(footage: Footage) -> list[Frame]:
+def _resize_frames(footage: Footage) -> list[Frame]:
+    """Decode all frames of a video, and return them resized to the scripts' 720×480 px."""
     return [np.asarray(cv2.resize(frame, legacy.FRAME_WH), np.uint8) for frame in footage]

@@ -1,4 +1,4 @@
-"""A number measured on one video, and how many of its frames it covers."""
+"""The value of one metric on one video, together with the number of frames on which it is based."""
 
 from dataclasses import dataclass
 
@@ -8,15 +8,24 @@ from numpy.typing import NDArray
 from faceloom.host._plural import pluralize
 
 LEAST_FRAMES = 8
-"""A score from fewer frames means nothing: the turn of a head since its only frame, for example, is always perfect."""
+"""The minimum number of frames for a score.
+
+A score from fewer frames means nothing. For example, a head's rotation relative to its only frame is always perfect.
+"""
 
 
 @dataclass(frozen=True)
 class Measure:
-    """``value`` over ``frames`` of the video's ``total`` frames, in the unit that :mod:`faceloom.evaluation.metrics` states.
+    """The value of one metric on one video.
 
-    If there is no value, it is None, never 0, and ``reason`` says why. ``offset`` is by how many frames later the other video
-    was read, if an offset was searched for. With fewer than :data:`LEAST_FRAMES` frames, it has no value and says so.
+    If it is based on fewer than :data:`LEAST_FRAMES` frames, the value is discarded and ``reason`` says so.
+
+    Attributes:
+        value: The value in the unit that :mod:`faceloom.evaluation.metrics` states. A missing value is None, never 0.
+        frames: The number of frames that could be measured.
+        total: The number of frames that were considered, which for most metrics is all frames of the video.
+        offset: How many frames later the other video was read, or None if no offset was searched for.
+        reason: Why there is no value, or a remark about the value.
     """
 
     value: float | None
@@ -33,18 +42,23 @@ class Measure:
 
     @property
     def coverage(self) -> float | None:
-        """``frames`` divided by ``total``; None for a video without frames."""
+        """The fraction of the considered frames that could be measured, or None if there are none."""
         return self.frames / self.total if self.total else None
 
 
 def absent(reason: str, total: int = 0) -> Measure:
-    """A measure without a value."""
+    """Return a measure that has no value, with the reason why."""
     return Measure(None, 0, total, reason=reason)
 
 
 def mean_of(values: NDArray[np.float64], why_not: str, offset: int | None = None) -> Measure:
-    """The mean of ``values[T]`` over the frames that are not NaN; if all are, no value, with the reason ``why_not``."""
-    known = values[np.isfinite(values)]
-    if not len(known):
+    """Return the mean of per-frame values ``[T]`` as a measure, skipping those that are not finite.
+
+    Args:
+        why_not: The reason to report if no frame has a value.
+        offset: The time offset to record in the measure.
+    """
+    finite_values = values[np.isfinite(values)]
+    if not len(finite_values):
         return Measure(None, 0, len(values), offset, why_not)
-    return Measure(float(known.mean()), len(known), len(values), offset)
+    return Measure(float(finite_values.mean()), len(finite_values), len(values), offset)

@@ -1,18 +1,30 @@
-"""The table of metrics: name, unit, ideal value and meaning."""
+"""The table of all metrics, with their names, units, ideal values and meanings.
+
+Metrics score a generated video (the *result*) against the portrait (the *reference*), the driving video or a ground
+truth.
+"""
 
 from dataclasses import dataclass
 from typing import Literal
 
 Mode = Literal["legacy", "v2", "truth"]
+"""A group of metrics.
+
+``v2`` follows the description in SkyReels-A1's paper, ``legacy`` reproduces its scripts, and ``truth`` compares with a
+ground-truth video.
+"""
 
 
 @dataclass(frozen=True)
 class Metric:
-    """One row of the table.
+    """The description of one metric.
 
-    ``ideal`` is the value of a video compared with itself, and ``better`` the direction towards it. ``needs`` lists the files
-    that the user must supply, by their names in ``faceloom/weights/models.toml``. ``published`` is the value of SkyReels-A1
-    in Table 1 of its paper. ``pooled`` metrics are computed over all videos together.
+    Attributes:
+        better: Which direction is better.
+        ideal: The value of a video that is compared with itself, or None if there is no such fixed, finite value.
+        needs: The model files that the user must supply, by their names in ``faceloom/weights/models.toml``.
+        published: SkyReels-A1's value in Table 1 of its paper.
+        pooled: Whether the metric is computed once over all videos together, instead of per video.
     """
 
     name: str
@@ -29,7 +41,7 @@ class Metric:
 _LOWER: Literal["lower"] = "lower"
 _HIGHER: Literal["higher"] = "higher"
 
-_TABLE = (
+_ALL_METRICS = (
     Metric("expression", "v2", "0..1", _LOWER, 0.0, "mean L1 distance of 51 blendshapes to the driving video"),
     Metric("yaw_deg", "v2", "deg", _LOWER, 0.0, "mean |Δyaw| to the driving video"),
     Metric("pitch_deg", "v2", "deg", _LOWER, 0.0, "mean |Δpitch| to the driving video"),
@@ -91,4 +103,5 @@ _TABLE = (
         published=0.8245,
     ),
 )
-METRICS: dict[str, Metric] = {metric.name: metric for metric in _TABLE}
+METRICS: dict[str, Metric] = {metric.name: metric for metric in _ALL_METRICS}
+"""All metrics, keyed by name."""

@@ -1,7 +1,8 @@
-"""Compares two faces frame by frame: expression, head and lips.
+"""Compare the motion of two faces frame by frame: expression, head pose and lips.
 
-SkyReels-A1's paper (§5) describes its expression and pose scores as the L1 distance between blendshapes and between head
-poses. Frame i of one face is compared with frame i of the other. If one of them has no face, the result is NaN.
+SkyReels-A1's paper (§5) describes its expression and pose scores as the L1 distance between blendshapes and between
+head poses. Frame i of one face is compared with frame i of the other, and the distance is NaN if either frame has no
+face. The *result* is the generated video, and the *lip gap* is how far the mouth is open.
 """
 
 import numpy as np
@@ -12,77 +13,103 @@ from faceloom.evaluation.measure import LEAST_FRAMES, Measure
 from faceloom.landmarks.angles import Floats, geodesic_deg, head_pose_deg
 from faceloom.landmarks.retarget import apparent_rotation
 
-_STILL_CM = 0.02  # how much MediaPipe's lips move in a video of one repeated picture
+_MAX_STILL_LIP_RANGE_CM = 0.02
+"""How much MediaPipe's lip gap varies in a video of one repeated image. Lips that move no more than this count as still."""
 
 Values = NDArray[np.float64]
 
 
 def expression_distance(a: Floats, b: Floats) -> Values:
-    """Mean absolute difference of 51 blendshapes, 0..1, ``[T]``; ``a`` and ``b`` are ``[T, 51]``."""
+    """Return the mean absolute difference per frame, ``[T]`` from 0 to 1, between two arrays of blendshapes ``[T, 51]``."""
     return np.asarray(np.abs(a.astype(np.float64) - b).mean(axis=1))
 
 
 def pose_distance_deg(a: Floats, b: Floats) -> Values:
-    """Differences between poses ``[T, 4, 4]``: ``|Δyaw|, |Δpitch|, |Δroll|`` and the angle of the rotation between them.
+    """Return the differences in degrees between two sequences of head poses ``[T, 4, 4]``.
 
-    In degrees, ``[T, 4]``. Raises ``ValueError`` as :func:`faceloom.landmarks.angles.head_pose_deg` does.
+    Returns:
+        An array ``[T, 4]`` with ``|Δyaw|``, ``|Δpitch|``, ``|Δroll|`` and the angle of the rotation between the two
+        poses.
+
+    Raises:
+        ValueError: If a pose's rotation block is not orthonormal.
     """
-    turned = np.abs(head_pose_deg(a) - head_pose_deg(b))
-    turned = np.minimum(turned, 360 - turned)
-    return np.concatenate([turned, geodesic_deg(a, b)[:, None]], axis=1)
+    angle_differences = np.abs(head_pose_deg(a) - head_pose_deg(b))
+    angle_differences = np.minimum(angle_differences, 360 - angle_differences)
+    return np.concatenate([angle_differences, geodesic_deg(a, b)[:, None]], axis=1)
 
 
 def since(pose: Floats, frame: int) -> NDArray[np.float64]:
-    """Poses ``[T, 4, 4]`` relative to the pose in one frame, as the camera sees them: ``A_frame⁻¹ · A_i``.
+    """Return head poses ``[T, 4, 4]`` whose rotations are relative to that in one frame: ``A_frame⁻¹ · A_i``.
 
-    These turns are what :func:`faceloom.landmarks.retarget.transfer_rotation` transfers. Two people in two places can have
-    nothing else in common.
+    ``A`` is the rotation as the camera sees it. These relative rotations are what
+    :func:`faceloom.landmarks.retarget.transfer_rotation` transfers, and they are all that two people in two places can
+    have in common.
+
+    Args:
+        frame: The index of the frame whose rotation becomes the identity.
     """
-    seen = apparent_rotation(pose)
-    turned = np.array(pose, np.float64)
-    turned[:, :3, :3] = seen[frame].T @ seen
-    return turned
+    rotations = apparent_rotation(pose)
+    relative_poses = np.array(pose, np.float64)
+    relative_poses[:, :3, :3] = rotations[frame].T @ rotations
+    return relative_poses
 
 
 def best_offset(result: Floats, driver: Floats, most: int) -> int:
-    """By how many frames later the driving video must be read for the least mean :func:`expression_distance`.
+    """Return how many frames later the driving video must be read to minimise the mean :func:`expression_distance`.
 
-    ``result`` is ``[T, 51]``, ``driver`` is ``[U, 51]``. The offset is at most ``most`` frames in either direction; of
-    equally good ones, the smallest is taken. It leaves 8 frames to compare if it can; 0 if there are none.
+    Offsets that leave at least 8 frames to compare are preferred, and of equally good ones, that closest to 0 is taken.
+    The offset is 0 if no frames can be compared.
+
+    Args:
+        result: The blendshapes of the generated video, ``[T, 51]``.
+        driver: The blendshapes of the driving video, ``[U, 51]``.
+        most: The largest offset to try in either direction, in frames.
     """
-    best = 0
-    least = (LEAST_FRAMES, np.inf)
+    chosen_offset = 0
+
+    # A cost is the number of frames that are lacking to the minimum, followed by the mean distance.
+    min_cost = (LEAST_FRAMES, np.inf)
     for offset in sorted(range(-most, most + 1), key=abs):
         start = max(0, -offset)
         stop = min(len(result), len(driver) - offset)
         if start >= stop:
             continue
-        distance = expression_distance(result[start:stop], driver[start + offset : stop + offset])
-        known = distance[np.isfinite(distance)]
-        if len(known) and (cost := (max(0, LEAST_FRAMES - len(known)), float(known.mean()))) < least:
-            best = offset
-            least = cost
-    return best
+        distances = expression_distance(result[start:stop], driver[start + offset : stop + offset])
+        finite_distances = distances[np.isfinite(distances)]
+        if (
+            len(finite_distances)
+            and (cost := (max(0, LEAST_FRAMES - len(finite_distances)), float(finite_distances.mean()))) < min_cost
+        ):
+            chosen_offset = offset
+            min_cost = cost
+    return chosen_offset
 
 
 def lip_gap_correlation(result_cm: Values, other_cm: Values, other: str, offset: int | None = None) -> Measure:
-    """Pearson's correlation between two lip gaps ``[T]`` in cm: 1 if one mouth opens exactly as the other does.
+    """Return Pearson's correlation between two lip gaps ``[T]`` in cm. It is 1 if one mouth opens exactly as the other
+    does.
 
-    None if the ``other`` mouth moves no more than noise, or if fewer than 8 frames show both faces. 0 if the lips of the
-    result do not move although the other's do.
+    The measure has no value if fewer than 8 frames show both faces, or if the other video's lips move no more than
+    noise. It is 0 if the result's lips are still although the other video's move.
+
+    Args:
+        other: How messages refer to the other video.
+        offset: The time offset to record in the measure.
     """
-    both = np.isfinite(result_cm) & np.isfinite(other_cm)
-    frames = int(both.sum())
-    total = len(both)
-    if frames < LEAST_FRAMES:
-        return Measure(None, frames, total, offset)
-    a = result_cm[both]
-    b = other_cm[both]
-    moved = float(np.subtract(*np.percentile(b, [95, 5])))
-    noise = STATISTICS["lip_gap_range_cm"].noise or 0.0
-    if moved <= noise:
-        reason = f"the lips in the {other} move by {moved:.2f} cm, but up to {noise:g} cm may be noise"
-        return Measure(None, frames, total, offset, reason)
-    if np.subtract(*np.percentile(a, [95, 5])) <= _STILL_CM:
-        return Measure(0.0, frames, total, offset, "the lips in the result do not move")
-    return Measure(float(np.corrcoef(a, b)[0, 1]), frames, total, offset)
+    has_both_faces = np.isfinite(result_cm) & np.isfinite(other_cm)
+    num_frames = int(has_both_faces.sum())
+    num_total_frames = len(has_both_faces)
+    if num_frames < LEAST_FRAMES:
+        return Measure(None, num_frames, num_total_frames, offset)
+
+    result_gaps = result_cm[has_both_faces]
+    other_gaps = other_cm[has_both_faces]
+    other_range_cm = float(np.subtract(*np.percentile(other_gaps, [95, 5])))
+    noise_cm = STATISTICS["lip_gap_range_cm"].noise or 0.0
+    if other_range_cm <= noise_cm:
+        reason = f"the lips in the {other} move by {other_range_cm:.2f} cm, but up to {noise_cm:g} cm may be noise"
+        return Measure(None, num_frames, num_total_frames, offset, reason)
+    if np.subtract(*np.percentile(result_gaps, [95, 5])) <= _MAX_STILL_LIP_RANGE_CM:
+        return Measure(0.0, num_frames, num_total_frames, offset, "the lips in the result do not move")
+    return Measure(float(np.corrcoef(result_gaps, other_gaps)[0, 1]), num_frames, num_total_frames, offset)

@@ -1,4 +1,8 @@
-"""The networks of the metrics, most of which the user supplies: which are present, and what is missing for a metric."""
+"""Find and load the models that metrics need, and explain what is missing if a metric cannot be computed.
+
+The user supplies most of the weight files, which are named as in ``faceloom/weights/models.toml``. Some have a
+*stand-in*, which is a model from the Hugging Face hub that is used if the user's file is missing.
+"""
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
@@ -23,7 +27,12 @@ if TYPE_CHECKING:  # importing torch takes seconds per process, and most evaluat
 
 @dataclass(frozen=True)
 class Networks:
-    """The loaded networks. A network is None if no metric needs it or its file is missing."""
+    """The loaded models of the metrics. A model is None if no metric needs it or its file is missing.
+
+    Attributes:
+        scrfd: The face detector of SkyReels-A1's scripts.
+        dlib: dlib's face recognition model, for ``identity_distance``.
+    """
 
     scrfd: Scrfd | None = None
     arcface: Recogniser | None = None
@@ -34,24 +43,30 @@ class Networks:
 
 
 def present(metrics: Iterable[Metric]) -> set[str]:
-    """The names of those files that the metrics need and that are present."""
-    wanted = {name for metric in metrics for name in metric.needs}
-    return {name for name in wanted if models.locate_user_file(name) or _find_stand_in(name)}
+    """Return the names of the user-supplied weight files that these metrics need and that exist, or have a cached
+    stand-in.
+    """
+    required_names = {name for metric in metrics for name in metric.needs}
+    return {name for name in required_names if models.locate_user_file(name) or _find_stand_in(name)}
 
 
 def _find_stand_in(name: str) -> Path | None:
+    """Return the weights of a file's stand-in from the local Hugging Face cache, or None if there are none."""
     stand_in = models.user_files()[name].stand_in
     folder = hub.cached(models.hub_models()[stand_in].hub_id) if stand_in else None
     return hub.weights_in(folder)[0] if folder else None
 
 
 def _find_weights(name: str) -> Path:
-    """The user's file, or else the hub's. Raises :class:`UserError` if neither is here."""
+    """Return the path of the user's weight file, or else of its stand-in. Raise :class:`UserError` if neither exists."""
     return models.locate_user_file(name) or _find_stand_in(name) or models.user_path(name, "faceloom evaluate")
 
 
 def _fetch_dlib() -> set[str]:
-    """The name of dlib's file, if it can be had. Only one metric needs it."""
+    """Fetch dlib's weights if necessary, and return a set with their name, or an empty set if that fails.
+
+    A failure is not an error, because only one metric needs them.
+    """
     try:
         return set(bring_to_node({DLIB_FILE: "faceloom evaluate"}))
     except UserError:
@@ -59,35 +74,51 @@ def _fetch_dlib() -> set[str]:
 
 
 def why_absent(metric: Metric, available: Collection[str]) -> str:
-    """Which files are missing for a metric, and where to put them. Empty if none are."""
+    """Return a message that says which model files a metric lacks and how to get them, or an empty string if it has all.
+
+    Args:
+        available: The names of the model files that exist.
+    """
     if metric.name == "identity_distance" and DLIB_FILE not in available:
         return f"needs dlib's network; run: faceloom models fetch {DLIB_FILE}"
-    missing = [models.user_files()[name] for name in metric.needs if name not in available]
+    missing_files = [models.user_files()[name] for name in metric.needs if name not in available]
     reasons = [
-        f"needs {row.name}; run: {format_command('models', 'fetch', row.stand_in)}" for row in missing if row.stand_in
+        f"needs {model_file.name}; run: {format_command('models', 'fetch', model_file.stand_in)}"
+        for model_file in missing_files
+        if model_file.stand_in
     ]
-    if listed := ", ".join(f"{row.name} (put it at {row.put_at})" for row in missing if not row.stand_in):
-        reasons.append(f"needs {listed}; for sources and licences, run: faceloom models list --json")
+    if manual_files_text := ", ".join(
+        f"{model_file.name} (put it at {model_file.put_at})" for model_file in missing_files if not model_file.stand_in
+    ):
+        reasons.append(f"needs {manual_files_text}; for sources and licences, run: faceloom models list --json")
     return "; also ".join(reasons)
 
 
 def load_networks(available: Collection[str], device: Device) -> Networks:
-    """Load the networks ``available``, named as in ``models.toml``. Raises :class:`UserError` if a file cannot be loaded."""
+    """Load the models whose names, as in ``models.toml``, are in ``available``.
+
+    Raises:
+        UserError: If a file cannot be loaded.
+    """
     dlib = DlibResnet(models.model_path(DLIB_FILE, "faceloom evaluate")) if DLIB_FILE in available else None
-    supplied = set(available) - {DLIB_FILE}
-    if not supplied:
+    user_file_names = set(available) - {DLIB_FILE}
+    if not user_file_names:
         return Networks(dlib=dlib)
     from faceloom.evaluation.curricular import CurricularFace
     from faceloom.evaluation.inception import Inception
     from faceloom.evaluation.openpose import OpenPose
 
-    place = torch_device(device, "device")
-    path = {name: _find_weights(name) for name in supplied}
+    target_device = torch_device(device, "device")
+    weight_paths = {name: _find_weights(name) for name in user_file_names}
     return Networks(
-        scrfd=Scrfd(path["scrfd"]) if "scrfd" in path else None,
-        arcface=Recogniser("arcface", path["arcface"], "faceloom evaluate") if "arcface" in path else None,
-        curricularface=CurricularFace(path["curricularface"], place) if "curricularface" in path else None,
-        inception=Inception(path["inception"], place) if "inception" in path else None,
-        openpose=OpenPose(path["openpose-body"], place) if "openpose-body" in path else None,
+        scrfd=Scrfd(weight_paths["scrfd"]) if "scrfd" in weight_paths else None,
+        arcface=Recogniser("arcface", weight_paths["arcface"], "faceloom evaluate")
+        if "arcface" in weight_paths
+        else None,
+        curricularface=CurricularFace(weight_paths["curricularface"], target_device)
+        if "curricularface" in weight_paths
+        else None,
+        inception=Inception(weight_paths["inception"], target_device) if "inception" in weight_paths else None,
+        openpose=OpenPose(weight_paths["openpose-body"], target_device) if "openpose-body" in weight_paths else None,
         dlib=dlib,
     )

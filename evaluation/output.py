@@ -1,4 +1,8 @@
-"""Writes an evaluation to files: two Parquet tables and a JSON summary."""
+"""Write an evaluation to files: a Parquet table of metrics, a Parquet table of curves, and a JSON summary.
+
+A *curve* holds one value for each frame of a generated video. A *pooled* metric is computed once over all videos, and
+*coverage* is the fraction of the frames on which a metric could be measured.
+"""
 
 import io
 import json
@@ -29,7 +33,7 @@ METRICS_FILE = "metrics.parquet"
 CURVES_FILE = "curves.parquet"
 SUMMARY_FILE = "summary.json"
 
-_METRICS = pa.schema(
+_METRICS_SCHEMA = pa.schema(
     [
         pa.field("video", pa.string()),
         pa.field("metric", pa.string()),
@@ -45,14 +49,18 @@ _METRICS = pa.schema(
 
 
 def check_folder(folder: AnyPath) -> None:
-    """Create ``folder``. Raises :class:`UserError` if that fails, or if it has a foreign file that would be overwritten."""
+    """Create the output folder, and check that the evaluation's files can be written without destroying anything.
+
+    Raises:
+        UserError: If the folder cannot be created, or if a file that would be overwritten is not from an evaluation.
+    """
     folder = location(folder)
     try:
         make_folder(folder.absolute())
     except OSError as error:
         raise UserError(f"cannot create {folder}: {error.strerror}; choose another --out") from None
     for name, is_ours in {
-        METRICS_FILE: has_columns(lambda names: names == _METRICS.names),
+        METRICS_FILE: has_columns(lambda names: names == _METRICS_SCHEMA.names),
         CURVES_FILE: has_columns(lambda names: names[:3] == ["video", "frame", "time_s"]),
         SUMMARY_FILE: begins_with(rb'\{\s*"faceloom": "'),
         PAGE_FILE: is_page(TITLE),
@@ -61,23 +69,31 @@ def check_folder(folder: AnyPath) -> None:
 
 
 def metrics_table(evaluation: Evaluation) -> pa.Table:
-    """One row per video and metric. A failed video has one row without a metric, a pooled metric one row without a video."""
+    """Return a table with one row per video and metric.
+
+    A failed video has one row without a metric, and a pooled metric has one row without a video.
+    """
     rows: list[dict[str, Any]] = []
     for report in evaluation.reports:
         if report.failure:
             rows.append({"video": report.name, "reason": report.failure})
-        measured = (metric for metric in evaluation.metrics if metric.name in report.measures)
-        rows += [_row(report.name, metric, report.measures[metric.name]) for metric in measured]
-    rows += [_row(None, metric, evaluation.pooled[metric.name]) for metric in evaluation.metrics if metric.pooled]
-    return pa.Table.from_pylist(rows, _METRICS)
+        measured_metrics = (metric for metric in evaluation.metrics if metric.name in report.measures)
+        rows += [_make_metric_row(report.name, metric, report.measures[metric.name]) for metric in measured_metrics]
+    rows += [
+        _make_metric_row(None, metric, evaluation.pooled[metric.name]) for metric in evaluation.metrics if metric.pooled
+    ]
+    return pa.Table.from_pylist(rows, _METRICS_SCHEMA)
 
 
 def curves_table(evaluation: Evaluation) -> pa.Table:
-    """One row per video and frame of the result: its time since the first frame, and every curve, null where it has a gap."""
-    names = sorted({name for report in evaluation.reports for name in report.curves})
+    """Return a table with one row per frame of each generated video that has curves.
+
+    A row holds the time since the first frame and the value of every curve, which is null where the curve has a gap.
+    """
+    curve_names = sorted({name for report in evaluation.reports for name in report.curves})
     schema = pa.schema(
         [pa.field("video", pa.string()), pa.field("frame", pa.int64()), pa.field("time_s", pa.float64())]
-        + [pa.field(name, pa.float64()) for name in names]
+        + [pa.field(name, pa.float64()) for name in curve_names]
     )
     tables = [
         pa.table(
@@ -97,37 +113,39 @@ def curves_table(evaluation: Evaluation) -> pa.Table:
 
 
 def summary(evaluation: Evaluation, config: EvaluateConfig) -> dict[str, Any]:
-    """Each metric over all videos, the failed videos, the notes, the configuration and the models.
+    """Return the contents of ``summary.json``: each metric over all videos, the failures, notes, settings and model
+    hashes.
 
-    Means and medians are over the videos that have a value; ``videos`` is their number. Coverage is over the frames of all
-    videos that did not fail.
+    A metric's mean and median are over the videos that have a value that counts, and its ``videos`` is their number.
+    Its coverage is over the frames of all videos that did not fail.
     """
-    failed = [{"video": report.name, "reason": report.failure} for report in evaluation.reports if report.failure]
+    failures = [{"video": report.name, "reason": report.failure} for report in evaluation.reports if report.failure]
     return {
         "faceloom": faceloom.__version__,
         "model_note": evaluation.model_note,
         "videos": len(evaluation.reports),
-        "failed": failed,
+        "failed": failures,
         "notes": [{"video": report.name, "note": note} for report in evaluation.reports for note in report.notes],
-        "metrics": {metric.name: _over_videos(metric, evaluation) for metric in evaluation.metrics},
+        "metrics": {metric.name: _summarise_metric(metric, evaluation) for metric in evaluation.metrics},
         "config": config.model_dump(mode="json"),
-        "models": _models(evaluation),
+        "models": _list_model_hashes(evaluation),
     }
 
 
 def write_tables(evaluation: Evaluation, config: EvaluateConfig, folder: AnyPath) -> dict[str, Any]:
-    """Write both tables and the summary to ``folder``, which must exist. Returns the summary."""
+    """Write both tables and the summary to ``folder``, which must exist, and return the summary."""
     folder = location(folder)
-    told = summary(evaluation, config)
+    summary_data = summary(evaluation, config)
     for name, table in ((METRICS_FILE, metrics_table(evaluation)), (CURVES_FILE, curves_table(evaluation))):
         buffer = io.BytesIO()
         pq.write_table(table, buffer)
         write_atomic(folder / name, buffer.getvalue())
-    write_atomic(folder / SUMMARY_FILE, json.dumps(told, indent=2, allow_nan=False).encode())
-    return told
+    write_atomic(folder / SUMMARY_FILE, json.dumps(summary_data, indent=2, allow_nan=False).encode())
+    return summary_data
 
 
-def _row(video: str | None, metric: Metric, measure: Measure) -> dict[str, Any]:
+def _make_metric_row(video: str | None, metric: Metric, measure: Measure) -> dict[str, Any]:
+    """Return one row of the metrics table. ``video`` is None for a pooled metric."""
     return {
         "video": video,
         "metric": metric.name,
@@ -141,13 +159,14 @@ def _row(video: str | None, metric: Metric, measure: Measure) -> dict[str, Any]:
     }
 
 
-def _over_videos(metric: Metric, evaluation: Evaluation) -> dict[str, Any]:
+def _summarise_metric(metric: Metric, evaluation: Evaluation) -> dict[str, Any]:
+    """Return a metric's entry in the summary: its description, and its mean, median and coverage over the videos."""
     measures = [report.measures[metric.name] for report in evaluation.reports if metric.name in report.measures]
     if metric.pooled:
         measures = [evaluation.pooled[metric.name]]
     values = [measure.value for measure in measures if measure.value is not None]
-    counted = [value for value in values if counts_in_the_mean(metric.name, value)]
-    total = sum(measure.total for measure in measures)
+    counted_values = [value for value in values if counts_in_the_mean(metric.name, value)]
+    num_frames = sum(measure.total for measure in measures)
     reasons = {measure.reason for measure in measures if measure.value is None}
     return {
         "mode": metric.mode,
@@ -156,18 +175,18 @@ def _over_videos(metric: Metric, evaluation: Evaluation) -> dict[str, Any]:
         "ideal": metric.ideal,
         "published": metric.published,
         "meaning": metric.meaning,
-        "mean": float(np.mean(counted)) if counted else None,
-        "median": float(np.median(counted)) if counted else None,
-        "videos": len(counted),
-        "coverage": sum(measure.frames for measure in measures) / total if total else None,
+        "mean": float(np.mean(counted_values)) if counted_values else None,
+        "median": float(np.median(counted_values)) if counted_values else None,
+        "videos": len(counted_values),
+        "coverage": sum(measure.frames for measure in measures) / num_frames if num_frames else None,
         "reason": "" if values else "; ".join(sorted(reasons)),
     }
 
 
-def _models(evaluation: Evaluation) -> Mapping[str, str]:
-    """The sha256 of every model that was used."""
-    used = {name: file_sha256(_find_weights(name)) for name in sorted(present(evaluation.metrics))}
+def _list_model_hashes(evaluation: Evaluation) -> Mapping[str, str]:
+    """Return the SHA-256 of the weights of every model that was used, keyed by name."""
+    hashes = {name: file_sha256(_find_weights(name)) for name in sorted(present(evaluation.metrics))}
     distances = (report.measures.get("identity_distance") for report in evaluation.reports)
-    if any(each is not None and each.value is not None for each in distances):
-        used[DLIB_FILE] = sha256_of(DLIB_FILE)
-    return {"face_landmarker": sha256_of("face_landmarker"), **used}
+    if any(distance is not None and distance.value is not None for distance in distances):
+        hashes[DLIB_FILE] = sha256_of(DLIB_FILE)
+    return {"face_landmarker": sha256_of("face_landmarker"), **hashes}

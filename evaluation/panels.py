@@ -1,4 +1,7 @@
-"""Draws reference, driving video, result and ground truth side by side as one video, so that they always play in sync."""
+"""Render the portrait, the driving video, the generated video and the ground truth side by side, for the evaluation page.
+
+They become the *panels* of a single video, so that they always play in sync.
+"""
 
 import itertools
 import os
@@ -12,15 +15,18 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.evaluation.footage import Footage, Frame, of_file, reference_image
 from faceloom.evaluation.pairs import Pair
 
-_HEIGHT = 240
+_PANEL_HEIGHT_PX = 240
 _CRF = 26
 
 
 @dataclass(frozen=True)
 class Panels:
-    """``video`` is MP4. ``columns`` has the name of each panel and its width in px, from left to right.
+    """A side-by-side video.
 
-    If ``video`` is empty, ``note`` says why.
+    Attributes:
+        video: The bytes of an MP4 file. They are empty if rendering failed.
+        columns: The name and the width in px of each panel, from left to right.
+        note: Why rendering failed, if it did.
     """
 
     video: bytes = b""
@@ -29,59 +35,70 @@ class Panels:
 
 
 def start() -> None:
-    """Prepare this process for drawing panels."""
+    """Prepare a worker process for rendering panels, by silencing its stderr and limiting OpenCV to one thread."""
     # FFmpeg writes to stderr directly, which would garble the progress display.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     cv2.setNumThreads(1)
 
 
 def panels(work: tuple[Pair, float]) -> Panels:
-    """The panels of a pair, for the given number of seconds. If a file cannot be read, only a note."""
+    """Render the side-by-side video of one pair. If that fails, return empty panels with the error as their note.
+
+    Args:
+        work: The pair, and the maximum length of the video in seconds.
+    """
     pair, seconds = work
     try:
-        return _panels(pair, seconds)
-    except Exception as error:  # the page is written without this video
+        return _render_panels(pair, seconds)
+    except Exception as error:  # The page is then written without this video.
         return Panels(note=f"{type(error).__name__}: {error}")
 
 
-def _panels(pair: Pair, seconds: float) -> Panels:
+def _render_panels(pair: Pair, max_seconds: float) -> Panels:
+    """Encode the start of a pair's videos side by side, at the frame rate of the generated video."""
     result = of_file(pair.result)
-    count = min(len(result), max(1, round(seconds * result.fps)))
-    shown: dict[str, Iterable[Frame]] = {}
+    num_frames = min(len(result), max(1, round(max_seconds * result.fps)))
+    frame_sources: dict[str, Iterable[Frame]] = {}
     widths: dict[str, int] = {}
     if pair.reference is not None:
         image = reference_image(pair.reference)
-        shown["reference"] = itertools.repeat(image)
-        widths["reference"] = _width(image.shape[1], image.shape[0])
+        frame_sources["reference"] = itertools.repeat(image)
+        widths["reference"] = _compute_panel_width(image.shape[1], image.shape[0])
     videos: dict[str, Footage | None] = {
-        "driver": of_file(pair.driving, result.fps, count) if pair.driving else None,
+        "driver": of_file(pair.driving, result.fps, num_frames) if pair.driving else None,
         "result": result,
-        "truth": of_file(pair.truth, result.fps, count) if pair.truth else None,
+        "truth": of_file(pair.truth, result.fps, num_frames) if pair.truth else None,
     }
     for name, footage in videos.items():
         if footage is not None:
-            shown[name] = _held(footage)
-            widths[name] = _width(footage.width, footage.height)
-    rows = itertools.islice(zip(*shown.values(), strict=False), count)
-    pictures = (
-        np.concatenate([_scaled(frame, width) for frame, width in zip(row, widths.values(), strict=True)], axis=1)
-        for row in rows
+            frame_sources[name] = _iter_frames_then_black(footage)
+            widths[name] = _compute_panel_width(footage.width, footage.height)
+
+    frame_groups = itertools.islice(zip(*frame_sources.values(), strict=False), num_frames)
+    joined_frames = (
+        np.concatenate(
+            [_resize_to_panel(frame, width) for frame, width in zip(frame_group, widths.values(), strict=True)], axis=1
+        )
+        for frame_group in frame_groups
     )
     return Panels(
-        encode_sample(pictures, result.fps, None, SampleVideoConfig(crf=_CRF, preset="veryfast")), tuple(widths.items())
+        encode_sample(joined_frames, result.fps, None, SampleVideoConfig(crf=_CRF, preset="veryfast")),
+        tuple(widths.items()),
     )
 
 
-def _held(footage: Footage) -> Iterator[Frame]:
-    """The frames of ``footage``, then black ones without end."""
+def _iter_frames_then_black(footage: Footage) -> Iterator[Frame]:
+    """Yield the frames of ``footage``, and then black frames without end."""
     yield from footage
     yield from itertools.repeat(np.zeros((footage.height, footage.width, 3), np.uint8))
 
 
-def _width(width: int, height: int) -> int:
-    return max(2, round(width * _HEIGHT / height / 2) * 2)
+def _compute_panel_width(width: int, height: int) -> int:
+    """Return the even width in px that an image of this size has at the height of a panel."""
+    return max(2, round(width * _PANEL_HEIGHT_PX / height / 2) * 2)
 
 
-def _scaled(frame: Frame, width: int) -> Frame:
-    method = cv2.INTER_AREA if frame.shape[0] > _HEIGHT else cv2.INTER_LINEAR
-    return np.asarray(cv2.resize(frame, (width, _HEIGHT), interpolation=method), np.uint8)
+def _resize_to_panel(frame: Frame, width: int) -> Frame:
+    """Resize a frame to ``width`` and the height of a panel."""
+    interpolation = cv2.INTER_AREA if frame.shape[0] > _PANEL_HEIGHT_PX else cv2.INTER_LINEAR
+    return np.asarray(cv2.resize(frame, (width, _PANEL_HEIGHT_PX), interpolation=interpolation), np.uint8)

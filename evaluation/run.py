@@ -1,4 +1,8 @@
-"""Runs an evaluation: measures each pair in a separate process, then computes the metrics over all videos."""
+"""Run an evaluation: measure the videos in worker processes, and then compute the metrics over all videos.
+
+A *pair* is a generated video with the files that it is compared with. A *pooled* metric is computed once over all
+videos, and a *mode* is a group of metrics (see :mod:`faceloom.evaluation.metrics`).
+"""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -22,14 +26,21 @@ from faceloom.runtime.subprocesses import apart
 
 @dataclass(frozen=True, eq=False)
 class Evaluation:
-    """One report per pair, in the order of ``pairs``, with every metric that is not pooled; ``pooled`` has the others."""
+    """The results of an evaluation.
+
+    Attributes:
+        metrics: The metrics of the evaluated modes.
+        reports: One report per pair, in the same order. Unless it failed, it has a measure for every metric that is not
+            pooled.
+        pooled: The metrics that are computed over all videos together, keyed by name.
+    """
 
     metrics: tuple[Metric, ...]
     pairs: tuple[Pair, ...]
     reports: tuple[VideoReport, ...]
     pooled: Mapping[str, Measure]
     model_note: str | None = None
-    """What readers should know about the model that made the results, if that is known."""
+    """What readers should know about the model that generated the videos, if anything is known."""
 
 
 def evaluate(
@@ -38,61 +49,84 @@ def evaluate(
     config: EvaluateConfig,
     say: Callable[[str], None] = lambda _line: None,
 ) -> Evaluation:
-    """Measure all ``pairs``. ``say`` receives one line per video.
+    """Measure all pairs, and compute the metrics over all videos.
 
-    If a video cannot be read, crashes its process or takes too long, its report has a failure and no measures. Raises
-    :class:`UserError` if MediaPipe's models are not available, a network that the user supplied cannot be loaded, or a GPU
-    fails.
+    If a video cannot be read, crashes its process or takes too long, its report has a failure and no measures.
+
+    Args:
+        modes: The groups of metrics to compute. ``truth`` is added if any pair has a ground truth.
+        say: Receives one line of progress per video.
+
+    Raises:
+        UserError: If MediaPipe's models are not available, a user-supplied model cannot be loaded, or a GPU fails.
     """
-    wanted = {*modes, *(["truth"] if any(pair.truth is not None for pair in pairs) else [])}
-    metrics = tuple(metric for metric in METRICS.values() if metric.mode in wanted)
-    available = present(metrics)
+    active_modes = {*modes, *(["truth"] if any(pair.truth is not None for pair in pairs) else [])}
+    metrics = tuple(metric for metric in METRICS.values() if metric.mode in active_modes)
+    available_models = present(metrics)
     task_file = landmarker_file("faceloom evaluate")
     if "v2" in modes:
-        available |= _fetch_dlib()
-    load_networks(available, config.device)  # once here, so that a bad file raises an error and not a crash
-    workers = config.workers or cores()
-    prepare = partial(start, task_file, frozenset(available), frozenset(modes), config)
+        available_models |= _fetch_dlib()
+    # Load the models once in this process, so that a bad file raises an error instead of crashing the workers.
+    load_networks(available_models, config.device)
+
+    num_workers = config.workers or cores()
+    start_worker = partial(start, task_file, frozenset(available_models), frozenset(modes), config)
     reports = []
-    for pair, report in zip(pairs, apart(measure, pairs, workers, config.deadline_s, prepare), strict=True):
+    for pair, report in zip(pairs, apart(measure, pairs, num_workers, config.deadline_s, start_worker), strict=True):
         if isinstance(report, GpuError):
             raise report
         if report is None:
             report = VideoReport(pair.name, f"its process crashed, or took more than {config.deadline_s:g} s")
-        reports.append(_complete(report, metrics, available))
-        told = report.failure or f"{report.frames} frames"
-        say(f"{len(reports)} of {len(pairs)}: {pair.name}: {told}")
-    pooled = {metric.name: _pooled(metric, reports, available, config) for metric in metrics if metric.pooled}
+        reports.append(_add_missing_measures(report, metrics, available_models))
+        status_text = report.failure or f"{report.frames} frames"
+        say(f"{len(reports)} of {len(pairs)}: {pair.name}: {status_text}")
+
+    pooled = {
+        metric.name: _compute_face_fid(metric, reports, available_models, config) for metric in metrics if metric.pooled
+    }
     return Evaluation(metrics, tuple(pairs), tuple(reports), pooled)
 
 
-def _complete(report: VideoReport, metrics: Sequence[Metric], available: Collection[str]) -> VideoReport:
-    """The report, with a reason for every metric that was not measured."""
+def _add_missing_measures(
+    report: VideoReport, metrics: Sequence[Metric], available_models: Collection[str]
+) -> VideoReport:
+    """Add an empty measure with a reason for each per-video metric that the report lacks, and return the report.
+
+    The report is modified in place. A failed report is left as it is.
+    """
     if report.failure:
         return report
     for metric in metrics:
         if metric.pooled or metric.name in report.measures:
             continue
-        reason = why_absent(metric, available)
+        reason = why_absent(metric, available_models)
         if not reason:
             reason = "there is no ground truth" if metric.mode == "truth" else "there is no driving video"
         report.measures[metric.name] = absent(reason)
     return report
 
 
-def _pooled(
-    metric: Metric, reports: Sequence[VideoReport], available: Collection[str], config: EvaluateConfig
+def _compute_face_fid(
+    metric: Metric, reports: Sequence[VideoReport], available_models: Collection[str], config: EvaluateConfig
 ) -> Measure:
-    """The face-FID, the only metric over all videos."""
-    if reason := why_absent(metric, available):
+    """Compute the FID between all generated faces and all real ones. It is the only pooled metric."""
+    if reason := why_absent(metric, available_models):
         return absent(reason)
-    made, real = (_together([getattr(report, side) for report in reports]) for side in ("made", "real"))
-    total = sum(report.frames for report in reports)
-    if min(len(made), len(real)) < (least := max(config.least_fid_frames, LEAST_FRAMES)):
-        reason = f"{len(made)} faces in results and {len(real)} real ones; {least} of each are needed"
-        return Measure(None, len(made), total, reason=reason)
-    return Measure(frechet_distance(made, real), len(made), total)
+    generated_features, real_features = (
+        _concatenate_features([getattr(report, attribute) for report in reports]) for attribute in ("made", "real")
+    )
+    num_frames = sum(report.frames for report in reports)
+    if min(len(generated_features), len(real_features)) < (min_faces := max(config.least_fid_frames, LEAST_FRAMES)):
+        reason = (
+            f"{len(generated_features)} faces in results and {len(real_features)} real ones; {min_faces} of each "
+            "are needed"
+        )
+        return Measure(None, len(generated_features), num_frames, reason=reason)
+    return Measure(frechet_distance(generated_features, real_features), len(generated_features), num_frames)
 
 
-def _together(features: Sequence[NDArray[np.float32] | None]) -> NDArray[np.float32]:
-    return np.concatenate([np.empty((0, 2048), np.float32), *(each for each in features if each is not None)])
+def _concatenate_features(features_per_video: Sequence[NDArray[np.float32] | None]) -> NDArray[np.float32]:
+    """Concatenate the videos' Inception features to ``[N, 2048]``, skipping videos that have none."""
+    return np.concatenate(
+        [np.empty((0, 2048), np.float32), *(features for features in features_per_video if features is not None)]
+    )

@@ -1,7 +1,7 @@
-"""InsightFace's detector SCRFD, with which SkyReels-A1's scripts find the largest face and its five key points.
+"""InsightFace's face detector SCRFD, with which SkyReels-A1's scripts find the largest face and its five key points.
 
-Guo et al., *Sample and Computation Redistribution for Efficient Face Detection* (2021). The steps before and after the
-network follow ``model_zoo/scrfd.py`` of the package ``insightface`` (MIT), which is not required.
+Guo et al., *Sample and Computation Redistribution for Efficient Face Detection* (2021). The pre- and post-processing
+follow ``model_zoo/scrfd.py`` of the package ``insightface`` (MIT licence), which need not be installed.
 """
 
 from collections.abc import Sequence
@@ -14,83 +14,118 @@ from faceloom.evaluation.footage import Frame
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.onnx import read_network
 
-_SIDE_PX = 320  # `det_size` of the scripts
+_SIDE_PX = 320
+"""The side of the model's square input, which is ``det_size`` in SkyReels-A1's scripts."""
 _STRIDES = (8, 16, 32)
-_ANCHORS = 2
-_LEAST_SCORE = 0.5
-_MOST_OVERLAP = 0.4
-_SCORE, _BOX, _POINTS = 1, 4, 10  # values per anchor
+_ANCHORS_PER_CELL = 2
+_MIN_SCORE = 0.5
+_MAX_IOU = 0.4
+"""The IoU with a better box above which non-maximum suppression discards a box."""
+_SCORE_WIDTH = 1
+"""The number of values per anchor in an output of scores."""
+_BOX_WIDTH = 4
+"""The number of values per anchor in an output of boxes."""
+_POINTS_WIDTH = 10
+"""The number of values per anchor in an output of key points."""
 
 Floats = NDArray[np.float32]
 
 
 class Scrfd:
-    """The network in the ONNX ``file``, on the CPU. Raises :class:`UserError` if OpenCV cannot read it."""
+    """The detector in the ONNX ``file``, run on the CPU. Creating it raises :class:`UserError` if OpenCV cannot read
+    the file.
+    """
 
     def __init__(self, file: AnyPath) -> None:
         self._net = read_network(location(file), "faceloom evaluate")
 
     def largest(self, frame: Frame) -> Floats | None:
-        """Five key points ``[5, 2]`` in px of the largest face of ``frame`` (uint8 RGB ``[H, W, 3]``), or None."""
+        """Return the five key points ``[5, 2]`` in px of the largest face in a frame (uint8 RGB), or None if there is
+        no face.
+        """
         height, width = frame.shape[:2]
         ratio = height / width
-        fitted = (int(_SIDE_PX / ratio), _SIDE_PX) if ratio > 1 else (_SIDE_PX, int(_SIDE_PX * ratio))
-        scale = fitted[1] / height
+        resized_wh = (int(_SIDE_PX / ratio), _SIDE_PX) if ratio > 1 else (_SIDE_PX, int(_SIDE_PX * ratio))
+        scale = resized_wh[1] / height
         canvas = np.zeros((_SIDE_PX, _SIDE_PX, 3), np.uint8)
-        canvas[: fitted[1], : fitted[0]] = cv2.resize(frame, fitted)
+        canvas[: resized_wh[1], : resized_wh[0]] = cv2.resize(frame, resized_wh)
         self._net.setInput(cv2.dnn.blobFromImage(canvas, 1 / 128, mean=(127.5, 127.5, 127.5)))
         outputs = self._net.forward(self._net.getUnconnectedOutLayersNames())
         boxes, points = decode(outputs, _SIDE_PX)
         if not len(boxes):
             return None
-        sides = boxes[:, 2:4] - boxes[:, :2]
-        return np.asarray(points[np.argmax(sides.prod(axis=1))] / scale, np.float32)
+        box_sizes = boxes[:, 2:4] - boxes[:, :2]
+        return np.asarray(points[np.argmax(box_sizes.prod(axis=1))] / scale, np.float32)
 
 
 def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
-    """Boxes x0, y0, x1, y1 ``[N, 4]`` and key points ``[N, 5, 2]`` in px of the network's square input, best score first.
+    """Convert the model's raw outputs to detections, with the best score first, after non-maximum suppression.
 
-    For each stride, ``outputs`` has scores ``[A, 1]`` and, in strides, how far the box's sides ``[A, 4]`` and the key points
-    ``[A, 10]`` are from the anchor. The order of the outputs does not matter.
+    Args:
+        outputs: Three arrays per stride, in any order: the scores ``[A, 1]``, and the distances from each of the A
+            anchors to the box's sides ``[A, 4]`` and to the key points ``[A, 10]``. Distances are in strides.
+        side_px: The side of the model's square input.
+
+    Returns:
+        The boxes ``[N, 4]`` as x0, y0, x1, y1, and the key points ``[N, 5, 2]``, both in px of the model's input.
     """
-    found: dict[tuple[int, int], Floats] = {}
+    # Identify each output by its number of values per anchor and its number of anchors.
+    outputs_by_shape: dict[tuple[int, int], Floats] = {}
     for output in outputs:
-        for kind in (_SCORE, _BOX, _POINTS):
-            if output.shape[-1] == kind:
-                rows = output.reshape(-1, kind)
-                found[kind, len(rows)] = rows
+        for num_values in (_SCORE_WIDTH, _BOX_WIDTH, _POINTS_WIDTH):
+            if output.shape[-1] == num_values:
+                rows = output.reshape(-1, num_values)
+                outputs_by_shape[num_values, len(rows)] = rows
+
     scores = []
     boxes = []
     points = []
     for stride in _STRIDES:
-        cells = side_px // stride
-        anchors = _ANCHORS * cells**2
-        at = np.stack([*np.mgrid[:cells, :cells][::-1]], axis=-1).reshape(-1, 2).astype(np.float32) * stride
-        at = np.repeat(at, _ANCHORS, axis=0)
-        good = found[_SCORE, anchors][:, 0] >= _LEAST_SCORE
-        at = at[good]
-        away = found[_BOX, anchors][good] * stride
-        scores.append(found[_SCORE, anchors][good, 0])
-        boxes.append(np.concatenate([at - away[:, :2], at + away[:, 2:]], axis=1))
-        points.append(at[:, None] + found[_POINTS, anchors][good].reshape(-1, 5, 2) * stride)
+        cells_per_side = side_px // stride
+        num_anchors = _ANCHORS_PER_CELL * cells_per_side**2
+        anchor_centres = (
+            np.stack([*np.mgrid[:cells_per_side, :cells_per_side][::-1]], axis=-1).reshape(-1, 2).astype(np.float32)
+            * stride
+        )
+        anchor_centres = np.repeat(anchor_centres, _ANCHORS_PER_CELL, axis=0)
+        is_confident = outputs_by_shape[_SCORE_WIDTH, num_anchors][:, 0] >= _MIN_SCORE
+        anchor_centres = anchor_centres[is_confident]
+        side_distances = outputs_by_shape[_BOX_WIDTH, num_anchors][is_confident] * stride
+        scores.append(outputs_by_shape[_SCORE_WIDTH, num_anchors][is_confident, 0])
+        boxes.append(
+            np.concatenate([anchor_centres - side_distances[:, :2], anchor_centres + side_distances[:, 2:]], axis=1)
+        )
+        points.append(
+            anchor_centres[:, None]
+            + outputs_by_shape[_POINTS_WIDTH, num_anchors][is_confident].reshape(-1, 5, 2) * stride
+        )
+
     order = np.argsort(-np.concatenate(scores), kind="stable")
-    box = np.concatenate(boxes)[order]
-    point = np.concatenate(points)[order]
-    kept = _apart(box)
-    return box[kept], point[kept]
+    sorted_boxes = np.concatenate(boxes)[order]
+    sorted_points = np.concatenate(points)[order]
+    kept_indices = _suppress_overlaps(sorted_boxes)
+    return sorted_boxes[kept_indices], sorted_points[kept_indices]
 
 
-def _apart(boxes: Floats) -> list[int]:
-    """The indices of those boxes, given best first, that do not overlap a better one too much."""
-    kept: list[int] = []
+def _suppress_overlaps(boxes: Floats) -> list[int]:
+    """Run non-maximum suppression on boxes that are sorted best first, and return the indices of those that remain."""
+    kept_indices: list[int] = []
     areas = (boxes[:, 2] - boxes[:, 0] + 1) * (boxes[:, 3] - boxes[:, 1] + 1)
-    left = np.arange(len(boxes))
-    while len(left):
-        best = left[0]
-        rest = left[1:]
-        kept.append(int(best))
-        w = np.minimum(boxes[best, 2], boxes[rest, 2]) - np.maximum(boxes[best, 0], boxes[rest, 0]) + 1
-        h = np.minimum(boxes[best, 3], boxes[rest, 3]) - np.maximum(boxes[best, 1], boxes[rest, 1]) + 1
-        shared = np.maximum(0, w) * np.maximum(0, h)
-        left = rest[shared / (areas[best] + areas[rest] - shared) <= _MOST_OVERLAP]
-    return kept
+    remaining = np.arange(len(boxes))
+    while len(remaining):
+        best = remaining[0]
+        other_indices = remaining[1:]
+        kept_indices.append(int(best))
+        w = (
+            np.minimum(boxes[best, 2], boxes[other_indices, 2])
+            - np.maximum(boxes[best, 0], boxes[other_indices, 0])
+            + 1
+        )
+        h = (
+            np.minimum(boxes[best, 3], boxes[other_indices, 3])
+            - np.maximum(boxes[best, 1], boxes[other_indices, 1])
+            + 1
+        )
+        intersections = np.maximum(0, w) * np.maximum(0, h)
+        remaining = other_indices[intersections / (areas[best] + areas[other_indices] - intersections) <= _MAX_IOU]
+    return kept_indices

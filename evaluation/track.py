@@ -1,4 +1,8 @@
-"""Tracks the main face of a video with MediaPipe."""
+"""Track the main face of a video with MediaPipe, and extract the per-frame values that the metrics compare.
+
+A landmark *record* is the raw result of tracking. A ``casting`` is the :class:`DrivingFaceSelector` that has chosen
+which of a video's people to track, in the way that ``faceloom animate`` does.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -22,12 +26,16 @@ from faceloom.storage.location import AnyPath, location
 
 @dataclass(frozen=True, eq=False)
 class FaceTrack:
-    """One face over T frames. In frames without it, all values are NaN."""
+    """One face in each of T frames. In frames without the face, all values are NaN."""
 
-    points_px: NDArray[np.float32]  # [T, 478, 2]
-    blendshapes: NDArray[np.float32]  # [T, 51], 0..1, MediaPipe's without `_neutral`
-    pose: NDArray[np.float32]  # [T, 4, 4], as in faceloom.landmarks.angles
-    lip_gap_cm: NDArray[np.float64]  # [T]
+    points_px: NDArray[np.float32]
+    """The landmarks in px, ``[T, 478, 2]``."""
+    blendshapes: NDArray[np.float32]
+    """MediaPipe's blendshapes without ``_neutral``, from 0 to 1, ``[T, 51]``."""
+    pose: NDArray[np.float32]
+    """The head's pose as in :mod:`faceloom.landmarks.angles`, ``[T, 4, 4]``."""
+    lip_gap_cm: NDArray[np.float64]
+    """The gap between the lips, ``[T]``."""
 
     def __len__(self) -> int:
         return len(self.pose)
@@ -38,58 +46,83 @@ class FaceTrack:
         return np.asarray(np.isfinite(self.lip_gap_cm))
 
     def box(self, frame: int) -> Box:
-        """The face's bounding box in px."""
+        """Return the face's bounding box in px, in the frame with this index."""
         return landmark_box(self.points_px[frame], 1, 1)
 
     def read(self, offset: int, frames: int) -> "FaceTrack":
-        """``frames`` frames, starting at ``offset``, which may be negative. Frames outside the track are NaN."""
-        index = np.arange(offset, offset + frames)
-        inside = (index >= 0) & (index < len(self))
+        """Return a slice of the track, in which frames outside the track are NaN.
 
-        def taken(values: NDArray[Any]) -> NDArray[Any]:
+        Args:
+            offset: The index of the first frame, which may be negative.
+            frames: The number of frames.
+        """
+        frame_indices = np.arange(offset, offset + frames)
+        is_inside = (frame_indices >= 0) & (frame_indices < len(self))
+
+        def take_frames(values: NDArray[Any]) -> NDArray[Any]:
             out = np.full((frames, *values.shape[1:]), np.nan, values.dtype)
-            out[inside] = values[index[inside]]
+            out[is_inside] = values[frame_indices[is_inside]]
             return out
 
-        return FaceTrack(taken(self.points_px), taken(self.blendshapes), taken(self.pose), taken(self.lip_gap_cm))
+        return FaceTrack(
+            take_frames(self.points_px),
+            take_frames(self.blendshapes),
+            take_frames(self.pose),
+            take_frames(self.lip_gap_cm),
+        )
 
 
 class FaceTracker:
-    """MediaPipe's landmarker for one process, loaded from its bundle ``face_landmarker``. Use it in a ``with`` statement."""
+    """A face tracker that holds MediaPipe's landmarker for one process. Use it in a ``with`` statement.
+
+    Args:
+        task_file: The path of MediaPipe's model bundle ``face_landmarker``.
+    """
 
     def __init__(self, task_file: AnyPath) -> None:
         self._reader = FaceReader("mediapipe", "faceloom evaluate", _task_file=location(task_file))
 
     def track(self, footage: Footage) -> FaceTrack:
-        """Track the largest face of the first frame that shows one through all frames. Gaps are not filled."""
-        return self._measure(len(footage), lambda: self._reader.moving(lambda: footage, _max_gap=0))
+        """Track a face through all frames, starting with the largest face in the first frame that has one. Gaps are not
+        filled.
+        """
+        return self._read_track(len(footage), lambda: self._reader.moving(lambda: footage, _max_gap=0))
 
     def _find_portrait(self, picture: Frame) -> tuple[FaceTrack, int]:
-        """The face that ``animate`` moves, and the number of all faces."""
+        """Return the face that ``faceloom animate`` would animate in an image, as a one-frame track, and the number of
+        faces.
+
+        If there is no face, the track is NaN and the number is 0.
+        """
         try:
             record, faces = find_portrait(picture, self._reader)
         except UserError:
-            return _nobody(1), 0
+            return _make_empty_track(1), 0
         return track_of(record, self._reader._canonical), max(1, len(faces))
 
     def _make_casting(self, footage: Footage, place: Box | None = None) -> DrivingFaceSelector:
+        """Scan a video and choose the person to track, preferring the one in the box ``place`` if it is passed."""
         return DrivingFaceSelector(lambda: footage, footage.fps, self._reader, place)
 
     def _track_person(self, footage: Footage, casting: DrivingFaceSelector) -> FaceTrack:
-        """Track the chosen person and the head's pose as ``animate`` does, but fill no gaps."""
+        """Track the person whom ``casting`` has chosen, and their head pose, as ``faceloom animate`` does, but fill no
+        gaps.
+        """
 
-        def read() -> LandmarkRecord:
+        def read_centred_record() -> LandmarkRecord:
             record = casting.read(max_gap=0)
-            # Otherwise, the same head would be turned by up to 15° at another place in the frame.
+            # Compute the pose as if the face were in the frame's centre. Otherwise, the same head would seem turned by
+            # up to 15° at another place in the frame.
             return replace(record, pose=_measure_centred_faces(record, self._reader._canonical)[0].pose)
 
-        return self._measure(len(footage), read)
+        return self._read_track(len(footage), read_centred_record)
 
-    def _measure(self, frames: int, read: Callable[[], LandmarkRecord]) -> FaceTrack:
+    def _read_track(self, num_frames: int, read_record: Callable[[], LandmarkRecord]) -> FaceTrack:
+        """Call ``read_record`` and convert its record to a track, which is all NaN if no face is found."""
         try:
-            return track_of(read(), self._reader._canonical)
-        except UserError:  # no face in any frame
-            return _nobody(frames)
+            return track_of(read_record(), self._reader._canonical)
+        except UserError:  # No frame shows a face.
+            return _make_empty_track(num_frames)
 
     def close(self) -> None:
         """Free the landmarker."""
@@ -103,20 +136,25 @@ class FaceTracker:
 
 
 def track_of(record: LandmarkRecord, canonical: CanonicalFace) -> FaceTrack:
-    """The face of a landmark record."""
-    metric = metric_landmarks(record.points, record.width, record.height, canonical).points
+    """Convert a landmark record to a :class:`FaceTrack`.
+
+    Args:
+        canonical: MediaPipe's canonical face, which gives the lip gap its scale in cm.
+    """
+    metric_points = metric_landmarks(record.points, record.width, record.height, canonical).points
     return FaceTrack(
         record.points[..., :2] * np.array([record.width, record.height], np.float32),
         record.blendshapes[:, 1:],
         record.pose,
-        lip_gap_cm(metric),
+        lip_gap_cm(metric_points),
     )
 
 
-def _nobody(frames: int) -> FaceTrack:
+def _make_empty_track(num_frames: int) -> FaceTrack:
+    """Return a track in which no frame shows a face."""
     return FaceTrack(
-        np.full((frames, POINTS, 2), np.nan, np.float32),
-        np.full((frames, BLENDSHAPES - 1), np.nan, np.float32),
-        np.full((frames, 4, 4), np.nan, np.float32),
-        np.full(frames, np.nan),
+        np.full((num_frames, POINTS, 2), np.nan, np.float32),
+        np.full((num_frames, BLENDSHAPES - 1), np.nan, np.float32),
+        np.full((num_frames, 4, 4), np.nan, np.float32),
+        np.full(num_frames, np.nan),
     )

@@ -1,4 +1,9 @@
-"""Measures everything about one result, in a process that a bad file may crash."""
+"""Compute all per-video metrics of one generated video (the *result*), in a worker process that a bad file may crash.
+
+A *pair* is a result with its portrait (the *reference*), its driving video and its ground truth. A *mode* is a group of
+metrics: ``v2`` follows SkyReels-A1's paper, and ``legacy`` reproduces its scripts. A result has *panels* if it shows
+several videos side by side.
+"""
 
 import os
 from collections.abc import Callable, Collection, Iterator
@@ -33,18 +38,28 @@ from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.block_means import block_means, in_blocks
 from faceloom.storage.location import AnyPath, location
 
-_BATCH = 16
-_SAME_LENGTH_S = 0.1
-_Align = Callable[[Frame, Floats], Frame | None]
+_BATCH_SIZE = 16
+"""The number of aligned faces that are collected before their Inception features are computed."""
+_LENGTH_TOLERANCE_S = 0.1
+"""A difference in length up to which two videos count as equally long. Low frame rates allow more."""
+_AlignFace = Callable[[Frame, Floats], Frame | None]
+"""A function that cuts the aligned face out of a frame, given its landmarks in px. It returns None if that is impossible.
+"""
 
 
 @dataclass(frozen=True, eq=False)
 class VideoReport:
-    """All measurements of one result. If there is a ``failure``, everything else is empty.
+    """All measurements of one generated video.
 
-    ``curves`` have one value for each of the result's ``frames``, at ``fps`` frames per second. ``made`` and ``real`` are
-    Inception features ``[N, 2048]`` of the faces in the result, and in the ground truth or else the driving video.
-    ``notes`` say why the numbers may mislead.
+    Attributes:
+        failure: Why the video could not be measured. If it is set, all fields but the name are empty.
+        measures: The value of each metric, keyed by name.
+        curves: Named arrays with one value for each frame of the video.
+        frames: The number of frames.
+        made: The Inception features ``[N, 2048]`` of the generated faces, if they were computed.
+        real: The Inception features of the faces in the ground truth, or else in the driving video, if they were
+            computed.
+        notes: Reasons why the numbers may mislead.
     """
 
     name: str
@@ -59,7 +74,7 @@ class VideoReport:
 
 
 class Measurer:
-    """Measures videos one after the other in one process."""
+    """Measures videos one after another, with models that are loaded once per process."""
 
     def __init__(self, faces: FaceTracker, networks: Networks, modes: Collection[Mode], config: EvaluateConfig) -> None:
         self._faces = faces
@@ -68,146 +83,205 @@ class Measurer:
         self._config = config
 
     def measure(self, pair: Pair) -> VideoReport:
-        """Measure every metric of the chosen modes for which the files exist.
+        """Compute the metrics of the chosen modes, as far as the pair's files and the loaded models allow.
 
-        Raises :class:`VideoError` or :class:`UserError` for a file that cannot be read, and for a result with panels.
+        Raises:
+            VideoError: If a video cannot be read.
+            UserError: If the result is missing or the portrait cannot be read. Also if the result seems to have panels,
+                unless only the legacy metrics are computed.
         """
         if not pair.result.exists():
             raise UserError(f"there is no result {pair.result}")
         reference = None if pair.reference is None else reference_image(pair.reference)
         result = of_file(pair.result)
-        subject = PortraitFace(reference, self._faces)
-        casting = subject.make_casting(result)
+        portrait_face = PortraitFace(reference, self._faces)
+        result_casting = portrait_face.make_casting(result)
         notes = []
-        if panels := subject.describe_panels(result, casting):
+        if panels_message := portrait_face.describe_panels(result, result_casting):
             if "v2" in self._modes or pair.truth is not None:
-                raise UserError(panels)
-            notes.append(panels)  # the release's scripts measure it anyway
+                raise UserError(panels_message)
+            notes.append(panels_message)  # SkyReels-A1's scripts would measure it anyway.
+
         measures: dict[str, Measure] = {}
         curves: Curves = {}
-        made = real = None
+        generated_features = real_features = None
         if "legacy" in self._modes:
             measures |= legacy_measures(pair.result, reference, pair.driving, self._networks)
         if "v2" in self._modes or pair.truth is not None:
-            face = self._faces._track_person(result, casting)
+            result_face = self._faces._track_person(result, result_casting)
             notes += (
-                subject.describe_ambiguity(result, casting) if face.found.any() else [f"{pair.result} shows no face"]
+                portrait_face.describe_ambiguity(result, result_casting)
+                if result_face.found.any()
+                else [f"{pair.result} shows no face"]
             )
-            driver = truth = None
+            driving_video = truth_video = None
             if "v2" in self._modes:
-                measures |= self._measure_similarities(result, face, reference)
+                measures |= self._measure_similarities(result, result_face, reference)
+
             if "v2" in self._modes and pair.driving is not None:
-                driver = of_file(pair.driving, result.fps, len(result) + self._config.max_offset)
-                drivers = self._faces._make_casting(driver)
-                driving = self._faces._track_person(driver, drivers)
-                notes += drivers.describe_people(pair.driving, "the result is compared with")
+                driving_video = of_file(pair.driving, result.fps, len(result) + self._config.max_offset)
+                driving_casting = self._faces._make_casting(driving_video)
+                driving_face = self._faces._track_person(driving_video, driving_casting)
+                notes += driving_casting.describe_people(pair.driving, "the result is compared with")
                 notes += _compare_lengths(pair.result, pair.driving)
-                if not driving.found.any():
+                if not driving_face.found.any():
                     notes.append(f"{pair.driving} shows no face")
-                for compared in (
-                    against_driver(face, driving, self._config.max_offset),
-                    steadiness(result, face, driver, driving),
+                for comparison in (
+                    against_driver(result_face, driving_face, self._config.max_offset),
+                    steadiness(result, result_face, driving_video, driving_face),
                 ):
-                    measures |= compared.measures
-                    curves |= compared.curves
-                real = self._extract_features(driver, driving)
+                    measures |= comparison.measures
+                    curves |= comparison.curves
+                real_features = self._extract_features(driving_video, driving_face)
+
             if pair.truth is not None:
-                truth = of_file(pair.truth, result.fps, len(result))
-                true = self._faces._track_person(truth, subject.make_casting(truth))
+                truth_video = of_file(pair.truth, result.fps, len(result))
+                truth_face = self._faces._track_person(truth_video, portrait_face.make_casting(truth_video))
                 notes += _compare_lengths(pair.result, pair.truth)
-                compared = against_truth(result, face, truth, true)
-                measures |= compared.measures
-                curves |= compared.curves
-                real = self._extract_features(truth, true)
-            made = self._extract_features(result, face)
+                comparison = against_truth(result, result_face, truth_video, truth_face)
+                measures |= comparison.measures
+                curves |= comparison.curves
+                real_features = self._extract_features(truth_video, truth_face)
+
+            generated_features = self._extract_features(result, result_face)
         return VideoReport(
-            pair.name, "", measures, curves, result.fps, len(result), made, real, (*dict.fromkeys(notes),)
+            pair.name,
+            "",
+            measures,
+            curves,
+            result.fps,
+            len(result),
+            generated_features,
+            real_features,
+            (*dict.fromkeys(notes),),
         )
 
     def _measure_similarities(self, result: Footage, face: FaceTrack, reference: Frame | None) -> dict[str, Measure]:
-        networks = {"facesim_arc": self._networks.arcface, "facesim_cur": self._networks.curricularface}
-        there: dict[str, tuple[_Align, Callable[..., Measure]]] = {
-            name: (_align, partial(face_similarity, network))
-            for name, network in networks.items()
+        """Compare the faces in sampled frames with the portrait's face, with each recognition model that is loaded."""
+        embedders = {"facesim_arc": self._networks.arcface, "facesim_cur": self._networks.curricularface}
+        scorers: dict[str, tuple[_AlignFace, Callable[..., Measure]]] = {
+            name: (_align_for_recognition, partial(face_similarity, network))
+            for name, network in embedders.items()
             if network is not None
         }
         if self._networks.dlib is not None:
-            there["identity_distance"] = extract_face_chip, partial(_measure_distance, self._networks.dlib)
-        if not there or reference is None:
-            return dict.fromkeys(there, absent("there is no reference image"))
-        looked_at = _sample_frames(face.found[: len(result)], self._config.similarity_frames)
-        person = self._faces.track(of_frames(reference[None], 1))
-        if not person.found[0]:  # only then, so that other portraits keep their scores
-            person, _ = self._faces._find_portrait(reference)
-        seen: dict[_Align, list[Frame]] = {cut: [] for cut, _ in there.values()}
-        for number, frame in _at(result, looked_at[face.found[looked_at]]):
-            for cut, faces in seen.items():
-                if (aligned := cut(frame, face.points_px[number])) is not None:
-                    faces.append(aligned)
+            scorers["identity_distance"] = extract_face_chip, partial(_measure_distance, self._networks.dlib)
+        if not scorers or reference is None:
+            return dict.fromkeys(scorers, absent("there is no reference image"))
+
+        frame_indices = _sample_frames(face.found[: len(result)], self._config.similarity_frames)
+        reference_face = self._faces.track(of_frames(reference[None], 1))
+        # Use the more thorough search only as a fallback, so that it does not change the scores of other portraits.
+        if not reference_face.found[0]:
+            reference_face, _ = self._faces._find_portrait(reference)
+
+        # Align each face once per alignment function, because ArcFace and CurricularFace share theirs.
+        aligned_faces: dict[_AlignFace, list[Frame]] = {align_fn: [] for align_fn, _ in scorers.values()}
+        for frame_index, frame in _select_frames(result, frame_indices[face.found[frame_indices]]):
+            for align_fn, faces in aligned_faces.items():
+                if (aligned_face := align_fn(frame, face.points_px[frame_index])) is not None:
+                    faces.append(aligned_face)
         return {
-            name: compare(cut(reference, person.points_px[0]) if person.found[0] else None, seen[cut], len(looked_at))
-            for name, (cut, compare) in there.items()
+            name: compare(
+                align_fn(reference, reference_face.points_px[0]) if reference_face.found[0] else None,
+                aligned_faces[align_fn],
+                len(frame_indices),
+            )
+            for name, (align_fn, compare) in scorers.items()
         }
 
     def _extract_features(self, footage: Footage, face: FaceTrack) -> NDArray[np.float32] | None:
-        network = self._networks.inception
-        if network is None or "v2" not in self._modes:
+        """Return the Inception features ``[N, 2048]`` of the face in each frame that shows it.
+
+        Return None if Inception is not loaded, or if the mode ``v2`` is off.
+        """
+        inception = self._networks.inception
+        if inception is None or "v2" not in self._modes:
             return None
         batch: list[Frame] = []
-        features = [network.features([], normalised=True)]
-        for number, frame in enumerate(footage):
-            if number < len(face) and face.found[number]:
-                batch.append(align_face(*shrunk(frame, face.points_px[number], FACE)))
-            if len(batch) == _BATCH:
-                features.append(network.features(batch, normalised=True))
+        feature_batches = [inception.features([], normalised=True)]
+        for frame_index, frame in enumerate(footage):
+            if frame_index < len(face) and face.found[frame_index]:
+                batch.append(align_face(*shrunk(frame, face.points_px[frame_index], FACE)))
+            if len(batch) == _BATCH_SIZE:
+                feature_batches.append(inception.features(batch, normalised=True))
                 batch = []
-        features.append(network.features(batch, normalised=True))
-        return np.concatenate(features)
+        feature_batches.append(inception.features(batch, normalised=True))
+        return np.concatenate(feature_batches)
 
 
-def _sample_frames(found: NDArray[np.bool_], count: int) -> NDArray[np.int64]:
-    """``count`` evenly spaced frames, or more if too few of them show the face. ``found[T]`` says which frames do."""
-    chosen = np.unique(np.linspace(0, len(found) - 1, count, dtype=np.int64))
-    return chosen if found[chosen].sum() >= min(LEAST_FRAMES, found.sum()) else _sample_frames(found, 2 * count)
+def _sample_frames(has_face: NDArray[np.bool_], num_samples: int) -> NDArray[np.int64]:
+    """Return the indices of evenly spaced frames, doubling their number until enough of them show the face.
+
+    Enough is :data:`LEAST_FRAMES`, or all frames with a face if there are fewer.
+
+    Args:
+        has_face: Which frames show the face, ``[T]``.
+    """
+    frame_indices = np.unique(np.linspace(0, len(has_face) - 1, num_samples, dtype=np.int64))
+    return (
+        frame_indices
+        if has_face[frame_indices].sum() >= min(LEAST_FRAMES, has_face.sum())
+        else _sample_frames(has_face, 2 * num_samples)
+    )
 
 
 def _compare_lengths(result: Path, other: Path) -> list[str]:
-    """A note if the lengths differ by more than resampling explains."""
-    files = [probe(str(path)) for path in (result, other)]
-    steps_s = [1 / each.fps if each.fps else 0.0 for each in files]
-    made_s, other_s = (each.duration_s + step_s for each, step_s in zip(files, steps_s, strict=True))
-    if abs(made_s - other_s) <= max(_SAME_LENGTH_S, 1.5 * max(steps_s)):
+    """Return a list with one note if two videos differ in length by more than resampling explains, or else an empty list."""
+    video_infos = [probe(str(path)) for path in (result, other)]
+    frame_intervals_s = [1 / video_info.fps if video_info.fps else 0.0 for video_info in video_infos]
+    result_s, other_s = (
+        video_info.duration_s + interval_s
+        for video_info, interval_s in zip(video_infos, frame_intervals_s, strict=True)
+    )
+    if abs(result_s - other_s) <= max(_LENGTH_TOLERANCE_S, 1.5 * max(frame_intervals_s)):
         return []
     return [
-        f"{result} lasts {made_s:.2f} s, but {other} {other_s:.2f} s; frames are matched by time, so check its frame rate"
+        f"{result} lasts {result_s:.2f} s, but {other} {other_s:.2f} s; frames are matched by time, so check its frame rate"
     ]
 
 
 def shrunk(frame: Frame, points_px: Floats, template: Floats) -> tuple[Frame, Floats]:
-    """``frame`` and the landmarks ``points_px[478, 2]`` in it, shrunk if a network would see less than half of its pixels.
+    """Downscale a frame and its landmarks by a whole factor, if the face is at least twice as large as a model needs it.
 
-    ``template`` is where the network expects the five points.
+    Args:
+        points_px: The face's landmarks, ``[478, 2]``.
+        template: Where the model expects the five alignment points, in px of its input.
+
+    Returns:
+        The frame and the landmarks in its px. They are unchanged if the face is smaller.
     """
-    left, right = five_points(points_px)[:2]
-    block = int(np.linalg.norm(right - left) / np.linalg.norm(template[1] - template[0]))
-    return (block_means(frame, block), in_blocks(points_px, block)) if block > 1 else (frame, points_px)
+    left_eye, right_eye = five_points(points_px)[:2]
+    shrink_factor = int(np.linalg.norm(right_eye - left_eye) / np.linalg.norm(template[1] - template[0]))
+    return (
+        (block_means(frame, shrink_factor), in_blocks(points_px, shrink_factor))
+        if shrink_factor > 1
+        else (frame, points_px)
+    )
 
 
-def _align(frame: Frame, points_px: Floats) -> Frame | None:
+def _align_for_recognition(frame: Frame, points_px: Floats) -> Frame | None:
+    """Return the face aligned for ArcFace and CurricularFace, uint8 RGB ``[112, 112, 3]``, or None if alignment fails."""
     return align(*shrunk(frame, points_px, RECOGNITION))
 
 
-def _at(footage: Footage, numbers: NDArray[np.int64]) -> Iterator[tuple[int, Frame]]:
-    wanted = set(numbers.tolist())
-    return ((number, frame) for number, frame in enumerate(footage) if number in wanted)
+def _select_frames(footage: Footage, frame_indices: NDArray[np.int64]) -> Iterator[tuple[int, Frame]]:
+    """Return an iterator over ``(index, frame)`` for the frames with these indices."""
+    index_set = set(frame_indices.tolist())
+    return ((index, frame) for index, frame in enumerate(footage) if index in index_set)
 
 
 _measurer: Measurer | None = None
 
 
 def start(task_file: AnyPath, available: Collection[str], modes: Collection[Mode], config: EvaluateConfig) -> None:
-    """Prepare this process for measuring videos."""
-    global _measurer  # a worker process has no other place to keep its networks between videos
+    """Prepare a worker process for :func:`measure`, by silencing its stderr and loading the models.
+
+    Args:
+        task_file: The path of MediaPipe's model bundle.
+        available: The names of the metrics' models to load.
+    """
+    global _measurer  # A worker process has no other place to keep its models between videos.
     # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     cv2.setNumThreads(1)
@@ -215,11 +289,16 @@ def start(task_file: AnyPath, available: Collection[str], modes: Collection[Mode
 
 
 def measure(pair: Pair) -> VideoReport | GpuError:
-    """The report on one result, or the error of a GPU. For a bad file, the report has a failure. Call :func:`start` first."""
+    """Measure one pair in a worker process that :func:`start` has prepared.
+
+    Returns:
+        The report, which has a failure if the pair could not be measured. If the GPU failed, the error is returned
+        instead.
+    """
     assert _measurer is not None
     try:
         return _measurer.measure(pair)
-    except Exception as error:  # a decoder or a model may raise anything; the other videos must go on
+    except Exception as error:  # A decoder or a model may raise anything, and the other videos must still be measured.
         if is_caused_by_gpu(error):
             return GpuError(
                 f"the GPU has failed ({summarise_gpu_error(error)}); fix it or lower workers, and run this again"
