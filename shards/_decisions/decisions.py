@@ -1,7 +1,17 @@
-"""``decisions.jsonl``: what reviewers have decided about a dataset, one JSON object per line, oldest first.
+"""Define, read and write ``decisions.jsonl``, the decisions of a dataset's reviewers: one JSON object per line, oldest
+first.
 
-A decision names places in the footage, not samples. So it still holds when the footage is cut again. The file only grows:
-to take a decision back, another one undoes it. Writers hold the lease of :func:`lease_for_decisions`.
+A decision names *places*, which are time spans of one face in a source video, instead of samples. So it still holds
+when the footage is split into other samples. Reviews only append to the file: a decision is taken back by another one
+that undoes it. Writers hold the lease (a lock file) of :func:`lease_for_decisions`.
+
+Other terms:
+
+- The *ledger* is the table of per-clip results. A *lane* is one face tracked through one shot, and a *stretch* is a
+  time span of one lane with one outcome.
+- A *still* is a single image of a person for training.
+- A *spot check* estimates the dataset's quality from a reviewer's marks on a random sample.
+- A *takedown* removes footage or a person from the dataset.
 """
 
 import codecs
@@ -28,15 +38,16 @@ from faceloom.storage.location import is_remote
 
 DECISIONS_NAME = "decisions.jsonl"
 MAX_TEXT_CHARACTERS = 10_000
-"""Of a caption, a name or a note."""
+"""The maximum length of a caption, a name or a note."""
 
 TAKEDOWN_DOUBT_RULE = "takedown"
-"""The ``rule`` of a drop that a takedown has made, because the track may show its person."""
+"""The ``rule`` of a drop that a takedown has made, because the samples may show the removed person."""
 
 ReviewAction = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo", "check"]
 SpotCheckMark = Literal["fit", "unfit", "skip"]
 Scope = Literal["clip", "shot", "person", "stretch", "still"]
-_SCOPES: dict[ReviewAction, tuple[Scope | None, ...]] = {
+"""What a decision applies to."""
+_SCOPES_BY_ACTION: dict[ReviewAction, tuple[Scope | None, ...]] = {
     "drop": ("clip", "shot", "person", "stretch", "still"),
     "keep": ("clip", "shot", "person", "stretch", "still"),
     "caption": ("clip", "still"),
@@ -47,13 +58,20 @@ _SCOPES: dict[ReviewAction, tuple[Scope | None, ...]] = {
     "undo": (None,),
     "check": (None, "clip", "stretch"),
 }
+"""The values of :attr:`ReviewDecision.of` that each action allows."""
 
 
 class FaceSpan(BaseModel):
-    """The time ``[t0_s, t1_s)`` of one ``face`` in a source, as in the ledger's stretches. Without a face, of everybody.
+    """A place in the footage: the time span ``[t0_s, t1_s)`` of one face in a source, as in the ledger's stretches.
 
-    A sample that has no stretch, as in a repacked dataset, has no time here. It is found by its id, ``sample``.
-    So is a place with a ``file``: the checksum of the video that the reviewer saw, which has been overwritten since.
+    Attributes:
+        dataset: The name of the source dataset, as in the ledger's column ``dataset``.
+        source: The ``source_key`` of the video or photo.
+        face: The face box as x0, y0, x1, y1 in fractions of the frame, or None for everybody in the frame.
+        sample: The id of the sample that the reviewer saw. A place without a time is found by this id. That applies to
+            a sample without a stretch, as in a repacked dataset.
+        file: The checksum of the video that the reviewer saw, if that has been overwritten since. The place is then
+            also found by ``sample``.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
@@ -67,7 +85,8 @@ class FaceSpan(BaseModel):
     file: str | None = None
 
     @model_validator(mode="after")
-    def _can_be_found(self) -> Self:
+    def _validate_location(self) -> Self:
+        """Raise ``ValueError`` unless the place has a valid time span, or else a sample id and no time."""
         if (self.t0_s is None) != (self.t1_s is None) or (self.t0_s is None and self.sample is None):
             raise ValueError("a place needs t0_s and t1_s, or a sample")
         if self.t0_s is not None and self.t1_s is not None and self.t1_s < self.t0_s:
@@ -76,14 +95,21 @@ class FaceSpan(BaseModel):
 
     @property
     def span_s(self) -> tuple[float, float]:
-        """Its start and end; zeros without a time."""
+        """The start and the end in seconds. Both are 0 for a place without a time."""
         return self.t0_s or 0.0, self.t1_s or 0.0
 
 
 class SpotCheckDraw(BaseModel):
-    """Begins a spot check of ``clips`` out ``of_clips``, and of ``moments`` out ``of_seconds`` of rejected footage.
+    """The first line of a spot check, which says what was drawn at random, and from what.
 
-    ``asked`` is the user's number. ``dataset`` and ``left_out`` are checksums of what they were drawn from.
+    Attributes:
+        asked: The number of clips that the user asked for.
+        clips: The number of kept clips that were drawn.
+        of_clips: The number of clips from which they were drawn.
+        moments: The number of moments of rejected footage that were drawn.
+        of_seconds: The duration of the rejected footage from which they were drawn.
+        dataset: The dataset's checksum at the time of the draw.
+        left_out: A hash of the samples that training left out at that time.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
@@ -98,7 +124,13 @@ class SpotCheckDraw(BaseModel):
 
 
 class SpotCheckQuestion(BaseModel):
-    """An item of the line ``draw``, whose row is in this ``part`` of the ledger. The time ``shown_s`` is to be judged."""
+    """One item of a spot check, which the reviewer is asked to judge.
+
+    Attributes:
+        draw: The id of the line with the :class:`SpotCheckDraw`.
+        part: The block of the ledger that has the item's row.
+        shown_s: The time span that is to be judged.
+    """
 
     model_config = SpotCheckDraw.model_config
 
@@ -108,7 +140,9 @@ class SpotCheckQuestion(BaseModel):
 
 
 class SpotCheckAnswer(BaseModel):
-    """A ``mark`` for the line ``question``."""
+    """A reviewer's mark for one item of a spot check. ``question`` is the id of the line with the
+    :class:`SpotCheckQuestion`.
+    """
 
     model_config = SpotCheckDraw.model_config
 
@@ -117,7 +151,9 @@ class SpotCheckAnswer(BaseModel):
 
 
 class ReviewDecision(BaseModel):
-    """One line of the file.
+    """One decision of a reviewer, which is one line of ``decisions.jsonl``.
+
+    ``action`` says what is done, and ``of`` what it applies to:
 
     ======= ======================== ====================================================================================
     action  of                       meaning
@@ -125,19 +161,23 @@ class ReviewDecision(BaseModel):
     drop    clip, shot, person       No export and no new training run gets these samples.
     keep    shot, person             Takes back the drop of that shot or person.
     keep    clip                     The clip was seen and is fine, whatever had dropped it.
-    both    stretch                  A stretch was rightly (drop) or wrongly (keep) rejected. This changes no sample.
+    either  stretch                  The stretch was rightly (drop) or wrongly (keep) rejected. This changes no sample.
     caption clip                     ``text`` is its caption. Without one, it has the dataset's caption again.
-    cut     clip, stretch            ``places`` is a clip, whatever the rules say. It replaces the clip at ``others``.
+    cut     clip, stretch            ``places`` becomes a clip, despite any filter. It replaces the clip at ``others``.
     name    person                   ``text`` is the name. Without one, the name is taken back.
-    merge   person                   The people at ``places`` and at ``others`` are one.
-    split   person                   The lanes ``places`` are somebody else than the person at ``others``.
-    undo                             The decision ``undoes`` counts as not made.
+    merge   person                   The people at ``places`` and at ``others`` are the same person.
+    split   person                   The lanes at ``places`` do not show the person at ``others``.
+    undo                             The decision whose id is in ``undoes`` counts as not made.
     check   none, clip, stretch      ``check`` is a step of a spot check. This changes no sample.
     ======= ======================== ====================================================================================
 
-    A person is given by a few of their lanes. ``rule`` is the one that rejected a stretch, or should have rejected a clip.
-    The ``crop`` of a cut is x0, y0, x1 and y1 as shares of the frame. Without one, the build chooses it.
-    A still is dropped, kept and captioned like a clip. Its place has its id as ``sample``, and no time.
+    A person is identified by the places of a few of their lanes. A still is dropped, kept and captioned like a clip.
+    Its place has the still's id as ``sample``, and no time.
+
+    Attributes:
+        time: When the decision was made, in UTC. It is empty if a hand-written line gives none.
+        rule: The filter that rejected a stretch, or that should have rejected a clip.
+        crop: The crop of a cut, as x0, y0, x1 and y1 in fractions of the frame. If None, the build chooses it.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -155,13 +195,18 @@ class ReviewDecision(BaseModel):
     id: str = Field(default_factory=lambda: secrets.token_hex(8))
 
     @model_validator(mode="after")
-    def _is_whole(self) -> Self:
-        if self.of not in _SCOPES[self.action]:
+    def _validate_fields(self) -> Self:
+        """Raise ``ValueError`` if the scope does not suit the action, a required field is missing, or a cut or crop is
+        invalid.
+        """
+        if self.of not in _SCOPES_BY_ACTION[self.action]:
             raise ValueError(f"{self.action} cannot be of {self.of or 'nothing'}")
-        needed = {"undo": ("undoes",), "merge": ("places", "others"), "split": ("places", "others")}
-        needed["check"] = () if isinstance(self.check, SpotCheckDraw) else ("check", "of", "places")
-        if missing := [name for name in needed.get(self.action, ("places",)) if not getattr(self, name)]:
-            raise ValueError(f"{self.action} needs {' and '.join(missing)}")
+        required_fields = {"undo": ("undoes",), "merge": ("places", "others"), "split": ("places", "others")}
+        required_fields["check"] = () if isinstance(self.check, SpotCheckDraw) else ("check", "of", "places")
+        if missing_fields := [
+            name for name in required_fields.get(self.action, ("places",)) if not getattr(self, name)
+        ]:
+            raise ValueError(f"{self.action} needs {' and '.join(missing_fields)}")
         if self.action == "cut" and any(place.t0_s == place.t1_s for place in self.places):
             raise ValueError("a cut needs t0_s and a later t1_s")
         if self.crop and not (0 <= self.crop[0] < self.crop[2] <= 1 and 0 <= self.crop[1] < self.crop[3] <= 1):
@@ -169,144 +214,169 @@ class ReviewDecision(BaseModel):
         return self
 
     def without_overwritten(self) -> "ReviewDecision":
-        """The decision with only the places that the sources still show. There may be none."""
-        places, others = (tuple(each for each in side if each.file is None) for side in (self.places, self.others))
+        """Return a copy without the places in videos that have been overwritten. It may be left with no place at all."""
+        places, others = (tuple(place for place in spans if place.file is None) for spans in (self.places, self.others))
         return self.model_copy(update={"places": places, "others": others})
 
     def to_json_line(self) -> bytes:
-        """As it stands in the file."""
-        written = self.model_dump(mode="json", exclude_none=True)
+        """Serialise the decision as one line of the file, omitting the fields that are None or empty lists."""
+        fields = self.model_dump(mode="json", exclude_none=True)
         return (
-            json.dumps({key: value for key, value in written.items() if value != []}, ensure_ascii=False).encode()
+            json.dumps({key: value for key, value in fields.items() if value != []}, ensure_ascii=False).encode()
             + b"\n"
         )
 
 
 def lease_for_decisions(root: Path, command: str) -> Lease:
-    """The lease under which ``command`` changes the file. A takedown holds it, too."""
+    """Return the lease under which ``command`` may change ``decisions.jsonl``. A takedown holds this lease too."""
     return lease_for_writing(root, command, "decisions")
 
 
 def read_decisions(root: Path) -> list[ReviewDecision]:
-    """All decisions about the dataset ``root``, also those that were undone. A line that a kill has cut off is none.
+    """Read all decisions about the dataset ``root``, oldest first, including those that were undone.
 
-    Raises :class:`UserError` if the file is lost or cut short, or a line cannot be read.
+    A last line that a killed process left incomplete is ignored. If whole lines are missing, a warning is logged.
+
+    Raises:
+        UserError: If the file is lost or unreadable, a line is invalid, or the file breaks off within the decisions
+            that were saved.
     """
     path = root / DECISIONS_NAME
     try:
-        saved = read_inventory(root).decisions  # first, because a review may be adding one
+        num_saved = read_inventory(root).decisions  # Read this first, as a review may be adding a decision.
         data = read_dataset_file(root, DECISIONS_NAME) or b""
     except OSError as error:
         raise UserError(f"{path} cannot be read ({error.strerror or error}); fix the permissions") from None
     try:
-        found = list(_parsed(data))
+        decisions = list(_parse_decisions(data))
     except ValueError as error:
         raise UserError(f"{path}, {error}") from None
-    if len(found) < saved:
-        fault = f"has {len(found):,} of the {saved:,} decisions that were saved"
+    if len(decisions) < num_saved:
+        fault = f"has {len(decisions):,} of the {num_saved:,} decisions that were saved"
         if is_truncated(data):
             raise UserError(*LostFile.of(root, DECISIONS_NAME, fault=f"is cut short: it {fault}").args)
         _warn_once(f"{path} {fault}; unless you deleted the others, restore it from a backup")
-    return found
+    return decisions
 
 
 @cache
 def _warn_once(message: str) -> None:
+    """Log a warning, once per process for each message."""
     getLogger("faceloom.shards.decisions").warning(message)
 
 
 @lru_cache(maxsize=1)
-def _parsed(data: bytes) -> tuple[ReviewDecision, ...]:
-    """Some callers ask once for each part of a dataset. Raises ``ValueError`` like :func:`_lines`."""
-    found: dict[str, ReviewDecision] = {}
-    for decision in filter(None, _lines(data)):
-        given = decision.model_fields_set
-        if "time" not in given:
+def _parse_decisions(data: bytes) -> tuple[ReviewDecision, ...]:
+    """Parse the bytes of the file into decisions with unique ids. Raise ``ValueError`` for an invalid line.
+
+    Identical lines with an id count once. The result is cached, because some callers ask once for each part of a dataset.
+    """
+    decisions_by_id: dict[str, ReviewDecision] = {}
+    for decision in filter(None, _iter_parsed_lines(data)):
+        explicit_fields = decision.model_fields_set
+        if "time" not in explicit_fields:
             decision = decision.model_copy(update={"time": ""})
-        if "id" not in given or found.get(decision.id, decision) != decision:
-            # It was written by hand, or copied and changed. Its id must not depend on the number of its line.
-            made_up = _digest(decision.model_copy(update={"id": ""}).to_json_line())
-            while made_up in found:
-                made_up = _digest(made_up.encode())
-            decision = decision.model_copy(update={"id": made_up})
-        found.setdefault(decision.id, decision)
-    return tuple(found.values())
+        if "id" not in explicit_fields or decisions_by_id.get(decision.id, decision) != decision:
+            # The line was written by hand, or copied and changed. Derive an id from its content, because the id must
+            # not depend on the line's number.
+            derived_id = _hash_to_id(decision.model_copy(update={"id": ""}).to_json_line())
+            while derived_id in decisions_by_id:
+                derived_id = _hash_to_id(derived_id.encode())
+            decision = decision.model_copy(update={"id": derived_id})
+        decisions_by_id.setdefault(decision.id, decision)
+    return tuple(decisions_by_id.values())
 
 
 def is_truncated(data: bytes) -> bool:
-    """Whether the readable file ``data`` ends within a decision."""
-    return None in _lines(data)
+    """Return whether the bytes of a decisions file end in the middle of a decision. Its other lines must be valid."""
+    return None in _iter_parsed_lines(data)
 
 
-def _digest(data: bytes) -> str:
+def _hash_to_id(data: bytes) -> str:
+    """Return a hash of ``data`` in the form of a decision's id, which is 16 hexadecimal digits."""
     return hashlib.blake2b(data, digest_size=8).hexdigest()
 
 
-def _lines(data: bytes) -> Iterator[ReviewDecision | None]:
-    """None stands for a last line that is cut off. Raises ``ValueError`` that names a line, its fault and the fix."""
-    # Windows' editors may have saved it as UTF-16. A power cut may leave zeros at the end.
+def _iter_parsed_lines(data: bytes) -> Iterator[ReviewDecision | None]:
+    """Yield the decision in each non-empty line of the file, and None for a last line that is cut off.
+
+    Raises:
+        ValueError: If a line is invalid. The message names the line, its fault and the fix.
+    """
+    # An editor on Windows may have saved the file as UTF-16, and a power cut may leave zeros at its end.
     if data.strip(b"\0") and not (encoding := json.detect_encoding(data)).startswith("utf-8"):
         data = data.decode(encoding, "replace").encode()
     lines = data.rstrip(b"\0").splitlines(keepends=True)
-    for number, written in enumerate(lines, 1):
-        if not (line := written.removeprefix(codecs.BOM_UTF8).strip()):
+    for number, raw_line in enumerate(lines, 1):
+        if not (line := raw_line.removeprefix(codecs.BOM_UTF8).strip()):
             continue
         try:
             yield ReviewDecision.model_validate_json(line)
         except ValidationError as error:
-            first = error.errors()[0]
-            is_open = first["type"] == "json_invalid" and "EOF while parsing" in first["msg"]
-            if is_open and not written.endswith((b"\n", b"\r")) and line.startswith(b'{"time": '[: len(line)]):
+            first_error = error.errors()[0]
+
+            # A line was cut off by a kill only if it lacks its line break and begins as Faceloom's own lines do.
+            is_incomplete = first_error["type"] == "json_invalid" and "EOF while parsing" in first_error["msg"]
+            if is_incomplete and not raw_line.endswith((b"\n", b"\r")) and line.startswith(b'{"time": '[: len(line)]):
                 yield None
                 return
             if line.decode(errors="replace").encode() != line:
                 raise ValueError(f"line {number}: the text is not in UTF-8; save the file as UTF-8") from None
-            where = "".join(f"{part}: " for part in first["loc"])
-            fault = "it ends before its decision does" if is_open else where + first["msg"]
+            field_path = "".join(f"{part}: " for part in first_error["loc"])
+            fault = "it ends before its decision does" if is_incomplete else field_path + first_error["msg"]
             raise ValueError(f"line {number}: {fault}; correct or delete that line") from None
 
 
 def list_active_decisions(decisions: Sequence[ReviewDecision], *, of_checks: bool = False) -> list[ReviewDecision]:
-    """The ``decisions`` without those that were undone, and without the undos. Undoing an undo brings its decision back.
+    """Return the decisions that are in force, oldest first: all but the undone ones and the undos themselves.
 
-    The lines of spot checks decide nothing, so they are left out. ``of_checks`` gives only them.
+    Undoing an undo brings its decision back. The lines of spot checks decide nothing, so they are omitted by default.
+
+    Args:
+        of_checks: Return only the active lines of spot checks instead.
     """
-    undone = set[str | None]()
-    standing = []
+    undone_ids = set[str | None]()
+    active_decisions = []
     for decision in reversed(decisions):
-        if decision.id in undone:
+        if decision.id in undone_ids:
             continue
         if decision.action == "undo":
-            undone.add(decision.undoes)
+            undone_ids.add(decision.undoes)
         elif (decision.action == "check") == of_checks:
-            standing.append(decision)
-    return standing[::-1]
+            active_decisions.append(decision)
+    return active_decisions[::-1]
 
 
 def append_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
-    """Add ``decisions`` to the file of the dataset ``root``. They are stored when this returns. Raises ``OSError``."""
+    """Append ``decisions`` to the file of the dataset ``root``. They are safely stored when this returns.
+
+    A remote file, or one that does not end with a whole line of UTF-8, is rewritten instead.
+
+    Raises:
+        OSError: If the file cannot be written.
+    """
     path = root / DECISIONS_NAME
-    if is_remote(root) or not _ends_with_a_line(path):
+    if is_remote(root) or not _ends_with_whole_line(path):
         write_decisions(root, [*read_decisions(root), *decisions])
         return
     with path.open("ab") as file:
         file.write(b"".join(decision.to_json_line() for decision in decisions))
         file.flush()
         os.fsync(file.fileno())
-    with suppress(UserError):  # the decisions are saved, so the reviewer must not be told otherwise
+    with suppress(UserError):  # The decisions are saved, so the reviewer must not see an error.
         lines = set(map(bytes.strip, path.read_bytes().splitlines())) - {b""}
         add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))
 
 
 def write_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
-    """Replace the file, whole or not at all."""
+    """Replace ``decisions.jsonl`` atomically, and record the file and its number of decisions in the dataset's inventory."""
     lines = [decision.to_json_line() for decision in decisions]
     write_atomic(root / DECISIONS_NAME, b"".join(lines))
     add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))
 
 
-def _ends_with_a_line(path: Path) -> bool:
-    """Whether the file is there, is in UTF-8, and was not cut off."""
+def _ends_with_whole_line(path: Path) -> bool:
+    """Return whether the file exists, is in UTF-8 and ends with a line break, so that lines can be appended to it."""
     try:
         with path.open("rb") as file:
             encoding = json.detect_encoding(file.read(4))

@@ -1,6 +1,17 @@
-"""The samples that a dataset has, but that exports and training leave out, each with its reason.
+"""Find the samples that a dataset stores but that exports and training *leave out*, each with its reason.
 
-It is computed from the decisions and a few narrow tables, so it is never outdated. Readers get it from the table of samples.
+A sample is left out if:
+
+- a reviewer has dropped it;
+- it is *replaced*, because its source was processed again or its clip was removed from the input list;
+- it shows somebody whom ``--person`` did not choose;
+- it is a *worse copy*, that is, a near-duplicate of better samples.
+
+Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples. A *part* is the
+number of a block of clips.
+
+The result is computed from the reviewers' decisions and a few narrow tables, so it is never outdated. Readers get it
+through the table of samples in :mod:`faceloom.shards._contents.table`.
 """
 
 from collections.abc import Collection, Sequence
@@ -26,13 +37,19 @@ COPY_REASON_PREFIX = "is a copy of "
 DROPPED_REASON = "was dropped in review"
 REPLACED_REASON = "was replaced when its source was decided again"
 UNLISTED = "is no longer in its list of clips"
+"""The reason for a sample whose clip was removed from the input list."""
 LEFT_OUT_REASONS = (DROPPED_REASON, REPLACED_REASON, OTHER_PERSON_REASON, COPY_REASON_PREFIX)
-"""How the reasons begin. That of a copy goes on with the source of the better one."""
-_DROPPED_TOO = f", which {DROPPED_REASON}"
+"""The beginnings of the reasons, apart from :data:`UNLISTED`. The reason for a copy continues with the source of the
+better one.
+"""
+_DROPPED_SUFFIX = f", which {DROPPED_REASON}"
+"""The end of the reason for a worse copy whose better sample was dropped."""
 SCHEMA = pa.schema(
     [("clip_id", pa.string()), ("part", pa.int32()), ("reason", pa.string()), ("instead", pa.list_(pa.string()))]
 )
-"""``instead`` has the samples that take this one's place. It is null for a sample that is not wanted in any case."""
+"""The columns of a table of left-out samples. ``instead`` lists the samples that take this one's place. It is null for
+a sample that is unwanted in any case.
+"""
 
 
 def read_left_out(
@@ -42,19 +59,28 @@ def read_left_out(
     replaced: ReplacedRows | None = None,
     copies: pa.Table | None = None,
 ) -> pa.Table:
-    """A row for each such sample of the dataset ``root``. ``barred`` is :func:`read_barred`, if that is known.
+    """Return a row of :data:`SCHEMA` for each sample that exports and training leave out.
 
-    A caller that knows all ``parts`` of the dataset spares a listing, which some storages refuse. Raises :class:`UserError`
-    if a file is lost or damaged. One that asks about few samples gives the rows of the ``copies`` that concern them.
+    Args:
+        parts: The parts to consider, or None for all. Passing all parts saves a listing, which some storages refuse.
+        barred: The result of :func:`read_barred`, if it is already known.
+        replaced: The dataset's replaced rows, if they are already known.
+        copies: The rows of ``copies.parquet`` to use, for a caller that asks about few samples. By default all are read.
+
+    Raises:
+        UserError: If a file is lost or damaged.
     """
     replaced = read_replaced(root) if replaced is None else replaced
     barred = read_barred(root, parts, replaced) if barred is None else barred
-    not_chosen, worse = (
-        _without_cuts(root, each, replaced) for each in (_not_chosen(root, parts), _worse_copies(root, copies))
+    not_chosen, worse_copies = (
+        _exclude_cut_samples(root, rows, replaced)
+        for rows in (_read_not_chosen(root, parts), _read_worse_copies(root, copies))
     )
-    others = pa.concat_tables([barred, _without(not_chosen, barred)])
-    worse = filter_still_left_out(_without(worse, others), others["clip_id"].combine_chunks())
-    return pa.concat_tables([others, worse])
+    unwanted = pa.concat_tables([barred, _exclude_rows(not_chosen, barred)])
+
+    # A worse copy is needed after all if one of its better samples is left out.
+    worse_copies = filter_still_left_out(_exclude_rows(worse_copies, unwanted), unwanted["clip_id"].combine_chunks())
+    return pa.concat_tables([unwanted, worse_copies])
 
 
 def read_barred(
@@ -65,14 +91,24 @@ def read_barred(
     reviewed: bool = True,
     copies: pa.Table | None = None,
 ) -> pa.Table:
-    """The rows of :func:`read_left_out` for the ``replaced`` samples and, if ``reviewed``, :func:`read_dropped`."""
-    old = replaced.read_samples(parts)
-    dropped = read_dropped(root, parts, old, replaced.restored, copies) if reviewed else SCHEMA.empty_table()
-    return pa.concat_tables([_make_left_out_rows(old, explain_replaced(old, replaced)), dropped])
+    """Return a row of :data:`SCHEMA` for each replaced sample, followed by the rows of :func:`read_dropped`.
+
+    Args:
+        parts: The parts to consider, or None for all.
+        reviewed: Whether the reviewers' drops count. If False, only the replaced samples are returned.
+        copies: The rows of ``copies.parquet`` to use. By default all are read.
+    """
+    replaced_samples = replaced.read_samples(parts)
+    dropped = (
+        read_dropped(root, parts, replaced_samples, replaced.restored, copies) if reviewed else SCHEMA.empty_table()
+    )
+    return pa.concat_tables(
+        [_make_left_out_rows(replaced_samples, explain_replaced(replaced_samples, replaced)), dropped]
+    )
 
 
 def explain_replaced(rows: pa.Table, replaced: ReplacedRows) -> pa.ChunkedArray:
-    """The reason for each of ``rows``, if it is ``replaced``."""
+    """Return the reason to report for each of ``rows`` if it is replaced: :data:`UNLISTED` or :data:`REPLACED_REASON`."""
     return pc.if_else(pc.is_in(rows["clip_id"], replaced.unlisted_ids), UNLISTED, REPLACED_REASON)
 
 
@@ -83,118 +119,150 @@ def read_dropped(
     restored: Collection[str] = (),
     copies: pa.Table | None = None,
 ) -> pa.Table:
-    """Those rows of :func:`read_left_out` that a review has caused: the dropped samples, and their worse copies.
+    """Return a row of :data:`SCHEMA` for each sample that a reviewer has dropped, and for its worse copies.
 
-    A fault in the picture is in the copies, too. So a copy takes the place of a dropped sample only if a reviewer keeps it.
-    ``replaced`` has the replaced samples, if they are known. None of them counts as dropped.
+    A fault in the image is also in the copies. So a copy takes the place of a dropped sample only if a reviewer has
+    kept or cut it. Replaced samples never count as dropped.
+
+    Args:
+        parts: The parts to consider, or None for all.
+        replaced: The result of :meth:`ReplacedRows.read_samples`. If None, both it and ``restored`` are read.
+        restored: The ids of replaced rows that count again.
+        copies: The rows of ``copies.parquet`` to use. By default all are read.
     """
     if replaced is None:
-        known = read_replaced(root)
-        replaced = known.read_samples(parts)
-        restored = known.restored
-    drops, kept = find_dropped_and_kept(root, parts, replaced, restored)
-    if not len(drops):
+        replaced_rows = read_replaced(root)
+        replaced = replaced_rows.read_samples(parts)
+        restored = replaced_rows.restored
+    dropped_samples, approved_samples = find_dropped_and_kept(root, parts, replaced, restored)
+    if not len(dropped_samples):
         return SCHEMA.empty_table()
-    dropped = _make_left_out_rows(_without(drops, replaced), DROPPED_REASON)
-    copies = reduce(_without, (dropped, kept, replaced), _worse_copies(root, copies))
-    copies = _without_cuts(root, copies.filter(_is_replaced_by(copies, dropped["clip_id"])))
+    dropped_rows = _make_left_out_rows(_exclude_rows(dropped_samples, replaced), DROPPED_REASON)
+    copies = reduce(_exclude_rows, (dropped_rows, approved_samples, replaced), _read_worse_copies(root, copies))
+    copies = _exclude_cut_samples(root, copies.filter(_has_substitute_among(copies, dropped_rows["clip_id"])))
     return pa.concat_tables(
-        [dropped, _make_left_out_rows(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_TOO, ""))]
+        [dropped_rows, _make_left_out_rows(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_SUFFIX, ""))]
     )
 
 
 def filter_still_left_out(rows: pa.Table, missing: pa.Array) -> pa.Table:
-    """Those ``rows`` that are still left out if the samples ``missing`` cannot take their place."""
-    return rows.filter(~_is_replaced_by(rows, missing))
+    """Return the left-out ``rows`` without those that rely on one of the sample ids in ``missing`` to take their place."""
+    return rows.filter(~_has_substitute_among(rows, missing))
 
 
-def _is_replaced_by(rows: pa.Table, samples: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
-    instead = rows["instead"].combine_chunks()
-    found = np.zeros(len(rows), bool)
-    found[np.asarray(pc.list_parent_indices(instead).filter(is_among(pc.list_flatten(instead), samples)))] = True
-    return found
+def _has_substitute_among(rows: pa.Table, sample_ids: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
+    """Return a mask of the left-out ``rows`` that list one of ``sample_ids`` in their column ``instead``."""
+    substitutes = rows["instead"].combine_chunks()
+    has_match = np.zeros(len(rows), bool)
+    has_match[
+        np.asarray(pc.list_parent_indices(substitutes).filter(is_among(pc.list_flatten(substitutes), sample_ids)))
+    ] = True
+    return has_match
 
 
 def get_always_left_out_ids(rows: pa.Table) -> pa.Array:
-    """The ids of those ``rows`` that are left out in any case."""
+    """Return the ids of the left-out ``rows`` that are unwanted in any case, and not merely because a better copy exists."""
     return rows["clip_id"].filter(pc.is_null(rows["instead"])).combine_chunks()
 
 
 def get_reasons_by_clip(rows: pa.Table) -> dict[str, str]:
-    """The reasons by clip id."""
+    """Return a mapping from the clip id of each left-out row to its reason."""
     ids = rows["clip_id"].to_pylist()
     reasons = pc.dictionary_encode(rows["reason"].combine_chunks())
-    words = reasons.dictionary.to_pylist()  # one string for millions of samples
-    return {clip: words[at] for clip, at in zip(ids, reasons.indices.to_pylist(), strict=True)}
+    unique_reasons = reasons.dictionary.to_pylist()  # Millions of samples may then share one string.
+    return {
+        clip_id: unique_reasons[reason_index]
+        for clip_id, reason_index in zip(ids, reasons.indices.to_pylist(), strict=True)
+    }
 
 
 def get_dropped_ids(rows: pa.Table) -> set[str]:
-    """The samples among ``rows`` that a reviewer has dropped, without their copies."""
+    """Return the ids of the left-out ``rows`` that a reviewer has dropped. Their worse copies are not included."""
     return set(rows["clip_id"].filter(pc.equal(rows["reason"], DROPPED_REASON)).to_pylist())
 
 
 def group_ids_by_part(rows: pa.Table) -> dict[int, str]:
-    """The clip ids of ``rows`` by part, sorted and with spaces between them."""
-    ordered = (
+    """Return a mapping from each part to the sorted clip ids of its ``rows``, joined by spaces."""
+    sorted_rows = (
         rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
     )
-    parts, starts = np.unique(np.asarray(ordered["part"]), return_index=True)
-    ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), ordered["clip_id"].combine_chunks())
+    parts, starts = np.unique(np.asarray(sorted_rows["part"]), return_index=True)
+    ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), sorted_rows["clip_id"].combine_chunks())
     return dict(zip(parts.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
 
 
 def describe_barred(rows: pa.Table) -> str:
-    """Such as "2 samples dropped in review", for some ``rows`` of :func:`read_barred`."""
-    replaced, unlisted = (
-        pc.sum(pc.equal(rows["reason"], each), min_count=0).as_py() for each in (REPLACED_REASON, UNLISTED)
+    """Return a phrase such as "2 samples dropped in review" that counts rows of :func:`read_barred` by their reason."""
+    num_replaced, num_unlisted = (
+        pc.sum(pc.equal(rows["reason"], reason), min_count=0).as_py() for reason in (REPLACED_REASON, UNLISTED)
     )
-    counts = {"dropped in review": len(rows) - replaced - unlisted, "from before a source was decided again": replaced}
-    counts["no longer listed"] = unlisted
-    return ", ".join(f"{pluralize(count, 'sample', grouped=True)} {words}" for words, count in counts.items() if count)
+    counts = {
+        "dropped in review": len(rows) - num_replaced - num_unlisted,
+        "from before a source was decided again": num_replaced,
+    }
+    counts["no longer listed"] = num_unlisted
+    return ", ".join(f"{pluralize(count, 'sample', grouped=True)} {label}" for label, count in counts.items() if count)
 
 
 def summarise_reasons(rows: pa.Table) -> str:
-    """Such as "2 dropped in review, 1 with a better copy". It names no source and no person."""
-    ends = {
+    """Return a phrase such as "2 dropped in review, 1 with a better copy" for left-out rows. It names no source or
+    person.
+    """
+    suffix_by_label = {
         "dropped in review": DROPPED_REASON,
         "replaced": REPLACED_REASON,
         "no longer listed": UNLISTED,
         "of people who were not chosen": OTHER_PERSON_REASON,
     }
-    counts = {words: pc.sum(pc.ends_with(rows["reason"], end), min_count=0).as_py() for words, end in ends.items()}
+    counts = {
+        label: pc.sum(pc.ends_with(rows["reason"], suffix), min_count=0).as_py()
+        for label, suffix in suffix_by_label.items()
+    }
     counts["with a better copy"] = len(rows) - sum(counts.values())
-    return ", ".join(f"{count:,} {words}" for words, count in counts.items() if count)
+    return ", ".join(f"{count:,} {label}" for label, count in counts.items() if count)
 
 
-def _not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
-    """After a choice, a sample must be known to show a chosen person. One that was added since then is not."""
+def _read_not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
+    """Return the left-out rows of the samples that are not known to show a chosen person, or none if nobody was chosen.
+
+    This includes samples that were added since the people were last identified.
+    """
     people = read_people(root, ["track", "chosen"])
     if not has_person_choice(people):
         return SCHEMA.empty_table()
     samples = pa.concat_tables(iter_sample_spans(root, parts, SAMPLE_ID_COLUMNS))
-    chosen = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
-    return _make_left_out_rows(samples.filter(pc.invert(pc.is_in(samples["track"], chosen))), OTHER_PERSON_REASON)
+    chosen_tracks = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
+    return _make_left_out_rows(
+        samples.filter(pc.invert(pc.is_in(samples["track"], chosen_tracks))), OTHER_PERSON_REASON
+    )
 
 
-def _worse_copies(root: Path, copies: pa.Table | None) -> pa.Table:
-    worse = select_worse_copies(read_copies(root) if copies is None else copies)
-    reasons = pc.binary_join_element_wise(COPY_REASON_PREFIX, worse["better_source"], "")
-    return pa.table([worse["clip_id"], worse["part"], reasons, worse["better_samples"]], schema=SCHEMA)
+def _read_worse_copies(root: Path, copies: pa.Table | None) -> pa.Table:
+    """Return a left-out row for each worse copy in ``copies``, or in the dataset's ``copies.parquet`` if that is None."""
+    worse_copies = select_worse_copies(read_copies(root) if copies is None else copies)
+    reasons = pc.binary_join_element_wise(COPY_REASON_PREFIX, worse_copies["better_source"], "")
+    return pa.table(
+        [worse_copies["clip_id"], worse_copies["part"], reasons, worse_copies["better_samples"]], schema=SCHEMA
+    )
 
 
-def _without_cuts(root: Path, rows: pa.Table, replaced: ReplacedRows | None = None) -> pa.Table:
-    """What a reviewer has cut is wanted."""
+def _exclude_cut_samples(root: Path, rows: pa.Table, replaced: ReplacedRows | None = None) -> pa.Table:
+    """Return ``rows`` without the samples that a reviewer has cut by hand, because those are wanted."""
     if not len(rows):
         return rows
     replaced = read_replaced(root) if replaced is None else replaced
-    return _without(rows, read_cut_samples(root, replaced, sorted(rows["part"].unique().to_pylist())))
+    return _exclude_rows(rows, read_cut_samples(root, replaced, sorted(rows["part"].unique().to_pylist())))
 
 
-def _without(rows: pa.Table, others: pa.Table) -> pa.Table:
+def _exclude_rows(rows: pa.Table, others: pa.Table) -> pa.Table:
+    """Return ``rows`` without those whose ``clip_id`` occurs in ``others``."""
     return rows.filter(pc.invert(is_among(rows["clip_id"], others["clip_id"])))
 
 
 def _make_left_out_rows(samples: pa.Table, reason: str | pa.ChunkedArray) -> pa.Table:
+    """Create rows of :data:`SCHEMA` with a null ``instead`` for ``samples``, given one reason for all or a reason for
+    each.
+    """
     reasons = pa.repeat(reason, len(samples)) if isinstance(reason, str) else reason
-    nobody = pa.nulls(len(samples), SCHEMA.field("instead").type)
-    return pa.table([samples["clip_id"], samples["part"], reasons, nobody], schema=SCHEMA)
+    no_substitutes = pa.nulls(len(samples), SCHEMA.field("instead").type)
+    return pa.table([samples["clip_id"], samples["part"], reasons, no_substitutes], schema=SCHEMA)

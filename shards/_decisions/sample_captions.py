@@ -1,4 +1,8 @@
-"""Which caption a sample has: a reviewer's, else the stored one, else its clip's label."""
+"""Determine the caption of each sample: a reviewer's if there is one, else the stored one, else the label of its clip.
+
+Labels come from the user's list of clips, and are kept in the *ledger*, the table of per-clip results. A *part* is the
+number of a block of clips.
+"""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,62 +33,97 @@ CAPTION_FROM_REVIEW = "review"
 
 
 class SampleCaptions:
-    """The captions of the dataset ``root``, with the reviewers' if ``reviewed``. They lack its ``trigger``.
+    """Reads the captions of a dataset's samples. Creating and using it raises :class:`UserError` if a file is lost or
+    damaged.
 
-    Raises :class:`UserError` if a file is lost or damaged.
+    Args:
+        reviewed: Whether the reviewers' captions count.
+
+    Attributes:
+        trigger: The word that calls up the trained person or style, if the dataset has one. It is not added to the
+            captions.
     """
 
     def __init__(self, root: Path, *, reviewed: bool = True) -> None:
         self._root = root
-        self._expected = read_inventory(root).files
+        self._required_files = read_inventory(root).files
         self._stored = StoredCaptions(root)
         prompts = read_prompts(root)
         self.trigger = None if prompts is None else prompts.trigger
         decisions = list_active_decisions(read_decisions(root)) if reviewed else []
-        self._decisions = [each for each in decisions if each.action == "caption"]
+        self._decisions = [decision for decision in decisions if decision.action == "caption"]
         replaced = read_replaced(root) if self._decisions else ReplacedRows(root, None)
         self._replaced = replaced.read_samples()
         self._restored = replaced.restored
 
     def read(self, part: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
-        """The captions of ``part`` by clip id. Labels count only for the given ``rows`` of its ledger."""
+        """Return the captions of one part by clip id.
+
+        Args:
+            rows: The part's ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
+        """
         return by_clip(self.read_table([part], rows))
 
     def read_table(self, parts: Sequence[int], rows: Iterable[Mapping[str, Any]] = ()) -> pa.Table:
-        """The same for many ``parts``, with the columns of the stored captions."""
-        stored = [NO_CAPTIONS]
+        """Return the non-empty captions of ``parts``, as a table with ``clip_id``, ``caption`` and ``caption_from``.
+
+        Args:
+            rows: The ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
+        """
+        stored_tables = [NO_CAPTIONS]
         for part, table in zip(parts, self._stored.read(parts), strict=True):
             if table is not None:
-                stored.append(table)
-            elif captions_file(part) in self._expected:
+                stored_tables.append(table)
+            elif captions_file(part) in self._required_files:
                 raise LostFile.of(self._root, captions_file(part), CAPTIONS_REPAIR, CAPTIONS_ADVICE)
-        labels = {row["clip_id"]: text for row in rows if (text := parse_label_caption(row.get("labels")))}
-        found = _tabulate(labels, CAPTION_FROM_LABEL)
-        for better in (pa.concat_tables(stored), _tabulate(self._reviewers(parts), CAPTION_FROM_REVIEW)):
-            found = pa.concat_tables([found.filter(pc.invert(pc.is_in(found["clip_id"], better["clip_id"]))), better])
-        return found.filter(pc.not_equal(found["caption"], ""))
 
-    def _reviewers(self, parts: Sequence[int]) -> dict[str, str]:
-        """They are stored only as decisions, so that each can be undone."""
+        # Start with the labels, override them with the stored captions, and those with the reviewers'.
+        labels = {row["clip_id"]: text for row in rows if (text := parse_label_caption(row.get("labels")))}
+        captions = _make_caption_table(labels, CAPTION_FROM_LABEL)
+        for overriding_captions in (
+            pa.concat_tables(stored_tables),
+            _make_caption_table(self._resolve_review_captions(parts), CAPTION_FROM_REVIEW),
+        ):
+            captions = pa.concat_tables(
+                [
+                    captions.filter(pc.invert(pc.is_in(captions["clip_id"], overriding_captions["clip_id"]))),
+                    overriding_captions,
+                ]
+            )
+        return captions.filter(pc.not_equal(captions["caption"], ""))
+
+    def _resolve_review_captions(self, parts: Sequence[int]) -> dict[str, str]:
+        """Return the reviewers' captions in ``parts`` by clip id. They are stored only as decisions, so that each can
+        be undone.
+        """
         if not self._decisions:
             return {}
         samples = read_sample_spans(self._root, parts)
-        named = pa.array({place.source for each in self._decisions for place in each.places}, pa.string())
-        samples = samples.filter(pc.is_in(samples["source_key"], named))
+        captioned_sources = pa.array(
+            {place.source for decision in self._decisions for place in decision.places}, pa.string()
+        )
+        samples = samples.filter(pc.is_in(samples["source_key"], captioned_sources))
         sources = set(samples["source_key"].to_pylist())
-        here = [each for each in self._decisions if any(place.source in sources for place in each.places)]
+        relevant_decisions = [
+            decision for decision in self._decisions if any(place.source in sources for place in decision.places)
+        ]
         texts = (
-            DecisionResolver(samples, None, self._replaced, None, self._restored).resolve(here).captions if here else {}
+            DecisionResolver(samples, None, self._replaced, None, self._restored).resolve(relevant_decisions).captions
+            if relevant_decisions
+            else {}
         )
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 
 
-def _tabulate(texts: Mapping[str, str], source: str) -> pa.Table:
+def _make_caption_table(texts: Mapping[str, str], source: str) -> pa.Table:
+    """Convert texts by clip id into a table of captions, all of which have ``source`` as their ``caption_from``."""
     return pa.table([list(texts), list(texts.values()), [source] * len(texts)], NO_CAPTIONS.schema)
 
 
 def parse_label_caption(labels: str | None) -> str | None:
-    """The ``caption`` in a clip's ``labels``, if it says anything."""
+    """Return the ``caption`` in a clip's JSON ``labels`` with normalised whitespace, or None if it is absent, blank or
+    invalid.
+    """
     try:
         caption = json.loads(labels).get("caption") if labels else None
     except (ValueError, AttributeError):  # the labels of an edited manifest may be any text

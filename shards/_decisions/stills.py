@@ -1,6 +1,10 @@
-"""``stills.parquet``: the frames and photos that were tried as stills. Those that were kept have a file in ``stills/``.
+"""Read and write ``stills.parquet``, and determine which stills an export gets.
 
-Which of them an export gets is computed from the people and the decisions, so it is never outdated.
+A *still* is a single image of a person for training, taken from a video frame or a photo. The table lists every frame
+and photo that was tried, and those that were kept have an image file in ``stills/``. Each belongs to a *lane*: one face
+tracked through one shot, or one face in a photo.
+
+Which stills an export gets is computed from the people and the reviewers' decisions, so it is never outdated.
 """
 
 import hashlib
@@ -28,9 +32,13 @@ from faceloom.storage._whole_files import file_names, read_bytes, remove_files, 
 STILLS_NAME = "stills.parquet"
 STILLS_FOLDER = "stills"
 STILLS_ADVICE = "give `build` its --stills again, or "
+"""The advice in the error message about a lost ``stills.parquet``."""
 STILL_FILE = re.compile(r"[0-9a-f]{16}\.(png|jpg|txt)")
+"""Matches the name of a still's image or text file."""
 SPARE = "is not needed, because its person has enough stills"
-_UNDONE = "is no longer kept by a reviewer"
+"""The reason for leaving out a still whose person already has the requested number."""
+_NO_LONGER_KEPT_REASON = "is no longer kept by a reviewer"
+"""The reason for leaving out a photo that failed a filter, once the reviewer's decision to keep it is undone."""
 SCHEMA = pa.schema(
     [
         pa.field("still_id", pa.string(), nullable=False),
@@ -53,21 +61,27 @@ SCHEMA = pa.schema(
         ("caption_source", pa.string()),
     ]
 )
-"""In the order of the tries. ``time_s`` is null for a photo. ``face`` is x0, y0, x1, y1 as shares of the picture, and
-``crop`` the same in pixels. ``outcome`` is kept, rejected, failed or unused. ``file`` is a name in :data:`STILLS_FOLDER`.
-A kept photo has a ``rule`` if a reviewer has overruled it."""
+"""The columns of the table, whose rows are in the order in which they were tried.
+
+- ``time_s`` is null for a photo.
+- ``face`` is x0, y0, x1, y1 as fractions of the image, and ``crop`` is such a box in pixels.
+- ``outcome`` is ``kept``, ``rejected``, ``failed`` or ``unused``.
+- ``rule`` is the filter that failed. A kept photo has one if a reviewer has overruled that filter.
+- ``look`` is a thumbnail of the scene, for comparing stills.
+- ``file`` is a name in :data:`STILLS_FOLDER`.
+"""
 STILL_LANE_COLUMNS = ["lane_id", "clip_id", "chosen", *PEOPLE_SPAN_COLUMNS]
-"""What this needs of ``people.parquet``."""
+"""The columns of ``people.parquet`` that :func:`resolve_still_decisions` needs."""
 STILLS_PER_PERSON_KEY = b"wanted"
-"""In the metadata: the number of stills of each person."""
+"""The metadata key of the number of stills that each person should get."""
 UNUSED_OUTCOME = "unused"
-"""The outcome of a photo that was not tried. Until then, it has the id of its lane."""
+"""The outcome of a photo that has not been tried. Until it is, its row has the id of its lane."""
 
 StillRow = dict[str, Any]
 
 
 def read_stills(root: Path) -> pa.Table:
-    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
+    """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
     try:
         source = open_dataset_file(root, STILLS_NAME, advice=STILLS_ADVICE)
         return SCHEMA.empty_table() if source is None else pq.read_table(source, page_checksum_verification=True)
@@ -77,62 +91,82 @@ def read_stills(root: Path) -> pa.Table:
         ) from None
 
 
-def write_stills(root: Path, stills: pa.Table, wanted: int | None = None) -> None:
-    """Replace the table, whole or not at all. Without ``wanted``, its metadata has that number."""
-    notes = (stills.schema.metadata or {}) | ({} if wanted is None else {STILLS_PER_PERSON_KEY: str(wanted)})
-    write_table(root / STILLS_NAME, stills.replace_schema_metadata(notes))
+def write_stills(root: Path, stills: pa.Table, stills_per_person: int | None = None) -> None:
+    """Replace ``stills.parquet`` atomically, and add it to the dataset's inventory.
+
+    Args:
+        stills_per_person: The number to store in the metadata. If None, the table's present number is kept.
+    """
+    metadata = (stills.schema.metadata or {}) | (
+        {} if stills_per_person is None else {STILLS_PER_PERSON_KEY: str(stills_per_person)}
+    )
+    write_table(root / STILLS_NAME, stills.replace_schema_metadata(metadata))
     add_to_inventory(root, [STILLS_NAME])
 
 
 def get_stills_per_person(stills: pa.Table) -> int:
-    """The ``--stills`` that the table was written with."""
+    """Return the value of ``--stills`` with which the table was written, or 0 if it has none."""
     return int((stills.schema.metadata or {}).get(STILLS_PER_PERSON_KEY, 0))
 
 
 def read_still_image(root: Path, still: Mapping[str, Any]) -> bytes:
-    """The file of a kept still. Raises :class:`UserError` if it is lost or damaged, and ``OSError``."""
+    """Return the bytes of a kept still's image file, given its row.
+
+    Raises:
+        UserError: If the file is missing, or differs from the row's sha256.
+        OSError: If it cannot be read.
+    """
     path = root / STILLS_FOLDER / still["file"]
-    again = "run `build` again, which cuts it anew"
+    remedy = "run `build` again, which cuts it anew"
     try:
         data = read_bytes(path)
     except FileNotFoundError:
-        raise UserError(f"{path} is missing; {again}") from None
+        raise UserError(f"{path} is missing; {remedy}") from None
     if hashlib.sha256(data).hexdigest() != still["sha256"]:
-        raise UserError(f"{path} is damaged; delete it, and {again}")
+        raise UserError(f"{path} is damaged; delete it, and {remedy}")
     return data
 
 
 def remove_unlisted_images(root: Path, stills: pa.Table) -> None:
-    """Delete the pictures that the table ``stills`` does not name. Nobody may be writing any."""
+    """Delete the files of stills that the table does not name. No other process may be writing stills at the same time."""
     if names := file_names(folder := root / STILLS_FOLDER) - set(stills["file"].to_pylist()):
         remove_temporaries(folder)
         remove_files([folder / name for name in names if STILL_FILE.fullmatch(name)])
 
 
 def remap_still_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
-    """The ``stills`` whose lanes stay if the table of people changes, also under another id."""
+    """Return the stills whose lanes survive a change to the table of people, each with its lane's new id.
+
+    A lane whose id is gone is matched by its source, start time and face box.
+
+    Args:
+        before: The table of people before the change.
+        after: The table of people after it.
+    """
     if pc.all(is_among(stills["lane_id"], after["lane_id"]), min_count=0).as_py():
         return stills
-    names = make_lane_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
-    at = pc.coalesce(pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(names, make_lane_keys(after)))
-    return with_columns(stills.filter(at.is_valid()), lane_id=after["lane_id"].take(at.drop_null()))
+    lane_keys = make_lane_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
+    lane_indices = pc.coalesce(
+        pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(lane_keys, make_lane_keys(after))
+    )
+    return with_columns(stills.filter(lane_indices.is_valid()), lane_id=after["lane_id"].take(lane_indices.drop_null()))
 
 
 def get_still_span(still: Mapping[str, Any]) -> FaceSpan:
-    """For a decision ``of`` a still. It has no time, so it concerns no clip."""
+    """Return the place by which a decision names a still. It has the still's id and no time, so it matches no clip."""
     return FaceSpan(dataset=still["dataset"], source=still["source_key"], sample=still["still_id"])
 
 
 def reject_still(still: StillRow, rule: str, reason: str, outcome: str = "rejected") -> StillRow:
-    """The row without its picture."""
-    blank = dict.fromkeys(("look", "crop", "width", "height", "file", "sha256"))
-    return still | blank | {"outcome": outcome, "rule": rule, "reason": reason}
+    """Return a copy of a still's row with the given outcome, rule and reason, and with the fields of its image cleared."""
+    cleared_fields = dict.fromkeys(("look", "crop", "width", "height", "file", "sha256"))
+    return still | cleared_fields | {"outcome": outcome, "rule": rule, "reason": reason}
 
 
 def list_approved_stills(decisions: Sequence[ReviewDecision]) -> frozenset[str]:
-    """The ids of the stills that these ``decisions`` in force keep. No rule holds for the photos among them."""
-    keeps = (each for each in decisions if (each.of, each.action) == ("still", "keep"))
-    return frozenset(place.sample for each in keeps for place in each.places if place.sample)
+    """Return the ids of the stills that the active ``decisions`` keep. The photos among them are exempt from all filters."""
+    keep_decisions = (decision for decision in decisions if (decision.of, decision.action) == ("still", "keep"))
+    return frozenset(place.sample for decision in keep_decisions for place in decision.places if place.sample)
 
 
 def resolve_still_decisions(
@@ -141,52 +175,71 @@ def resolve_still_decisions(
     people: pa.Table | None = None,
     stills: pa.Table | None = None,
 ) -> list[StillRow]:
-    """The kept rows, photos first, with a reviewer's ``caption`` and with four more keys.
+    """Return the rows of the kept stills, photos first, with the reviewers' decisions applied.
 
-    These are ``person``; ``left_out``, a reason or None; the decisions that are its ``drops``; and whether a reviewer has
-    found it ``fine``. What is not given is read: the ``decisions`` in force, and :data:`STILL_LANE_COLUMNS` of the ``people``.
+    A reviewer's caption replaces the stored one, and each row gets four more keys:
+
+    - ``person``: the id of the person whom it shows.
+    - ``left_out``: the reason why an export leaves it out, or None.
+    - ``drops``: the decisions that drop it.
+    - ``fine``: whether a reviewer has approved it.
+
+    Args:
+        decisions: The active decisions. If None, they are read.
+        people: The :data:`STILL_LANE_COLUMNS` of ``people.parquet``. If None, they are read.
+        stills: The table of stills. If None, it is read.
     """
     stills = read_stills(root) if stills is None else stills
-    if not len(kept := stills.filter(pc.equal(stills["outcome"], "kept"))):
+    if not len(kept_stills := stills.filter(pc.equal(stills["outcome"], "kept"))):
         return []
     people = read_people(root, STILL_LANE_COLUMNS) if people is None else people
-    own = people.filter(pc.is_in(people["lane_id"], kept["lane_id"]))  # so that no hash table has all lanes
-    kept = kept.filter(pc.is_in(kept["lane_id"], own["lane_id"]))
-    lanes = own.take(pc.index_in(kept["lane_id"], own["lane_id"]))
+
+    # Filter the lanes first, so that no hash table of all lanes is built.
+    still_lanes = people.filter(pc.is_in(people["lane_id"], kept_stills["lane_id"]))
+    kept_stills = kept_stills.filter(pc.is_in(kept_stills["lane_id"], still_lanes["lane_id"]))
+    lanes = still_lanes.take(pc.index_in(kept_stills["lane_id"], still_lanes["lane_id"]))
     decisions = list_active_decisions(read_decisions(root)) if decisions is None else decisions
-    verdicts = resolve_lane_decisions(with_columns(lanes, clip_id=kept["still_id"]), people, decisions)
-    replaced = read_replaced(root).is_replaced(lanes)
-    wanted = get_stills_per_person(stills)
-    taken = Counter[str]()
-    rows = kept.append_column("person", lanes["person"]).to_pylist()
-    order = sorted(range(len(rows)), key=lambda at: (rows[at]["time_s"] is not None, not rows[at]["rule"]))
-    approved = list_approved_stills(decisions)
-    for at in order:
-        row = rows[at]
+    verdicts = resolve_lane_decisions(with_columns(lanes, clip_id=kept_stills["still_id"]), people, decisions)
+    is_replaced = read_replaced(root).is_replaced(lanes)
+    stills_per_person = get_stills_per_person(stills)
+    num_taken = Counter[str]()
+    rows = kept_stills.append_column("person", lanes["person"]).to_pylist()
+
+    # Fill each person's quota with photos first, starting with those for which a reviewer has overruled a filter.
+    order = sorted(range(len(rows)), key=lambda index: (rows[index]["time_s"] is not None, not rows[index]["rule"]))
+    approved_ids = list_approved_stills(decisions)
+    for index in order:
+        row = rows[index]
         reasons = {
-            REPLACED_REASON: replaced[at],
-            DROPPED_REASON: at in verdicts.drops,
-            OTHER_PERSON_REASON: not lanes["chosen"][at].as_py(),
-            _UNDONE: row["rule"] and row["still_id"] not in approved,
-            SPARE: taken[row["person"]] >= wanted and not row["rule"],
+            REPLACED_REASON: is_replaced[index],
+            DROPPED_REASON: index in verdicts.drops,
+            OTHER_PERSON_REASON: not lanes["chosen"][index].as_py(),
+            _NO_LONGER_KEPT_REASON: row["rule"] and row["still_id"] not in approved_ids,
+            SPARE: num_taken[row["person"]] >= stills_per_person and not row["rule"],
         }
-        row["left_out"] = next((reason for reason, holds in reasons.items() if holds), None)
-        row |= {"drops": verdicts.drops.get(at, []), "fine": at in verdicts.kept}
-        if at in verdicts.captions:
-            row |= {"caption": verdicts.captions[at], "caption_source": "review"}
-        taken[row["person"]] += row["left_out"] is None
-    return [rows[at] for at in order]
+        row["left_out"] = next((reason for reason, applies in reasons.items() if applies), None)
+        row |= {"drops": verdicts.drops.get(index, []), "fine": index in verdicts.kept}
+        if index in verdicts.captions:
+            row |= {"caption": verdicts.captions[index], "caption_source": "review"}
+        num_taken[row["person"]] += row["left_out"] is None
+    return [rows[index] for index in order]
 
 
 def resolve_lane_decisions(lanes: pa.Table, people: pa.Table, decisions: Sequence[ReviewDecision]) -> ReviewVerdicts:
-    """What ``decisions`` about shots and people mean for these ``lanes``, and those about a still for its ``clip_id``."""
+    """Apply the decisions about shots, people and stills to ``lanes``, and return the verdicts by row of that table.
+
+    Args:
+        lanes: Rows of ``people.parquet``. A decision about a still applies to the row that has the still's id as its
+            ``clip_id``.
+        people: All lanes of the dataset, in which the people that decisions name are looked up.
+    """
     decisions = [
-        each.model_copy(update={"of": "clip"}) if each.of == "still" else each
-        for each in decisions
-        if each.of in ("still", "shot", "person")
+        decision.model_copy(update={"of": "clip"}) if decision.of == "still" else decision
+        for decision in decisions
+        if decision.of in ("still", "shot", "person")
     ]
     if not decisions:
         return ReviewVerdicts(lanes)
-    # To the judge, each lane is a track with one sample.
-    samples, tracks = (with_columns(each, track=each["lane_id"]) for each in (lanes, people))
+    # Present each lane to the resolver as a track with one sample.
+    samples, tracks = (with_columns(table, track=table["lane_id"]) for table in (lanes, people))
     return DecisionResolver(samples, tracks).resolve(decisions)
