@@ -1,1 +1,1 @@
-"""Evaluating a model on the samples of a dataset."""
+"""Turn the samples of a held-out dataset into inputs on which a model is evaluated."""

@@ -1,4 +1,8 @@
-"""Gives each portrait the motion of another person, as in §5.2 of SkyReels-A1."""
+"""Pair each held-out portrait with the motion of another person, as in §5.2 of SkyReels-A1.
+
+A *sample* is a clip in the dataset, whose first frame serves as the portrait. Its *source* is the video that it was cut
+from.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -14,37 +18,55 @@ from faceloom.shards.reader import ShardedDataset
 
 
 def choose_driving_samples(
-    root: Path, samples: ShardedDataset, numbers: Mapping[str, int], most: int, say: Callable[[str], None]
+    root: Path, samples: ShardedDataset, index_by_id: Mapping[str, int], num_portraits: int, say: Callable[[str], None]
 ) -> dict[str, str]:
-    """For the first ``most`` ids of ``numbers``, the id of a sample whose source shares no known person with theirs.
+    """Choose for each portrait a driving sample from another source, which shares no known person with the portrait's
+    source.
 
-    They drive each other, the least used first. The later ids are a last resort. Raises :class:`UserError` without any pair.
+    The portraits' own samples drive each other, the least used first. The remaining samples are a last resort.
+
+    Args:
+        root: The dataset's folder.
+        index_by_id: Maps sample ids to their indices in ``samples``. The first ids are the portraits.
+        num_portraits: How many ids become portraits.
+        say: Receives notes about portraits that are left out, and about unidentified people.
+
+    Returns:
+        The id of the driving sample for each portrait's id. Portraits without a suitable sample are left out.
+
+    Raises:
+        UserError: If no portrait has a suitable driving sample.
     """
-    people = list_people_by_source(root)
+    people_by_source = list_people_by_source(root)
 
     @cache
-    def name_people(name: str) -> set[str]:
-        source = "{dataset}/{source_key}".format_map(samples.read_file(numbers[name], "meta.json"))
-        return {source, *people[source]}
+    def get_identities(sample_id: str) -> set[str]:
+        """Return the name of a sample's source, and the ids and names of all known people in that source."""
+        source = "{dataset}/{source_key}".format_map(samples.read_file(index_by_id[sample_id], "meta.json"))
+        return {source, *people_by_source[source]}
 
-    portraits = [*numbers][:most]
-    spare = [*numbers][most:]
-    drivers = dict[str, str]()
-    uses = Counter[str]()
-    for at, name in enumerate(portraits):
-        groups = portraits[at + 1 :] + portraits[:at], spare
-        others = chain.from_iterable(sorted(group, key=uses.__getitem__) for group in groups)
-        if driver := next((other for other in others if name_people(name).isdisjoint(name_people(other))), None):
-            drivers[name] = driver
-            uses[driver] += 1
-    if not drivers:
+    portrait_ids = [*index_by_id][:num_portraits]
+    spare_ids = [*index_by_id][num_portraits:]
+    driver_by_portrait = dict[str, str]()
+    use_counts = Counter[str]()
+    for index, sample_id in enumerate(portrait_ids):
+        candidate_groups = portrait_ids[index + 1 :] + portrait_ids[:index], spare_ids
+        candidates = chain.from_iterable(sorted(group, key=use_counts.__getitem__) for group in candidate_groups)
+        if driver_id := next(
+            (candidate for candidate in candidates if get_identities(sample_id).isdisjoint(get_identities(candidate))),
+            None,
+        ):
+            driver_by_portrait[sample_id] = driver_id
+            use_counts[driver_id] += 1
+
+    if not driver_by_portrait:
         raise UserError(
             f"the held-out samples of {root} show one person or one video, so nobody else can drive them; hold out more "
             "people, or set held_out_motion=self"
         )
-    if alone := len(portraits) - len(drivers):
-        say(f"left out: {pluralize(alone, 'sample')} for which no video shows only other people")
-    if any(len(name_people(name)) == 1 for name in (*drivers, *uses)):
-        find = format_command("people", root)
-        say(f"some people are unknown, so a pair may show one person in two videos; find them with: {find}")
-    return drivers
+    if num_unpaired := len(portrait_ids) - len(driver_by_portrait):
+        say(f"left out: {pluralize(num_unpaired, 'sample')} for which no video shows only other people")
+    if any(len(get_identities(sample_id)) == 1 for sample_id in (*driver_by_portrait, *use_counts)):
+        people_command = format_command("people", root)
+        say(f"some people are unknown, so a pair may show one person in two videos; find them with: {people_command}")
+    return driver_by_portrait

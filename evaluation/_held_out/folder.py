@@ -1,4 +1,7 @@
-"""The folder into which held-out samples are written. ``animate --batch`` recognises it without importing torch."""
+"""The name of the folder to which ``faceloom evaluate`` writes held-out samples.
+
+It has a module of its own, so that ``faceloom animate --batch`` can recognise these files without importing torch.
+"""
 
 from pathlib import Path
 
@@ -8,5 +11,5 @@ FOLDER = "held-out"
 
 
 def is_sample_file(path: Path) -> bool:
-    """Whether ``path`` is named like the portrait or the driving video of a held-out sample."""
+    """Return whether ``path`` is named like the portrait or the driving video of a held-out sample."""
     return path.parent.name == FOLDER and bool(CLIP_ID.fullmatch(path.stem))

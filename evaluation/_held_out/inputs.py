@@ -1,7 +1,8 @@
-"""Writes samples as input for ``faceloom animate --batch``.
+"""Write the samples (clips) of a held-out dataset as input files for ``faceloom animate --batch``.
 
-A pair is named after the sample whose first frame is the portrait and, if another one drives it, also after that. A video
-that drives its own first frame is also the truth.
+Each sample gives a portrait, which is its first frame, and a driving video. A *pair* of the two is named after the
+portrait's sample, as ``ID`` or, if another sample drives it, as ``ID.driven-by.OTHER_ID``. A video that drives its own
+first frame is also the ground truth.
 """
 
 import heapq
@@ -33,113 +34,152 @@ from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import refuse_foreign
 
 TABLE = "pairs.csv"
-_SPARE = 1024
-"""Further samples that may drive, in case the chosen ones all show one person."""
+"""The file name of the table of pairs, which is the input of ``faceloom animate --batch``."""
+_NUM_SPARE_SAMPLES = 1024
+"""The number of further samples that may serve as driving videos, in case the chosen ones all show one person."""
 _LOSSLESS = SampleVideoConfig(crf=0, preset="ultrafast")
 
 
 def write_inputs(
     dataset: Path,
     folder: Path,
-    most: int,
+    max_pairs: int,
     skipped: SkippedSamples | None = None,
     motion: str = "self",
     say: Callable[[str], None] = lambda _note: None,
 ) -> list[str]:
-    """Write ``ID.png`` and ``ID.mp4`` for at ``most`` pairs to ``folder``, and their table. Returns their names.
+    """Write ``ID.png`` and ``ID.mp4`` for the samples with the lowest ids to ``folder``, with a table of the pairs.
 
-    A run that has split the dataset gives what its validation has ``skipped``. ``motion`` is ``held_out_motion``.
-    The files of samples that an earlier call chose, but not this one, are deleted. Raises :class:`UserError` if the dataset
-    is empty or damaged, or if a file of the user is in the way.
+    The files of samples that an earlier call chose, but this one does not, are deleted.
+
+    Args:
+        skipped: If a training run has split the dataset, the samples that its validation skips.
+        motion: ``self`` to drive each portrait with its own video, or ``other`` to use another person's.
+        say: Receives notes for the user.
+
+    Returns:
+        The names of the pairs.
+
+    Raises:
+        UserError: If the dataset is empty or damaged, if a file of the user is in the way, or if ``motion`` is
+            ``other`` and no sample shows somebody else.
     """
     try:
         cache = shared_cache() if is_remote(dataset) else None
-        resuming = None if skipped is None else {LEFT_OUT_KEY: skipped}
-        samples = ShardedDataset(dataset, ["video.mp4", "meta.json"], cache=cache, leave_out=True, resuming=resuming)
-        numbers = {samples.key(number): number for number in range(len(samples))}
-        dropped = set(SampleTable(dataset).read_left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
-        chosen = {name: numbers[name] for name in heapq.nsmallest(most + _SPARE, numbers.keys() - dropped)}
-        if not chosen:
+        reader_state = None if skipped is None else {LEFT_OUT_KEY: skipped}
+        samples = ShardedDataset(
+            dataset, ["video.mp4", "meta.json"], cache=cache, leave_out=True, resuming=reader_state
+        )
+        index_by_id = {samples.key(index): index for index in range(len(samples))}
+        dropped_ids = set(SampleTable(dataset).read_left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
+        candidate_indices = {
+            sample_id: index_by_id[sample_id]
+            for sample_id in heapq.nsmallest(max_pairs + _NUM_SPARE_SAMPLES, index_by_id.keys() - dropped_ids)
+        }
+        if not candidate_indices:
             raise UserError(f"{dataset} holds no samples to evaluate on; choose another --held-out")
-        if not all(map(CLIP_ID.fullmatch, chosen)):  # files are named after them
+        if not all(map(CLIP_ID.fullmatch, candidate_indices)):  # The ids must be valid, because they become file names.
             raise DamageError(f"{dataset} has a sample without a valid id")
-        names = [*chosen][:most]
+
+        pair_names = [*candidate_indices][:max_pairs]
         if motion == "other":
-            names = [
+            pair_names = [
                 *map(
                     DRIVEN_BY_SEPARATOR.join,
-                    choose_driving_samples(find_dataset(dataset), samples, chosen, most, say).items(),
+                    choose_driving_samples(find_dataset(dataset), samples, candidate_indices, max_pairs, say).items(),
                 )
             ]
-        _claim(folder, names)
+
+        _claim_files(folder, pair_names)
         register_evaluation(find_dataset(dataset), folder)
-        for name in sorted(_list_samples(names)):
-            video = _drop_padding(*(samples.read_file(chosen[name], field) for field in ("video.mp4", "meta.json")))
-            portrait, driving = _name_files(folder, name)
-            # `animate` repeats a pair whose files are newer than its result.
-            if not (portrait.is_file() and driving.is_file() and driving.read_bytes() == video):
-                write_atomic(portrait, cv2.imencode(".png", decode_video(video)[0, ..., ::-1])[1].tobytes())
-                write_atomic(driving, video)
+        for sample_id in sorted(_list_sample_ids(pair_names)):
+            video_bytes = _drop_padding(
+                *(samples.read_file(candidate_indices[sample_id], field) for field in ("video.mp4", "meta.json"))
+            )
+            portrait_path, driving_path = _get_input_paths(folder, sample_id)
+            # Leave unchanged files alone, because `animate` redoes a pair whose files are newer than its result.
+            if not (portrait_path.is_file() and driving_path.is_file() and driving_path.read_bytes() == video_bytes):
+                write_atomic(portrait_path, cv2.imencode(".png", decode_video(video_bytes)[0, ..., ::-1])[1].tobytes())
+                write_atomic(driving_path, video_bytes)
     except DamageError as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
-    return names
+    return pair_names
 
 
-def _drop_padding(video: bytes, meta: Mapping[str, Any]) -> bytes:
-    """Cut a sample's ``video`` to its own frames. A frozen end would be scored like motion."""
+def _drop_padding(video_bytes: bytes, meta: Mapping[str, Any]) -> bytes:
+    """Remove the frozen frames that pad a short sample's MP4, because they would be scored as if they were motion."""
     if meta["n_valid"] == FRAMES:
-        return video
-    audio = _decode_audio(video, AUDIO_RATE)[None, : round(meta["n_valid"] / meta["fps"] * AUDIO_RATE)]
-    with _open_video_stream(video) as stream:  # a detour through RGB would darken the frames
+        return video_bytes
+    audio = _decode_audio(video_bytes, AUDIO_RATE)[None, : round(meta["n_valid"] / meta["fps"] * AUDIO_RATE)]
+    # Re-encode the decoded frames directly, because a detour through RGB would darken them.
+    with _open_video_stream(video_bytes) as stream:
         return encode_sample(
             _iter_frames(stream, meta["n_valid"]), meta["fps"], audio if audio.any() else None, _LOSSLESS
         )
 
 
 def pair_results(results: Path, folder: Path, names: Collection[str]) -> list[Pair]:
-    """A pair for each of ``names``, so that a missing result counts as failed. Raises :class:`UserError` if all are."""
-    made = _list_files_by_stem(results, "--results", VIDEOS)
-    if made.keys().isdisjoint(names):
+    """Return the evaluation pair of each name, even if its generated video is missing, so that this counts as a failure.
+
+    Args:
+        results: The folder of the generated videos.
+        folder: The folder that :func:`write_inputs` wrote.
+
+    Raises:
+        UserError: If none of the generated videos exists.
+    """
+    result_paths = _list_files_by_stem(results, "--results", VIDEOS)
+    if result_paths.keys().isdisjoint(names):
         raise UserError(f"--results: {results} has no video of these samples; animate {folder / TABLE} first")
-    files = {name: _name_files(folder, name) for name in names}
+    input_paths = {name: _get_input_paths(folder, name) for name in names}
     return [
         Pair(
             name,
-            made.get(name, results / f"{name}.mp4"),
-            portrait,
-            video,
-            None if DRIVEN_BY_SEPARATOR in name else video,
+            result_paths.get(name, results / f"{name}.mp4"),
+            portrait_path,
+            video_path,
+            None if DRIVEN_BY_SEPARATOR in name else video_path,
         )
-        for name, (portrait, video) in files.items()
+        for name, (portrait_path, video_path) in input_paths.items()
     ]
 
 
-def _claim(folder: Path, names: Collection[str]) -> None:
-    """The table says which files are ours, so it lists each one for as long as it may exist."""
+def _claim_files(folder: Path, names: Collection[str]) -> None:
+    """Write the table for these pairs, and delete the files of samples that are no longer used.
+
+    The table records which files in the folder are Faceloom's, so it must list each one for as long as it may exist.
+
+    Raises:
+        UserError: If the table has been changed, or if a file that it does not list would be overwritten.
+    """
     table = folder / TABLE
     lines = table.read_text("utf-8", "replace").splitlines() if table.is_file() else []
-    listed = (line.partition(",")[0] for line in lines)
-    before = [name for name in listed if all(map(CLIP_ID.fullmatch, name.split(DRIVEN_BY_SEPARATOR)))]
-    refuse_foreign(table, lambda path: path.read_bytes() == _format_table(before))
-    for name in _list_samples(names) - _list_samples(before):
-        for path in _name_files(folder, name):
+    first_cells = (line.partition(",")[0] for line in lines)
+    previous_names = [name for name in first_cells if all(map(CLIP_ID.fullmatch, name.split(DRIVEN_BY_SEPARATOR)))]
+    refuse_foreign(table, lambda path: path.read_bytes() == _format_table(previous_names))
+    for name in _list_sample_ids(names) - _list_sample_ids(previous_names):
+        for path in _get_input_paths(folder, name):
             refuse_foreign(path, lambda _: False)
-    for name in _list_samples(before) - _list_samples(names):
-        for path in _name_files(folder, name):
+
+    for name in _list_sample_ids(previous_names) - _list_sample_ids(names):
+        for path in _get_input_paths(folder, name):
             path.unlink(missing_ok=True)
     make_folder(folder.absolute())
     write_atomic(table, _format_table(names))
 
 
-def _list_samples(names: Iterable[str]) -> set[str]:
-    return {sample for name in names for sample in name.split(DRIVEN_BY_SEPARATOR)}
+def _list_sample_ids(pair_names: Iterable[str]) -> set[str]:
+    """Return the ids of all samples that these pairs use."""
+    return {sample_id for pair_name in pair_names for sample_id in pair_name.split(DRIVEN_BY_SEPARATOR)}
 
 
-def _name_files(folder: Path, name: str) -> tuple[Path, Path]:
-    samples = name.split(DRIVEN_BY_SEPARATOR)
-    return folder / f"{samples[0]}.png", folder / f"{samples[-1]}.mp4"
+def _get_input_paths(folder: Path, pair_name: str) -> tuple[Path, Path]:
+    """Return the paths of a pair's portrait and driving video. A sample's id names the pair that drives itself."""
+    sample_ids = pair_name.split(DRIVEN_BY_SEPARATOR)
+    return folder / f"{sample_ids[0]}.png", folder / f"{sample_ids[-1]}.mp4"
 
 
-def _format_table(names: Iterable[str]) -> bytes:
-    rows = ("{},{},{}\n".format(name, *_name_files(Path(), name)) for name in names)
+def _format_table(pair_names: Iterable[str]) -> bytes:
+    """Return the CSV table of these pairs, with paths that are relative to its folder."""
+    rows = ("{},{},{}\n".format(pair_name, *_get_input_paths(Path(), pair_name)) for pair_name in pair_names)
     return "".join(["name,portrait,driving\n", *rows]).encode()
