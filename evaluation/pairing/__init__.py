@@ -1,1 +1,1 @@
-"""Finds pairs of videos that show the same motion in another appearance, which some models are trained on."""
+"""Find pairs of videos that show the same motion with a different appearance, which some models are trained on."""

@@ -1,4 +1,4 @@
-"""Reads the table of candidates: two videos in each row."""
+"""Read the input table of ``faceloom pairs``. Each row is a *candidate*: two videos that may show the same motion."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -9,11 +9,12 @@ from faceloom.inputs import tables
 from faceloom.inputs.cell_values import local_file
 from faceloom.storage.location import AnyPath, location
 
-_KNOWN: tables.Columns = {
+_COLUMN_ALIASES: tables.Columns = {
     "video": ("target", "target_video", "result", "generated", "video_file"),
     "driving": ("driving_video", "driver", "other", "reference_video"),
     "name": (),
 }
+"""The other headers that are accepted for each column."""
 
 
 class Candidate(NamedTuple):
@@ -24,32 +25,38 @@ class Candidate(NamedTuple):
 
 
 def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: None) -> list[Candidate]:
-    """The rows of ``table``, with columns video and driving; a pair that is listed twice counts once.
+    """Read the candidates of a table with the columns ``video`` and ``driving``. A pair that is listed twice counts once.
 
-    Paths are relative to the table's folder. In the table of ``faceloom animate --batch``, which has no column video, the
-    videos are found by their names. ``say`` receives a note about columns that are not used. Raises :class:`UserError` that
-    names the line and the remedy. Does not check that the files exist.
+    Paths are relative to the table's folder, and the files need not exist. The table of ``faceloom animate --batch``
+    has no column ``video``, so each video is then ``NAME.mp4`` from the column ``name``.
+
+    Args:
+        say: Receives a note about columns that are not used.
+
+    Raises:
+        UserError: If the table is empty or invalid. The message names the bad line and the remedy.
     """
     table = location(table)
-    opened = tables.Table(table, _KNOWN, ("driving",), "TABLE", held=True, full=True)
-    column = "video" if "video" in opened.taken else "name"
-    if column not in opened.taken:
+    input_table = tables.Table(table, _COLUMN_ALIASES, ("driving",), "TABLE", held=True, full=True)
+    video_column = "video" if "video" in input_table.taken else "name"
+    if video_column not in input_table.taken:
         raise UserError(
             f"{table} has no column video; name the two videos of each pair in the columns video and driving"
         )
-    if column == "video" and opened.others:
-        say(f"{table}: not used: {', '.join(opened.others)}")
+    if video_column == "video" and input_table.others:
+        say(f"{table}: not used: {', '.join(input_table.others)}")
+
     folder = table.absolute().parent
-    found = []
-    for row in opened:
+    candidates = []
+    for row in input_table:
         driving = row.read("driving", lambda text: local_file(text, folder))
-        if column == "video":
+        if video_column == "video":
             video = row.read("video", lambda text: local_file(text, folder))
         else:
             video = row.read("name", lambda text: local_file(f"{text}.mp4", folder))
         if video is None or driving is None:
-            raise row.bad(column if video is None else "driving", "is empty; name the file")
-        found.append(Candidate(video, driving))
-    if not found:
+            raise row.bad(video_column if video is None else "driving", "is empty; name the file")
+        candidates.append(Candidate(video, driving))
+    if not candidates:
         raise UserError(f"{table} has no pairs; add one line per pair below the header video,driving")
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(candidates))

@@ -1,4 +1,4 @@
-"""Which pairs of videos are kept."""
+"""The settings of ``faceloom pairs``, which keeps pairs of videos that show the same motion with a different appearance."""
 
 from typing import ClassVar
 

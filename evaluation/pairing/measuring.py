@@ -1,4 +1,8 @@
-"""Measures one pair of videos, in a process that a bad file may crash."""
+"""Measure one *candidate*, a pair of videos that may show the same motion, in a worker process that a bad file may crash.
+
+The result is a row for the *ledger*, which is the table of outcomes and statistics that ``faceloom pairs`` writes. A
+pair has two *sides*, ``video`` and ``driving``. The *state* of each file lets a later run see whether it has changed.
+"""
 
 import os
 from collections.abc import Mapping
@@ -22,58 +26,69 @@ from faceloom.storage.location import AnyPath, location
 
 Row = Mapping[str, Any]
 
-_faces: FaceTracker | None = None
+_tracker: FaceTracker | None = None
 
 
 def start(task_file: AnyPath) -> None:
-    """Prepare this process for measuring pairs."""
-    global _faces  # a worker process has no other place to keep its networks between pairs
+    """Prepare a worker process for :func:`measure`, by silencing its stderr and loading MediaPipe's bundle ``task_file``."""
+    global _tracker  # A worker process has no other place to keep its models between pairs.
     # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     cv2.setNumThreads(1)
-    _faces = FaceTracker(location(task_file))
+    _tracker = FaceTracker(location(task_file))
 
 
 def measure(candidate: Candidate, max_seconds: float) -> Row:
-    """The statistics of a pair for the ledger, or the outcome ``failed`` for a bad file. Call :func:`start` first."""
-    found: dict[str, Any] = state(candidate, max_seconds)
+    """Measure a pair in a worker process that :func:`start` has prepared, and return its columns for the ledger.
+
+    These are the statistics, the face boxes, and each file's state followed by its checksum. If measuring raises an
+    error, the row has the outcome ``failed`` and a message.
+
+    Args:
+        max_seconds: How much of the start of each video is compared.
+    """
+    row: dict[str, Any] = state(candidate, max_seconds)
     try:
         views = [
-            _view(str(path), found[f"{side}_state"], max_seconds) for side, path in zip(SIDES, candidate, strict=True)
+            _load_view(str(path), row[f"{side}_state"], max_seconds)
+            for side, path in zip(SIDES, candidate, strict=True)
         ]
-        found |= compare(*views)
+        row |= compare(*views)
         for side, path in zip(SIDES, candidate, strict=True):
-            found[f"{side}_state"] += f" {_read_version_and_checksum(str(path))[1]}"
-        return found | {f"{side}_boxes": _boxes(seen) for side, seen in zip(SIDES, views, strict=True)}
+            row[f"{side}_state"] += f" {_read_version_and_checksum(str(path))[1]}"
+        return row | {f"{side}_boxes": _boxes(video_view) for side, video_view in zip(SIDES, views, strict=True)}
     except (VideoError, UserError) as error:
         # The text after the last semicolon is a remedy for other commands.
-        return found | {"outcome": "failed", "message": str(error).rpartition(";")[0] or str(error)}
-    except Exception as error:  # a decoder or a model may raise anything; the other pairs must go on
-        return found | {"outcome": "failed", "message": f"{type(error).__name__}: {error}"}
+        return row | {"outcome": "failed", "message": str(error).rpartition(";")[0] or str(error)}
+    except Exception as error:  # A decoder or a model may raise anything, and the other pairs must still be measured.
+        return row | {"outcome": "failed", "message": f"{type(error).__name__}: {error}"}
 
 
 def state(candidate: Candidate, max_seconds: float) -> dict[str, str | None]:
-    """What tells whether measuring again would give the same: size and time of each file, and how much of it is measured.
+    """Return the columns ``video_state`` and ``driving_state``, which change if the pair has to be measured again.
 
-    None for a file that cannot be found.
+    Each holds the file's size and modification time, and the number of seconds to measure. It is None if the file
+    cannot be found.
     """
 
-    def of(path: Path) -> str | None:
+    def describe_file(path: Path) -> str | None:
         try:
-            found = path.stat()
+            file_stat = path.stat()
         except OSError:
             return None
-        return f"{found.st_size} {found.st_mtime_ns} {max_seconds:g}"
+        return f"{file_stat.st_size} {file_stat.st_mtime_ns} {max_seconds:g}"
 
-    return {f"{side}_state": of(path) for side, path in zip(SIDES, candidate, strict=True)}
-
-
-@lru_cache(maxsize=2)  # one video is often in several pairs that follow one another
-def _view(path: str, _state: str | None, max_seconds: float) -> View:
-    assert _faces is not None
-    return view(of_file(Path(path), FPS, max(1, round(max_seconds * FPS))), _faces)
+    return {f"{side}_state": describe_file(path) for side, path in zip(SIDES, candidate, strict=True)}
 
 
-def _boxes(seen: View) -> list[float]:
-    points = seen.face.points_px[:: round(FPS / BOX_FPS)]
+@lru_cache(maxsize=2)  # One video often occurs in several consecutive pairs.
+def _load_view(path: str, _state: str | None, max_seconds: float) -> View:
+    """Track the face in the start of a video. ``_state`` is only a cache key, so that a changed file is read again."""
+    assert _tracker is not None
+    return view(of_file(Path(path), FPS, max(1, round(max_seconds * FPS))), _tracker)
+
+
+def _boxes(video_view: View) -> list[float]:
+    """Return the face's boxes at :data:`BOX_FPS` as a flat list of x0, y0, x1, y1 in px, with NaN where there is no face."""
+    points = video_view.face.points_px[:: round(FPS / BOX_FPS)]
     return np.concatenate([points.min(axis=1), points.max(axis=1)], axis=1).ravel().tolist()

@@ -1,4 +1,4 @@
-"""Decides pairs: the first rule that fails rejects a pair."""
+"""Decide from its statistics whether a pair of videos is kept. A *rule* is a threshold on one statistic."""
 
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -7,7 +7,14 @@ from faceloom.evaluation.pairing.config import PairsConfig
 
 
 class Rule(NamedTuple):
-    """A statistic, the setting that limits it, and what is said of a pair on the wrong side."""
+    """A threshold on one statistic of a pair.
+
+    Attributes:
+        name: The name under which a rejection is recorded.
+        setting: The field of :class:`PairsConfig` that holds the threshold. If it starts with ``max_``, it is an upper
+            limit on the statistic's absolute value, and otherwise a lower limit on the statistic.
+        words: The format string of the rejection message, which receives the value and the threshold.
+    """
 
     name: str
     statistic: str
@@ -27,20 +34,25 @@ RULES = (
     Rule("other_lips", "lip_gap_correlation", "min_lip_correlation", "the lips agree by {:.2f} (minimum {:g})"),
     Rule("other_turns", "relative_pose_deg", "max_turn_deg", "the heads are turned {:.1f}° apart (maximum {:g}°)"),
 )
-"""In this order. A statistic that could not be measured breaks no rule, such as the correlation of lips that do not move."""
+"""The rules in the order in which they are checked.
+
+A statistic that could not be measured passes its rule, such as the correlation of lips that do not move.
+"""
 
 
 def decide(statistics: Mapping[str, float | None], config: PairsConfig) -> dict[str, Any]:
-    """The outcome of a pair: ``kept``, or ``rejected`` with the rule, its value and threshold, and a message."""
+    """Return the outcome of a pair: ``kept``, or ``rejected`` with the first failed rule, its value, threshold and
+    message.
+    """
     for rule in RULES:
         value = statistics.get(rule.statistic)
         threshold = float(getattr(config, rule.setting))
         if value is None:
             continue
-        at_most = rule.setting.startswith("max_")
-        shown = abs(value) if at_most else value
-        if shown > threshold if at_most else shown < threshold:
-            message = rule.words.format(shown, threshold)
+        is_upper_limit = rule.setting.startswith("max_")
+        compared_value = abs(value) if is_upper_limit else value
+        if compared_value > threshold if is_upper_limit else compared_value < threshold:
+            message = rule.words.format(compared_value, threshold)
             return {
                 "outcome": "rejected",
                 "rule": rule.name,

@@ -1,4 +1,4 @@
-"""What is seen of a video: how its face moves, and what it looks like now and then."""
+"""Reduce a video to what is needed to compare it with another: its face's motion, and small thumbnails of that face."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -14,17 +14,21 @@ from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.landmarks.landmarker import landmark_box
 
 FPS = 24.0
-"""The rate of the models that learn from pairs, at which videos are compared."""
+"""The frame rate at which videos are compared. It is that of the models that are trained on such pairs."""
 EVERY = 8
-"""What a face looks like is compared in every eighth frame."""
-_WIDTH = 640  # px of the pictures that are kept until the face in them is known
+"""The number of frames from one face thumbnail to the next."""
+_BUFFER_WIDTH_PX = 640
+"""The width to which wider frames are shrunk while they are buffered until the face in them is known."""
 
 
 @dataclass(frozen=True, eq=False)
 class View:
-    """A video of T frames, 24 a second: its face, and what that looks like in every eighth frame.
+    """The face in a video of T frames at 24 frames per second.
 
-    ``looks`` is float32 ``[ceil(T / 8), 32, 32]``, the luma of the upright face; NaN where there is none.
+    Attributes:
+        face: The face's landmarks, blendshapes, pose and lip gap in every frame.
+        looks: A luma thumbnail of the upright face in every eighth frame, float32 ``[ceil(T / 8), 32, 32]``. It is NaN
+            where there is no face.
     """
 
     face: FaceTrack
@@ -35,20 +39,23 @@ class View:
 
 
 def view(footage: Footage, faces: FaceTracker) -> View:
-    """Follow the face of ``footage``, which has :data:`FPS`."""
-    kept: list[NDArray[np.uint8]] = []
+    """Track the face in a video, and cut out its thumbnails. The video must have been sampled at :data:`FPS`."""
+    buffered_frames: list[NDArray[np.uint8]] = []
 
-    def watched() -> Iterator[Frame]:
-        for number, frame in enumerate(footage):
-            if number % EVERY == 0:
-                kept.append(shrunk(cv2.cvtColor(np.ascontiguousarray(frame), cv2.COLOR_RGB2GRAY), _WIDTH))
+    def iter_and_buffer_frames() -> Iterator[Frame]:
+        """Yield all frames to the tracker, and keep a small luma copy of those that get a thumbnail."""
+        for frame_index, frame in enumerate(footage):
+            if frame_index % EVERY == 0:
+                buffered_frames.append(
+                    shrunk(cv2.cvtColor(np.ascontiguousarray(frame), cv2.COLOR_RGB2GRAY), _BUFFER_WIDTH_PX)
+                )
             yield frame
 
-    face = faces.track(replace(footage, _read=watched))
-    looks = np.full((len(kept), 32, 32), np.nan, np.float32)
-    for look, picture in enumerate(kept):
-        points = face.points_px[look * EVERY] * (picture.shape[1] / footage.width)
-        upright = upright_face(picture, points, landmark_box(points, 1, 1)) if np.isfinite(points).all() else None
-        if upright is not None:
-            looks[look] = upright
-    return View(face, looks)
+    face = faces.track(replace(footage, _read=iter_and_buffer_frames))
+    thumbnails = np.full((len(buffered_frames), 32, 32), np.nan, np.float32)
+    for thumbnail_index, luma in enumerate(buffered_frames):
+        points = face.points_px[thumbnail_index * EVERY] * (luma.shape[1] / footage.width)
+        thumbnail = upright_face(luma, points, landmark_box(points, 1, 1)) if np.isfinite(points).all() else None
+        if thumbnail is not None:
+            thumbnails[thumbnail_index] = thumbnail
+    return View(face, thumbnails)
