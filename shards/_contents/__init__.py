@@ -1,1 +1,4 @@
-"""What a dataset consists of: each kind of file, declared once, and the one table of samples that they add up to."""
+"""Declare each kind of file that a dataset consists of, and join the files into one table of samples.
+
+Start with ``kinds.py``, which says how each kind is checked, copied and erased, and ``table.py``, which does the joining.
+"""

@@ -1,4 +1,11 @@
-"""What a dataset that is made of another one's samples gets of the files beside the ledger."""
+"""Carry a dataset's side tables over into a new dataset that is made from its samples, such as a *repack*.
+
+The *side tables* are the files beside the tars and the *ledger*, the table of per-clip results. Each function handles
+one kind of file, and is registered in ``kinds.py``.
+
+A *part* is a block of clips with its own tar. A *lane* is one face tracked through one shot, and a *track* is a lane
+that has samples.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -23,79 +30,104 @@ from faceloom.shards.dataset import DatasetRecord
 
 @dataclass(frozen=True)
 class DerivedDataset:
-    """The dataset ``out`` with the record ``new``, made of ``source`` with ``record``."""
+    """A new dataset whose tars and ledger have been written, together with the dataset that it is made from.
+
+    Attributes:
+        source: The folder of the existing dataset.
+        record: The record of the existing dataset.
+        out: The folder into which the new dataset is written.
+        new: The record of the new dataset.
+        embeddings: Whether the new dataset may get face embeddings.
+    """
 
     source: Path
     record: DatasetRecord
     out: Path
     new: DatasetRecord
     parts: Sequence[pa.Table]
-    """The rows of each new part: ``clip_id``, ``track``, ``part``, ``kept``, and their ``row`` in the source."""
+    """The rows of each new part, with ``clip_id``, ``track``, ``part``, ``kept``, and their number ``row`` in the source.
+    """
     whole: bool
-    """Whether ``out`` has the whole ledger. Only then can decisions be applied again or undone."""
+    """Whether the new dataset has the whole ledger. Only then can reviewers' decisions be applied again or undone."""
     embeddings: bool
 
     @cached_property
     def samples(self) -> pa.Table:
-        """The kept rows, in the order of the source."""
+        """The kept rows of all new parts, in the order of the source."""
         return pa.concat_tables(self.parts).filter(pc.field("kept")).sort_by("row")
 
 
-def carry_signatures(made: DerivedDataset) -> None:
-    """A signature describes a face, and may hold its embedding."""
-    if made.embeddings:
-        copy_signatures(made.source, made.out, made.samples["track"].combine_chunks())
+def carry_signatures(derived: DerivedDataset) -> None:
+    """Copy the signatures (fingerprints) of the new dataset's tracks, but only if it may get the face embeddings that
+    they may hold.
+    """
+    if derived.embeddings:
+        copy_signatures(derived.source, derived.out, derived.samples["track"].combine_chunks())
 
 
-def carry_copies(made: DerivedDataset) -> None:
-    """A copy whose better sample stays behind is no longer left out."""
-    if not len(copies := read_copies(made.source)):
+def carry_copies(derived: DerivedDataset) -> None:
+    """Copy the rows of ``copies.parquet`` (the near-duplicates) for the new dataset's samples, with their new parts.
+
+    A worse copy whose better sample stays behind is no longer left out.
+    """
+    if not len(copies := read_copies(derived.source)):
         return
-    ids = copies["clip_id"].combine_chunks()
-    staying = made.samples["clip_id"].combine_chunks()
-    copies = drop_copy_rows(copies, ids.filter(pc.invert(pc.is_in(ids, staying))))
+    copy_ids = copies["clip_id"].combine_chunks()
+    sample_ids = derived.samples["clip_id"].combine_chunks()
+    copies = drop_copy_rows(copies, copy_ids.filter(pc.invert(pc.is_in(copy_ids, sample_ids))))
     write_copies(
-        made.out, with_columns(copies, part=made.samples["part"].take(pc.index_in(copies["clip_id"], staying)))
+        derived.out, with_columns(copies, part=derived.samples["part"].take(pc.index_in(copies["clip_id"], sample_ids)))
     )
 
 
-def carry_people(made: DerivedDataset) -> None:
-    """Lanes without a sample come along only with the whole ledger. A track gets the part of one of its samples."""
-    if not has_people(made.source):
+def carry_people(derived: DerivedDataset) -> None:
+    """Copy ``people.parquet``, and give each track the new part of one of its samples.
+
+    Lanes without a sample in the new dataset, and the columns of a review, are copied only with the whole ledger.
+    """
+    if not has_people(derived.source):
         return
-    people = read_people(made.source)
-    found = made.samples.take(pc.index_in(people["track"], made.samples["track"].combine_chunks()))
-    people = with_columns(people, track=found["track"], part=pc.coalesce(found["part"], people["part"]))
-    write_people(made.out, people if made.whole else drop_review_columns(people).filter(people["track"].is_valid()))
+    people = read_people(derived.source)
+    track_samples = derived.samples.take(pc.index_in(people["track"], derived.samples["track"].combine_chunks()))
+    people = with_columns(people, track=track_samples["track"], part=pc.coalesce(track_samples["part"], people["part"]))
+    write_people(
+        derived.out, people if derived.whole else drop_review_columns(people).filter(people["track"].is_valid())
+    )
 
 
-def carry_decisions(made: DerivedDataset) -> None:
-    """A repack needs none: it leaves the dropped samples behind, and stores the reviewers' captions."""
-    if made.whole and (decisions := read_decisions(made.source)):
-        write_decisions(made.out, decisions)
+def carry_decisions(derived: DerivedDataset) -> None:
+    """Copy the reviewers' decisions if the new dataset has the whole ledger.
+
+    A repack needs none, because it leaves the dropped samples behind and stores the reviewers' captions.
+    """
+    if derived.whole and (decisions := read_decisions(derived.source)):
+        write_decisions(derived.out, decisions)
 
 
-def carry_trigger(made: DerivedDataset) -> None:
-    """The other options only tell a build how to describe new samples."""
-    if (record := read_prompts(made.source)) is not None and record.trigger:
-        write_prompts(made.out, PromptsRecord(trigger=record.trigger))
+def carry_trigger(derived: DerivedDataset) -> None:
+    """Copy the trigger word of ``prompts.json``. The file's other options only tell a build how to caption new samples."""
+    if (record := read_prompts(derived.source)) is not None and record.trigger:
+        write_prompts(derived.out, PromptsRecord(trigger=record.trigger))
 
 
-def carry_receipts(made: DerivedDataset) -> None:
-    """What was taken down stays out of the new dataset, too."""
-    for receipt in read_receipts(made.source):
-        write_receipt(made.out, receipt)
+def carry_receipts(derived: DerivedDataset) -> None:
+    """Copy the receipts of takedowns, so that removed footage and people stay out of the new dataset too."""
+    for receipt in read_receipts(derived.source):
+        write_receipt(derived.out, receipt)
 
 
-def carry_measures(made: DerivedDataset) -> None:
-    """Only complete ones. A measure has values of samples; a table may describe any clip."""
-    for measure in read_measures(made.source):
-        if not measure.explain_unusable(made.record):
-            parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in made.parts)
+def carry_measures(derived: DerivedDataset) -> None:
+    """Copy the added columns that are complete and usable, split into the new parts.
+
+    A measure (a plug-in that scores samples) has values only for samples, but an imported table may describe any clip.
+    """
+    for measure in read_measures(derived.source):
+        if not measure.explain_unusable(derived.record):
+            parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in derived.parts)
             clips = [rows["clip_id"].combine_chunks() for rows in parts]
             if measure.has_vectors:
-                tables = (rows.drop_columns("part") for rows in read_vectors(made.source, measure))
+                tables = (rows.drop_columns("part") for rows in read_vectors(derived.source, measure))
                 values = pa.concat_tables([measure.file_schema.empty_table(), *tables])
             else:
-                values = read_measure_values(made.source, measure)
-            write_parts(made.out, made.new, measure, values, clips)
+                values = read_measure_values(derived.source, measure)
+            write_parts(derived.out, derived.new, measure, values, clips)

@@ -1,4 +1,9 @@
-"""How ``verify`` checks the files beside the ledger. A check gets the dataset, the name of the kind, and the record."""
+"""Check the files beside a dataset's tars and ledger (the table of per-clip results), for ``faceloom verify``.
+
+A check takes the dataset folder, the name of the file or folder to check, and the dataset's record, and returns an
+iterator over the problems. ``kinds.py`` registers a check for each kind of file. The *inventory* is the list of files
+that the dataset must have.
+"""
 
 import io
 from collections.abc import Callable, Iterator
@@ -19,16 +24,16 @@ from faceloom.shards._side_tables.measures import check_measures
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import parquet_source, part_tables
 
-_OPTIONAL = "restore it from a backup, or delete it; the samples do not need it"
+_OPTIONAL_FILE_ADVICE = "restore it from a backup, or delete it; the samples do not need it"
 
 
 def make_read_check(read: Callable[[Path], object]) -> Callable[[Path, str, DatasetRecord], Iterator[Problem]]:
-    """The check of a kind whose reader notices all damage."""
+    """Create the check for a kind of file whose reader, ``read``, raises :class:`UserError` for any damage."""
 
     def check(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
         try:
             read(root)
-        except LostFile:  # reported with the inventory
+        except LostFile:  # The check of the inventory reports this.
             return
         except UserError as error:
             yield Problem(name, None, str(error))
@@ -37,7 +42,11 @@ def make_read_check(read: Callable[[Path], object]) -> Callable[[Path, str, Data
 
 
 def read_decisions_strictly(root: Path) -> None:
-    """Readers pass over half a last line, which a kill may leave. Without an inventory, more may be lost."""
+    """Read the reviewers' decisions, and raise :class:`UserError` if they are damaged or their last line is cut off.
+
+    Other readers ignore half a last line, which a killed review may leave. But in a dataset without an inventory, it
+    may mean that more was lost.
+    """
     read_decisions(root)
     if is_truncated(read_dataset_file(root, DECISIONS_NAME) or b""):
         raise UserError(
@@ -46,7 +55,7 @@ def read_decisions_strictly(root: Path) -> None:
 
 
 def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
-    """Read the captions of each part."""
+    """Report a problem for each part whose captions file cannot be read."""
 
     def check(part: int) -> Problem | None:
         try:
@@ -59,12 +68,12 @@ def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Pr
 
 
 def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
-    """Compare each measure with its own record."""
+    """Report the problems in ``measures/``, by comparing the files of each measure or imported table with its record."""
     return check_measures(root, record)
 
 
 def check_still_images(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
-    """Compare the file of each still with its checksum."""
+    """Report a problem for each still (a single training image) whose file is missing or differs from its checksum."""
 
     def check(still: StillRow) -> Problem | None:
         try:
@@ -74,30 +83,34 @@ def check_still_images(root: Path, name: str, _record: DatasetRecord) -> Iterato
         return None
 
     try:
-        kept = read_stills(root).select(["file", "sha256"]).drop_null().to_pylist()
-    except UserError:  # reported with the table
-        kept = []
-    return filter(None, map_small_files(root, check, kept))
+        stills_with_files = read_stills(root).select(["file", "sha256"]).drop_null().to_pylist()
+    except UserError:  # The check of the table reports this.
+        stills_with_files = []
+    return filter(None, map_small_files(root, check, stills_with_files))
 
 
 def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
-    """Read every page of the tables in the folder ``name``."""
+    """Read every page of the per-part Parquet tables in the folder ``name``, and report a problem for each unreadable
+    one.
+    """
 
     def check(path: Path) -> Problem | None:
         try:
             with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
                 file.read()
         except (pa.ArrowException, OSError, ValueError) as error:
-            return Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL}")
+            return Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL_FILE_ADVICE}")
         return None
 
     return filter(None, map_small_files(root, check, part_tables(root / name)))
 
 
 def check_array(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
-    """An ``.npy`` file has no checksum, so only its header and length are checked."""
+    """Yield a problem if the ``.npy`` file ``name`` cannot be loaded. It has no checksum, so this covers only its
+    header and length.
+    """
     if (data := read_dataset_file(root, name)) is not None:
         try:
             np.load(io.BytesIO(data), allow_pickle=False)
         except Exception as error:  # NumPy parses the header as Python, which fails in many ways
-            yield Problem(name, None, f"cannot be read ({error}); {_OPTIONAL}")
+            yield Problem(name, None, f"cannot be read ({error}); {_OPTIONAL_FILE_ADVICE}")

@@ -1,4 +1,9 @@
-"""The rows of the ledger that count, rejected and failed clips too. It reads none of the files beside the ledger."""
+"""Read a dataset's *ledger*, the table of per-clip results, including its rejected and failed clips.
+
+The ledger has one fragment per *block* of clips, whose number is called ``part``. A row is *replaced*, and no longer
+counts, if its clip was processed again or removed from its list. Unlike ``table.py``, this module reads none of the
+files beside the ledger.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
@@ -16,82 +21,119 @@ from faceloom.shards._side_tables.receipts import COLUMNS, KeptOut
 from faceloom.shards.dataset import ledger_path
 
 BATCH_ROWS = 16_384
-_BATCH_BLOCKS = 512  # each column of each takes memory, however few rows it has
-ROW_COLUMN, PART_COLUMN = "#row", "#part"
-"""Columns that a batch gets: the position of a row among the rows of all batches, and its block."""
+"""A batch is finished once it has at least this many rows."""
+_MAX_BATCH_BLOCKS = 512
+"""A batch is also finished at this many blocks, because each column of each block takes memory, however few rows it has."""
+ROW_COLUMN = "#row"
+"""The added column of a batch with each row's position among the rows of all batches."""
+PART_COLUMN = "#part"
+"""The added column of a batch with the number of each row's block."""
 
 
 class ClipTable:
-    """The clips in these ``parts`` of the dataset ``root``, or in all that are committed now.
+    """Reads the ledger of the dataset ``root``. Its methods raise :class:`UserError` if the ledger is damaged.
 
-    A table lacks the columns that the version which wrote it did not know. Everything raises :class:`UserError` for damage.
+    A returned table lacks the columns that the version which wrote its rows did not know.
+
+    Args:
+        parts: The blocks to read. By default, all that are committed now.
     """
 
     def __init__(self, root: Path, parts: Iterable[int] | None = None) -> None:
         self.root = root
         self.parts = list_committed_parts(root) if parts is None else list(parts)
-        self._sizes: dict[int, int] = {}
+        self._num_rows_by_part: dict[int, int] = {}
 
     @cached_property
     def replaced(self) -> ReplacedRows:
-        """The rows that do not count."""
+        """The dataset's replaced rows, which do not count."""
         return read_replaced(self.root)
 
     def iter_blocks(self, columns: Iterable[str] | None = None) -> Iterator[tuple[int, pa.Table]]:
-        """Each part with its current rows. It is an error if their number has changed since an earlier call."""
-        names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
-        for part, stored in iter_ledger_fragments(self.root, names, self.parts):
-            if self._sizes.setdefault(part, len(stored)) != len(stored):
+        """Yield the number of each block with its rows that are not replaced.
+
+        Raises:
+            UserError: If a block has another number of rows than in an earlier call.
+        """
+        column_names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
+        for part, fragment in iter_ledger_fragments(self.root, column_names, self.parts):
+            if self._num_rows_by_part.setdefault(part, len(fragment)) != len(fragment):
                 raise UserError(
                     f"{ledger_path(self.root, part)} changed while it was being read; run the command again"
                 )
-            yield part, self.replaced.drop_replaced(stored)
+            yield part, self.replaced.drop_replaced(fragment)
 
     def iter_batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:
-        """Whole :meth:`iter_blocks`, a few thousand rows at a time. Every call gives the same batches, and none is empty."""
-        held: dict[int, pa.Table] = {}
-        start = rows = 0
+        """Yield the rows that are not replaced in batches of whole blocks, with :data:`ROW_COLUMN` and
+        :data:`PART_COLUMN` added.
+
+        Every call gives the same batches, and none is empty.
+        """
+        pending_blocks: dict[int, pa.Table] = {}
+        start = num_rows = 0
         for part, block in self.iter_blocks(columns):
-            held[part] = block
-            rows += len(block)
-            if rows and (rows >= BATCH_ROWS or len(held) >= _BATCH_BLOCKS or part == self.parts[-1]):
-                batch = concat_ledger_rows(held.values()).append_column(ROW_COLUMN, [np.arange(start, start + rows)])
-                batch = batch.append_column(PART_COLUMN, [np.repeat(list(held), [len(each) for each in held.values()])])
-                held = {}
-                start = start + rows
-                rows = 0
+            pending_blocks[part] = block
+            num_rows += len(block)
+            if num_rows and (
+                num_rows >= BATCH_ROWS or len(pending_blocks) >= _MAX_BATCH_BLOCKS or part == self.parts[-1]
+            ):
+                batch = concat_ledger_rows(pending_blocks.values()).append_column(
+                    ROW_COLUMN, [np.arange(start, start + num_rows)]
+                )
+                batch = batch.append_column(
+                    PART_COLUMN,
+                    [
+                        np.repeat(
+                            list(pending_blocks), [len(pending_block) for pending_block in pending_blocks.values()]
+                        )
+                    ],
+                )
+                pending_blocks = {}
+                start = start + num_rows
+                num_rows = 0
                 yield batch
 
     def read(self, columns: Sequence[str] | None = None) -> pa.Table:
-        """All :meth:`iter_blocks` in one table, with ``clip_id``."""
-        names = None if columns is None else ["clip_id", *columns]
-        nothing = pa.schema(dict.fromkeys(names or ["clip_id", "outcome"], pa.string())).empty_table()
-        return pa.concat_tables([rows for _, rows in self.iter_blocks(names)] or [nothing], promote_options="default")
+        """Return all rows that are not replaced in one table, with ``clip_id`` and ``columns``, or with all columns."""
+        column_names = None if columns is None else ["clip_id", *columns]
+        empty_table = pa.schema(dict.fromkeys(column_names or ["clip_id", "outcome"], pa.string())).empty_table()
+        return pa.concat_tables(
+            [rows for _, rows in self.iter_blocks(column_names)] or [empty_table], promote_options="default"
+        )
 
     def iter_samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
-        """For each part, the rows of the samples in its tar, replaced or not. A backup may hold what was ``taken_down``."""
-        names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
-        for _, rows in iter_ledger_fragments(self.root, names, self.parts):
-            kept = rows.filter(pc.equal(rows["outcome"], "kept"))
-            yield taken_down.without(kept) if taken_down else kept
+        """Yield, for each block, the rows of the samples in its tar, including replaced ones.
+
+        Args:
+            columns: The columns to read in addition to ``clip_id`` and ``outcome``.
+            taken_down: What takedowns have removed. Such rows are omitted, since a restored backup may still hold them.
+        """
+        column_names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
+        for _, rows in iter_ledger_fragments(self.root, column_names, self.parts):
+            kept_rows = rows.filter(pc.equal(rows["outcome"], "kept"))
+            yield taken_down.without(kept_rows) if taken_down else kept_rows
 
     def find(self, ids: Iterable[str], columns: Iterable[str] = ()) -> dict[str, dict[str, Any]]:
-        """The rows that have these ``ids``, replaced or not, with their ``part``."""
-        asked = set(ids)
-        names = list(dict.fromkeys(["clip_id", *columns]))
+        """Return the rows with the given ids, including replaced ones, by id. Each has ``clip_id``, ``columns`` and its
+        ``part``.
+        """
+        wanted_ids = set(ids)
+        column_names = list(dict.fromkeys(["clip_id", *columns]))
         return {
             row["clip_id"]: row | {"part": part}
-            for part, rows in iter_ledger_fragments(self.root, names, self.parts if asked else ())
-            for row in rows.filter(np.array([each in asked for each in rows["clip_id"].to_pylist()], bool)).to_pylist()
+            for part, rows in iter_ledger_fragments(self.root, column_names, self.parts if wanted_ids else ())
+            for row in rows.filter(
+                np.array([clip_id in wanted_ids for clip_id in rows["clip_id"].to_pylist()], bool)
+            ).to_pylist()
         }
 
     def list_columns(self) -> list[str]:
-        """The columns of the last block."""
+        """Return the column names of the last block, or an empty list if there is no block."""
         return [
             name for _, rows in iter_ledger_fragments(self.root, None, self.parts[-1:]) for name in rows.column_names
         ]
 
 
 def concat_ledger_rows(tables: Iterable[pa.Table]) -> pa.Table:
-    """One table of rows of a ledger. A column that only a later version writes is null in the other rows."""
+    """Concatenate tables of ledger rows. A column that only a later version writes is null in the rows that lack it."""
     return pa.concat_tables(tables, promote_options="permissive").combine_chunks()

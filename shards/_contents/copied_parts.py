@@ -1,4 +1,10 @@
-"""Writes the parts of a new dataset from rows of another one. The driver holds only the columns that identify a row."""
+"""Write the parts of a new dataset by copying samples and ledger rows from an existing one.
+
+A *layer* is a group of sample fields with its own tars. It has a *ledger* (a table of per-clip results), which is
+stored as one *fragment* per *part* (a block of clips). The parts are copied in parallel where possible. With a
+:class:`KeyedLayer`, the main process holds only the columns that identify a row, and each task fetches the whole rows
+that it needs.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -23,89 +29,149 @@ from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._whole_files import map_parts
 
-_Numbers = npt.NDArray[np.int64]
-_KEYS = [*receipts.COLUMNS, "outcome"]
+_Indices = npt.NDArray[np.int64]
+_KEY_COLUMNS = [*receipts.COLUMNS, "outcome"]
 
 
 @dataclass(frozen=True)
 class KeyedLayer(StoredLayer):
-    """A layer whose ``rows`` have only some columns. The whole row has ``schema``, and is number ``row`` of its fragment."""
+    """A layer whose ``rows`` have only the columns that identify a clip, and its outcome, to save memory.
+
+    Attributes:
+        schema: The schema of the whole rows.
+        row: The position of each row within its fragment.
+    """
 
     schema: pa.Schema
-    row: _Numbers
+    row: _Indices
 
     @classmethod
     def read(cls, root: Path, record: DatasetRecord | LayerRecord, *, only_done: bool = False) -> "KeyedLayer":
-        """Read and check every fragment of a complete layer. Raises :class:`DamageError`."""
-        name, done = (record.layer, "encoded") if isinstance(record, LayerRecord) else (BASE_LAYER, "kept")
+        """Read the key columns from every ledger fragment of a complete layer, and check the fragments' checksums.
+
+        Args:
+            record: The record of the dataset for the base layer, or the record of another layer.
+            only_done: Keep only the rows that have a sample in a tar.
+
+        Raises:
+            DamageError: If a fragment is missing or altered.
+            UserError: If the layer has no fragments.
+        """
+        name, done_outcome = (record.layer, "encoded") if isinstance(record, LayerRecord) else (BASE_LAYER, "kept")
         tables = []
-        rows = []
+        row_indices = []
         schemas = list[pa.Schema]()
         for file in map_small_files(root, partial(open_fragment, root, record), range(len(record.ledger)), "block"):
-            table = file.read(_KEYS, use_threads=False)
-            rows.append(np.flatnonzero(pc.equal(table["outcome"], done).to_numpy() | (not only_done)))
-            tables.append(table.take(rows[-1]))
+            table = file.read(_KEY_COLUMNS, use_threads=False)
+            row_indices.append(np.flatnonzero(pc.equal(table["outcome"], done_outcome).to_numpy() | (not only_done)))
+            tables.append(table.take(row_indices[-1]))
             if (schema := file.schema_arrow) not in schemas:  # a dataset may have grown under a later version
                 schemas.append(schema)
         if not tables:
             raise UserError("this dataset has no clips")
-        keys = pa.concat_tables(tables, promote_options="default").combine_chunks()
-        part = np.repeat(np.arange(len(rows)), list(map(len, rows)))
-        return cls(root, name, record, done, keys, part, pa.unify_schemas(schemas), np.concatenate(rows))
+        key_table = pa.concat_tables(tables, promote_options="default").combine_chunks()
+        row_parts = np.repeat(np.arange(len(row_indices)), list(map(len, row_indices)))
+        return cls(
+            root,
+            name,
+            record,
+            done_outcome,
+            key_table,
+            row_parts,
+            pa.unify_schemas(schemas),
+            np.concatenate(row_indices),
+        )
 
 
 @dataclass(frozen=True)
-class _Job:
-    """The new part ``number``. Its rows come from these ``parts``: they are given, or their numbers there are."""
+class _PartJob:
+    """The description of one new part for the task that writes it.
+
+    Attributes:
+        number: The number of the new part.
+        parts: For each row, the existing part that it comes from.
+        rows: The ledger rows themselves, or their positions within those parts.
+        labels: The caption and other labels of each sample.
+    """
 
     number: int
-    parts: _Numbers
-    rows: pa.Table | _Numbers
+    parts: _Indices
+    rows: pa.Table | _Indices
     labels: Sequence[Mapping[str, Any]]
 
 
 def copy_parts(
     layer: StoredLayer,
     out: Path,
-    parts: Sequence[_Numbers],
+    parts: Sequence[_Indices],
     run: str,
     labels: Iterable[Sequence[Mapping[str, Any]]],
     *,
     in_meta: bool = False,
 ) -> dict[str, Any]:
-    """Write these rows of ``layer`` as the ``parts`` of ``out``. Returns the fields of the record that list them.
+    """Write the tars, ledger fragments and captions of one layer of the new dataset ``out``.
 
-    ``labels`` has rows with ``clip_id`` and caption for each part. With ``in_meta``, their other columns are stored, too.
+    Args:
+        parts: For each new part, the indices of its rows in ``layer.rows``.
+        run: Identifies what made the layer. Each fragment stores it.
+        labels: For each new part, rows with ``clip_id``, ``caption``, ``caption_from`` and possibly more columns.
+            Captions also go into the samples' ``meta.json``.
+        in_meta: Also store the other columns of ``labels`` in ``meta.json``.
+
+    Returns:
+        The values of ``shards`` and ``ledger`` with which the new record lists these files.
     """
+    # Send the tasks a layer without rows. Each job brings its own rows, or their positions.
     schema = layer.schema if isinstance(layer, KeyedLayer) else layer.rows.schema
-    empty = StoredLayer(layer.root, layer.name, layer.record, layer.done, schema.empty_table(), np.zeros(0, np.int64))
+    empty_layer = StoredLayer(
+        layer.root, layer.name, layer.record, layer.done, schema.empty_table(), np.zeros(0, np.int64)
+    )
     rows = layer.row if isinstance(layer, KeyedLayer) else layer.rows.combine_chunks()
     jobs = (
-        _Job(number, layer.part[numbers], rows.take(numbers), of_part)
-        for number, (numbers, of_part) in enumerate(zip(parts, labels, strict=True))
+        _PartJob(number, layer.part[row_indices], rows.take(row_indices), part_labels)
+        for number, (row_indices, part_labels) in enumerate(zip(parts, labels, strict=True))
     )
     nbytes = sum(file.bytes for file in layer.record.shards) * sum(map(len, parts)) // max(1, len(layer.rows))
-    copy = partial(_copy, empty, out, run, in_meta, MovedSources(layer.root) if layer.name == BASE_LAYER else None)
-    written = list(map_large_parts([layer.root, out], copy, jobs, len(parts), nbytes, out))
-    return {"shards": tuple(file for file, _ in written), "ledger": tuple(sha256 for _, sha256 in written)}
+    copy_part = partial(
+        _copy_part, empty_layer, out, run, in_meta, MovedSources(layer.root) if layer.name == BASE_LAYER else None
+    )
+    results = list(map_large_parts([layer.root, out], copy_part, jobs, len(parts), nbytes, out))
+    return {"shards": tuple(file for file, _ in results), "ledger": tuple(sha256 for _, sha256 in results)}
 
 
-def _copy(
-    layer: StoredLayer, out: Path, run: str, in_meta: bool, moves: MovedSources | None, job: _Job
+def _copy_part(
+    layer: StoredLayer, out: Path, run: str, in_meta: bool, moved_sources: MovedSources | None, job: _PartJob
 ) -> tuple[LayerFile, str]:
+    """Write one new part, and return its tar's entry for the record and the sha256 of its ledger fragment.
+
+    Args:
+        layer: The layer to copy from, without rows.
+        moved_sources: Updates the paths of source files in the rows, unless it is None.
+    """
     rows = _fetch_rows(layer, job.parts, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
     labels = {row["clip_id"]: {name: row[name] for name in row if name != "clip_id"} for row in job.labels}
-    captions = {clip: Caption(row["caption"], row["caption_from"]) for clip, row in labels.items() if row["caption"]}
+    captions = {
+        clip_id: Caption(row["caption"], row["caption_from"]) for clip_id, row in labels.items() if row["caption"]
+    }
     if captions:
         write_captions(out, job.number, captions)
-    layer = replace(layer, rows=rows if moves is None else moves.update_paths(rows), part=job.parts)
+    layer = replace(layer, rows=rows if moved_sources is None else moved_sources.update_paths(rows), part=job.parts)
     return layer.write_part(out, job.number, np.arange(len(rows)), run, captions, labels if in_meta else {})
 
 
-def _fetch_rows(layer: StoredLayer, parts: _Numbers, rows: _Numbers) -> pa.Table:
+def _fetch_rows(layer: StoredLayer, parts: _Indices, rows: _Indices) -> pa.Table:
+    """Read whole ledger rows, in the order in which they are given, and clear their column ``stretches``.
+
+    Args:
+        parts: The part of each row.
+        rows: The position of each row within that part's fragment.
+    """
+
     def fetch(part: int) -> pa.Table:
         return read_fragment(layer.root, layer.record, part).take(rows[parts == part])
 
     tables = [layer.rows, *map_parts(layer.root, fetch, np.unique(parts).tolist())]
-    by_part = pa.concat_tables(tables, promote_options="default")
-    return clear_stretches(by_part.take(np.argsort(np.argsort(parts, kind="stable"))))
+    rows_by_part = pa.concat_tables(tables, promote_options="default")
+
+    # The rows were fetched in the order of their parts. The double argsort restores the given order.
+    return clear_stretches(rows_by_part.take(np.argsort(np.argsort(parts, kind="stable"))))

@@ -1,4 +1,16 @@
-"""How a takedown removes clips from the files beside the ledger. Each function prepares the files of the kind ``name``."""
+"""Remove clips from a dataset's side tables during a *takedown*, the removal of footage or of a person.
+
+The *side tables* are the files beside the tars and the *ledger*, the table of per-clip results. ``kinds.py`` registers
+an ``erase_*`` function for each kind of file. It takes a :class:`DatasetErasure` and the name of the file or folder.
+Most do not change the dataset itself, but write new versions of the files into a folder from which they later replace
+the old ones together.
+
+Other terms:
+
+- A *part* is a block of clips, and a *source* is a video or photo.
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- A *still* is a single training image, and a *copy* is a near-duplicate.
+"""
 
 import json
 from collections import defaultdict
@@ -42,9 +54,16 @@ from faceloom.storage.location import is_remote
 
 @dataclass(frozen=True)
 class DatasetErasure:
-    """The dataset ``root`` loses these ``rows`` of its ledger. Changed files are written into ``prepared``.
+    """What one takedown removes from one dataset.
 
-    Its checksum changes from ``before`` to ``after``. ``people`` and ``decisions`` stay; None if it was never reviewed.
+    Attributes:
+        root: The dataset folder.
+        prepared: The folder into which the changed files are written.
+        rows: The ledger rows that are removed.
+        before: The dataset's checksum before the takedown.
+        after: Its checksum afterwards.
+        people: The table of people that remains.
+        decisions: The reviewers' decisions that remain, or None if the dataset was never reviewed.
     """
 
     root: Path
@@ -55,153 +74,209 @@ class DatasetErasure:
     people: pa.Table
     decisions: Sequence[ReviewDecision] | None
     parts: set[int]
-    """The parts in which anything changes, if only the analysis."""
+    """The parts in which anything changes, even if it is only the stored analysis."""
     trusted_parts: Callable[[str], set[int]]
-    """For a folder, the parts whose tables have only their own clips."""
+    """Given the name of a folder, returns the parts whose tables in it are known to hold only that part's own clips."""
 
     @cached_property
     def removed_ids(self) -> pa.Array:
-        """The ids of the rows."""
+        """The clip ids of the removed rows."""
         return self.rows["clip_id"].combine_chunks()
 
     @cached_property
     def with_tracks(self) -> pa.Array:
-        """Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row."""
+        """The ids of the removed rows, followed by the ids of their tracks or clips.
+
+        Signatures and relations are stored under the id of a track's or clip's first row, which a repacked dataset may
+        lack.
+        """
         return pa.concat_arrays([self.removed_ids, get_track_ids(self.rows)])
 
 
-def erase_relations(loss: DatasetErasure, name: str) -> None:
-    """The other relations are as valid as they were."""
-    if (table := read_relations_table(loss.root)) is None:
+def erase_relations(erasure: DatasetErasure, name: str) -> None:
+    """Prepare ``relations.parquet`` without the removed clips or references to them in ``copy_of``.
+
+    The other relations remain as valid as they were, so a table that was up to date gets the dataset's new checksum.
+    """
+    if (table := read_relations_table(erasure.root)) is None:
         return
-    if get_base_checksum(table) == loss.before:
-        table = table.replace_schema_metadata({"base": loss.after})
-    table = table.filter(pc.invert(pc.is_in(table["clip_id"], loss.with_tracks)))
-    best = null_where(pc.is_in(table["copy_of"], loss.with_tracks), table["copy_of"])
-    write_table(loss.prepared / name, with_columns(table, copy_of=best))
+    if get_base_checksum(table) == erasure.before:
+        table = table.replace_schema_metadata({"base": erasure.after})
+    table = table.filter(pc.invert(pc.is_in(table["clip_id"], erasure.with_tracks)))
+    copy_of = null_where(pc.is_in(table["copy_of"], erasure.with_tracks), table["copy_of"])
+    write_table(erasure.prepared / name, with_columns(table, copy_of=copy_of))
 
 
-def erase_copies(loss: DatasetErasure, _name: str) -> None:
-    """If only some copies of some footage go, the next build chooses again."""
-    before = read_copies(loss.root)
-    if (base := get_base_checksum(before)) is None:
+def erase_copies(erasure: DatasetErasure, _name: str) -> None:
+    """Prepare ``copies.parquet`` without the removed samples.
+
+    If only some copies of the same footage are removed, the table is marked as outdated, so that the next build chooses
+    the best copy again.
+    """
+    old_copies = read_copies(erasure.root)
+    if (base := get_base_checksum(old_copies)) is None:
         return
-    after = drop_copy_rows(before, loss.removed_ids)
-    lost = before["footage"].filter(pc.is_in(before["clip_id"], loss.removed_ids)).unique()
-    untouched = before.filter(pc.invert(pc.is_in(before["footage"], lost)))
-    write_copies(loss.prepared, after, loss.after if base == loss.before and after.equals(untouched) else "")
+    new_copies = drop_copy_rows(old_copies, erasure.removed_ids)
+    affected_footage = old_copies["footage"].filter(pc.is_in(old_copies["clip_id"], erasure.removed_ids)).unique()
+    unaffected_copies = old_copies.filter(pc.invert(pc.is_in(old_copies["footage"], affected_footage)))
+    write_copies(
+        erasure.prepared,
+        new_copies,
+        erasure.after if base == erasure.before and new_copies.equals(unaffected_copies) else "",
+    )
 
 
-def erase_people(loss: DatasetErasure, _name: str) -> None:
-    """Everybody else keeps their id."""
-    if not loss.people.equals(read_people(loss.root), check_metadata=loss.decisions is not None):
-        write_people(loss.prepared, loss.people)
+def erase_people(erasure: DatasetErasure, _name: str) -> None:
+    """Prepare ``people.parquet`` with the remaining people, if it changes. They all keep their ids."""
+    if not erasure.people.equals(read_people(erasure.root), check_metadata=erasure.decisions is not None):
+        write_people(erasure.prepared, erasure.people)
 
 
-def erase_decisions(loss: DatasetErasure, _name: str) -> None:
-    """The file is written again in any case, because a kill may have left half a line."""
-    if loss.decisions is not None:
-        write_decisions(loss.prepared, loss.decisions)
+def erase_decisions(erasure: DatasetErasure, _name: str) -> None:
+    """Prepare ``decisions.jsonl`` with the remaining decisions, if the dataset was reviewed.
+
+    The file is rewritten even if no decision changes, because a killed review may have left half a line in it.
+    """
+    if erasure.decisions is not None:
+        write_decisions(erasure.prepared, erasure.decisions)
 
 
-def erase_stills(loss: DatasetErasure, _name: str) -> None:
-    """Their pictures are deleted once the table is in place."""
-    if not (left := find_remaining_stills(loss.root, loss.people)).equals(read_stills(loss.root)):
-        write_stills(loss.prepared, left)
+def erase_stills(erasure: DatasetErasure, _name: str) -> None:
+    """Prepare ``stills.parquet`` with the remaining stills, if it changes. The images are deleted later, once the table
+    is in place.
+    """
+    if not (remaining_stills := find_remaining_stills(erasure.root, erasure.people)).equals(read_stills(erasure.root)):
+        write_stills(erasure.prepared, remaining_stills)
 
 
 def find_remaining_stills(root: Path, people: pa.Table) -> pa.Table:
-    """The rows of stills that stay with these ``people``.
+    """Return the rows of ``stills.parquet`` that remain if the table of people is reduced to ``people``.
 
-    Nothing stays of a photo or a moment that loses anybody: a crop may have their body, or a face that was not found.
+    No still remains of a photo or a moment from which anybody is removed, because another person's crop may show their
+    body, or a face that was not detected.
     """
     if not len(stills := read_stills(root)):
         return stills
-    before = read_replaced(root).drop_replaced(
-        read_people(root)
-    )  # a replaced lane may show somebody else than its successor
-    lost = before.filter(pc.invert(pc.is_in(make_lane_keys(before), make_lane_keys(people))))
-    source = ["dataset", "source_key"]
-    beside = stills.select([*source, "still_id", "time_s"]).join(
-        lost.select([*source, "t0_s", "t1_s"]), source, join_type="inner"
+
+    # Ignore the lanes of clips that were processed again, since such a lane may show another person than its successor.
+    old_lanes = read_replaced(root).drop_replaced(read_people(root))
+    removed_lanes = old_lanes.filter(pc.invert(pc.is_in(make_lane_keys(old_lanes), make_lane_keys(people))))
+    source_columns = ["dataset", "source_key"]
+    affected_stills = stills.select([*source_columns, "still_id", "time_s"]).join(
+        removed_lanes.select([*source_columns, "t0_s", "t1_s"]), source_columns, join_type="inner"
     )
     time_s = pc.field("time_s")
-    beside = beside.filter(time_s.is_null() | ((pc.field("t0_s") <= time_s) & (time_s <= pc.field("t1_s"))))
-    return remap_still_lanes(stills.filter(pc.invert(pc.is_in(stills["still_id"], beside["still_id"]))), before, people)
+    affected_stills = affected_stills.filter(
+        time_s.is_null() | ((pc.field("t0_s") <= time_s) & (time_s <= pc.field("t1_s")))
+    )
+    return remap_still_lanes(
+        stills.filter(pc.invert(pc.is_in(stills["still_id"], affected_stills["still_id"]))), old_lanes, people
+    )
 
 
-def erase_measures(loss: DatasetErasure, name: str) -> None:
-    """Their records get the new checksums."""
-    remove_measure_rows(loss.root, loss.prepared, loss.removed_ids, loss.trusted_parts(name) - loss.parts)
+def erase_measures(erasure: DatasetErasure, name: str) -> None:
+    """Prepare the files in ``measures/`` without the removed clips, and their records with the files' new checksums."""
+    remove_measure_rows(
+        erasure.root, erasure.prepared, erasure.removed_ids, erasure.trusted_parts(name) - erasure.parts
+    )
 
 
-def erase_sources(loss: DatasetErasure, name: str) -> None:
-    """A source that loses rows keeps the checksums of their files, by which these stay out under other names."""
-    if not len(seen := read_sources(loss.root)) or not len(loss.rows):
+def erase_sources(erasure: DatasetErasure, name: str) -> None:
+    """Prepare ``sources.parquet``, adding the checksums of the files from which rows are removed.
+
+    By these checksums, the files stay out even under other names. A source with no remaining row in the affected parts
+    also loses its stored paths.
+    """
+    if not len(source_table := read_sources(erasure.root)) or not len(erasure.rows):
         return
-    gone = set(loss.removed_ids.to_pylist())
+
+    # Collect the checksums of the removed rows by source. Older ledgers have none, so fall back on the stored analysis.
+    removed_ids = set(erasure.removed_ids.to_pylist())
     checksums = defaultdict[int, set[str]](set)
-    staying = set[int]()
+    remaining_sources = set[int]()
     columns = ["clip_id", "of_clip", "dataset", "source_key", "file_checksum"]
-    for part, rows in iter_ledger_fragments(loss.root, columns, sorted(loss.parts)):
-        older = {row["clip_id"]: row["source"] for row in read_block_checksums(loss.root, part).to_pylist()}
+    for part, rows in iter_ledger_fragments(erasure.root, columns, sorted(erasure.parts)):
+        analysis_checksums = {
+            row["clip_id"]: row["source"] for row in read_block_checksums(erasure.root, part).to_pylist()
+        }
         for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
-            if row["clip_id"] in gone:
-                checksums[source].add(row.get("file_checksum") or older.get(row.get("of_clip") or row["clip_id"], ""))
+            if row["clip_id"] in removed_ids:
+                checksums[source].add(
+                    row.get("file_checksum") or analysis_checksums.get(row.get("of_clip") or row["clip_id"], "")
+                )
             else:
-                staying.add(source)
-    at = pc.index_in(seen["source"], pa.array(list(checksums), pa.uint64()))
-    for row in seen.filter(at.is_valid()).to_pylist():
+                remaining_sources.add(source)
+
+    # Merge them with the checksums from earlier takedowns.
+    checksum_indices = pc.index_in(source_table["source"], pa.array(list(checksums), pa.uint64()))
+    for row in source_table.filter(checksum_indices.is_valid()).to_pylist():
         checksums[row["source"]].update((row["taken_down"] or "").split())
-    joined = pa.array([" ".join(sorted(each - {""})) for each in checksums.values()], pa.string())
-    lost = pc.coalesce(joined.take(at), seen["taken_down"])
-    is_gone = pc.is_in(seen["source"], pa.array(list(checksums.keys() - staying), pa.uint64()))
-    paths = {column: null_where(is_gone, seen[column]) for column in PATH_COLUMNS}
-    write_table(loss.prepared / name, with_columns(seen, taken_down=lost, **paths))
+    joined_checksums = pa.array(
+        [" ".join(sorted(source_checksums - {""})) for source_checksums in checksums.values()], pa.string()
+    )
+    taken_down = pc.coalesce(joined_checksums.take(checksum_indices), source_table["taken_down"])
+    is_gone = pc.is_in(source_table["source"], pa.array(list(checksums.keys() - remaining_sources), pa.uint64()))
+    paths = {column: null_where(is_gone, source_table[column]) for column in PATH_COLUMNS}
+    write_table(erasure.prepared / name, with_columns(source_table, taken_down=taken_down, **paths))
 
 
-def erase_catalogue(loss: DatasetErasure, _name: str) -> None:
-    """It changes at once, because readers do without it."""
-    erase_blocks(loss.root, loss.parts)
+def erase_catalogue(erasure: DatasetErasure, _name: str) -> None:
+    """Erase the affected parts from the catalogue (the cache of small tables) right away, since readers can do without
+    it.
+    """
+    erase_blocks(erasure.root, erasure.parts)
 
 
-def erase_rows(loss: DatasetErasure, name: str) -> None:
-    """For a folder of tables, one for each part. Tables without a ``clip_id`` stay as they are."""
-    if tables := part_tables(loss.root / name, but=loss.trusted_parts(name) - loss.parts):
-        remove_temporaries(loss.root / name)
+def erase_rows(erasure: DatasetErasure, name: str) -> None:
+    """Prepare the per-part tables in the folder ``name`` without the rows of the removed clips and their tracks.
+
+    Tables without a column ``clip_id`` stay as they are.
+    """
+    if tables := part_tables(erasure.root / name, but=erasure.trusted_parts(name) - erasure.parts):
+        remove_temporaries(erasure.root / name)
 
     def erase(path: Path) -> None:
         table = read_table_for_takedown(path, parquet_source(path))
         if "clip_id" in table.column_names:
-            gone = pc.is_in(table["clip_id"].cast(pa.string()), loss.with_tracks)
-            if pc.any(gone).as_py():
-                write_table(loss.prepared / name / path.name, table.filter(pc.invert(gone)))
+            is_removed = pc.is_in(table["clip_id"].cast(pa.string()), erasure.with_tracks)
+            if pc.any(is_removed).as_py():
+                write_table(erasure.prepared / name / path.name, table.filter(pc.invert(is_removed)))
 
-    list(map_small_files(loss.root, erase, tables))
+    list(map_small_files(erasure.root, erase, tables))
 
 
-def erase_telemetry(loss: DatasetErasure, name: str) -> None:
-    """The logs also lose the lines that name these clips or their sources."""
-    erase_rows(loss, name)
-    if is_remote(loss.root):  # it has no logs
+def erase_telemetry(erasure: DatasetErasure, name: str) -> None:
+    """Prepare the telemetry tables without the removed clips, and the logs without the lines that name them or their
+    sources.
+    """
+    erase_rows(erasure, name)
+    if is_remote(erasure.root):  # A remote dataset has no logs.
         return
-    clips, sources = (set(loss.rows[column].to_pylist()) for column in ("clip_id", "source_key"))
-    paths = [path for path in set(loss.rows["path"].to_pylist()) if path]
-    for path in sorted((loss.root / name).glob("*.jsonl*")):
+    clips, sources = (set(erasure.rows[column].to_pylist()) for column in ("clip_id", "source_key"))
+    paths = [path for path in set(erasure.rows["path"].to_pylist()) if path]
+    for path in sorted((erasure.root / name).glob("*.jsonl*")):
         lines = path.read_text("utf-8", errors="replace").splitlines(keepends=True)
-        left = [line for line in lines if not _mentions_any(line, clips, sources, paths)]
-        if len(left) < len(lines):
-            make_folder(loss.prepared / name)
-            write_atomic(loss.prepared / name / path.name, "".join(left).encode())
+        remaining_lines = [line for line in lines if not _mentions_any(line, clips, sources, paths)]
+        if len(remaining_lines) < len(lines):
+            make_folder(erasure.prepared / name)
+            write_atomic(erasure.prepared / name / path.name, "".join(remaining_lines).encode())
 
 
-def erase_job_message(loss: DatasetErasure, name: str) -> None:
-    """The message of a command that has failed may name these clips."""
-    erase_job_error(loss.root / name)
+def erase_job_message(erasure: DatasetErasure, name: str) -> None:
+    """Overwrite the error message in the job file ``name`` right away, because a failed command may have named the
+    removed clips.
+    """
+    erase_job_error(erasure.root / name)
 
 
 def read_table_for_takedown(path: Path, source: Path | BinaryIO) -> pa.Table:
-    """A table that may hold what is taken down. Raises :class:`UserError` if it is damaged."""
+    """Read a Parquet table that may hold removed data. Raise :class:`UserError`, with advice to delete it, if it is
+    unreadable.
+
+    Args:
+        path: The table's path, for the message.
+        source: The path or stream from which it is read.
+    """
     try:
         return pq.read_table(source)
     except (pa.ArrowException, OSError) as error:
@@ -211,14 +286,15 @@ def read_table_for_takedown(path: Path, source: Path | BinaryIO) -> pa.Table:
 
 
 def _mentions_any(line: str, clips: set[str], sources: set[str], paths: Sequence[str]) -> bool:
+    """Return whether a line of a JSON log names one of the given clip ids, source keys or file paths."""
     try:
-        told = json.loads(line)
+        entry = json.loads(line)
     except ValueError:
-        told = {}
-    if isinstance(told, dict) and (told.get("clip_id") in clips or told.get("clip") in sources):
+        entry = {}
+    if isinstance(entry, dict) and (entry.get("clip_id") in clips or entry.get("clip") in sources):
         return True
     # The error that ended a command may name a clip in its message alone.
-    is_error = isinstance(told, dict) and told.get("level") == "error"
-    if is_error and any(name in str(told.get("message")) for name in (*clips, *sources) if name):
+    is_error = isinstance(entry, dict) and entry.get("level") == "error"
+    if is_error and any(name in str(entry.get("message")) for name in (*clips, *sources) if name):
         return True
     return any(path in line for path in paths)

@@ -1,4 +1,11 @@
-"""Every kind of file in a dataset, and what each command does with it. A new kind needs only an entry in :data:`DATASET_FILE_KINDS`."""
+"""Declare every kind of file in a dataset, and what each command does with it.
+
+A new kind needs only an entry in :data:`DATASET_FILE_KINDS`. The commands that consult it include ``verify``, a
+*repack*, which copies samples into a new dataset, and a *takedown*, which removes footage or a person.
+
+A *block* is a run of clips that is committed by writing its fragment of the *ledger*, the table of per-clip results.
+The *inventory* lists the other files that a dataset must have.
+"""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -40,15 +47,18 @@ from faceloom.shards.layers import LAYERS_FOLDER
 from faceloom.storage._replacing import NEXT_FOLDER
 
 CARD_NAME = "README.md"
+"""The dataset card."""
 SHARDS_CARD_NAME = ".huggingface.yaml"
 
 
 class Handling(Enum):
-    """What a command does with a kind that has no function for it."""
+    """Says what a command does with a kind of file for which no function is registered."""
 
     WITH_BLOCKS = auto()
-    """The command's own work: these files share their checksums, and are checked or written together."""
+    """The command's own code handles these files, because they share their checksums and are checked or written together.
+    """
     NOTHING = auto()
+    """The command ignores these files."""
 
 
 WITH_BLOCKS = Handling.WITH_BLOCKS
@@ -57,27 +67,37 @@ NOTHING = Handling.NOTHING
 
 @dataclass(frozen=True)
 class DatasetFileKind:
-    """A file or folder at the top of a dataset. ``name`` may have a ``*``."""
+    """A kind of file or folder at the top level of a dataset.
+
+    Attributes:
+        name: The name of the file or folder, which may contain the wildcard ``*``.
+        check: How ``verify`` checks it.
+        takedown: How a takedown removes clips from it.
+    """
 
     name: str
     check: Callable[[Path, str, DatasetRecord], Iterable[Problem]] | Handling
     repack: Callable[[carrying.DerivedDataset], None] | Handling
-    """Also for ``apply``."""
+    """How it is carried into the new dataset that a repack or ``apply`` makes."""
     takedown: Callable[[erasing.DatasetErasure, str], None] | Handling
     reuse: Literal["inherited", "remade", "left"]
-    """Whether ``build --reuse`` takes it over, makes its own, or does neither."""
+    """Whether ``build --reuse`` takes it over (``inherited``), makes its own (``remade``), or does neither (``left``)."""
     command: str = ""
-    """The command that makes it for a finished dataset."""
+    """The subcommand that makes it for a finished dataset, if there is one."""
     advice: str = ""
-    """What the message about its loss says before the command."""
+    """The text that precedes the suggested command in the error message about its loss."""
     required: str = ""
-    """The pattern of its files, if readers must notice their loss. The inventory lists them."""
+    """The glob pattern of its files if readers must notice their loss, and otherwise empty. The inventory lists these
+    files.
+    """
     columns: "Callable[[columns.SideTableCache], Iterable[columns.ColumnGroup]] | None" = None
-    """What it adds to the table of samples."""
+    """Returns the columns that it adds to the table of samples."""
     affects: Literal["samples", "scope"] | None = None
-    """Whether a change alters what is known of the samples, or who is left out. Pages are outdated then."""
+    """Whether a change to it alters what is known about the samples (``samples``), or which samples are left out
+    (``scope``). Either makes the HTML pages outdated.
+    """
     by_block: bool = False
-    """Whether it has a file for each block, which is void until the ledger commits that block."""
+    """Whether it has a file for each block, which does not count until the ledger commits that block."""
 
 
 DATASET_FILE_KINDS = (
@@ -202,8 +222,9 @@ DATASET_FILE_KINDS = (
     DatasetFileKind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
     DatasetFileKind("*.unfinished", NOTHING, NOTHING, erasing.erase_job_message, "left"),
 )
+"""All kinds of files. The positional arguments are ``name``, ``check``, ``repack``, ``takedown`` and ``reuse``."""
 
 
 def find_file_kind(name: str) -> DatasetFileKind | None:
-    """The kind of a file or folder at the top of a dataset; None if it is not Faceloom's."""
+    """Return the kind of the top-level file or folder ``name`` of a dataset, or None if it is not one of Faceloom's."""
     return next((kind for kind in DATASET_FILE_KINDS if fnmatchcase(name, kind.name)), None)

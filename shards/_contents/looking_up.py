@@ -1,4 +1,8 @@
-"""Reads what a dataset knows of a few clips, from only the blocks that have them."""
+"""Look up a few clips in a large dataset, reading only the blocks that contain them.
+
+A *block* is a run of clips, and its number is called ``part``. An index of hashed keys says which blocks of the
+*ledger* (the table of per-clip results) may contain a given clip id or source.
+"""
 
 from collections.abc import Collection
 from functools import reduce
@@ -22,62 +26,82 @@ from faceloom.storage.location import is_remote
 
 
 class ClipFinder:
-    """Of the committed blocks of the dataset ``root``. Rows have at least the columns of ``schema``.
+    """Finds ledger rows in the committed blocks of a dataset. Its methods raise :class:`UserError` if a file is damaged.
 
-    Everything raises :class:`UserError` for damage.
+    Args:
+        schema: The columns that the returned rows have at least.
     """
 
     def __init__(self, root: Path, record: DatasetRecord, schema: pa.Schema) -> None:
-        self._nothing = schema.append(pa.field("part", pa.int32())).empty_table()
+        self._empty_rows = schema.append(pa.field("part", pa.int32())).empty_table()
         self._root = root
         self._record = record
-        is_listed = is_remote(root) and record.ledger and record.in_work(root) is record
-        parts = set(range(len(record.ledger)) if is_listed else list_committed_parts(root))
-        stored = Catalogue(root, record).read_index(LEDGER_CATALOGUE_TABLE)
-        others = sorted(parts.difference(stored["part"].to_pylist()))
+        can_skip_listing = is_remote(root) and record.ledger and record.in_work(root) is record
+        parts = set(range(len(record.ledger)) if can_skip_listing else list_committed_parts(root))
+
+        # Use the index in the catalogue (the cache of small tables), and hash the keys of the blocks that it lacks.
+        stored_index = Catalogue(root, record).read_index(LEDGER_CATALOGUE_TABLE)
+        unindexed_parts = sorted(parts.difference(stored_index["part"].to_pylist()))
         self._index = pa.concat_tables(
-            [stored, hash_blocks(iter_ledger_fragments(root, list(LEDGER_CATALOGUE_TABLE.keys), others))]
+            [stored_index, hash_blocks(iter_ledger_fragments(root, list(LEDGER_CATALOGUE_TABLE.keys), unindexed_parts))]
         )
         self._parts = parts
         self._blocks = dict[int, pa.Table]()
 
     def find_rows(self, names: Collection[str], *columns: str) -> pa.Table:
-        """The ledger's rows, with their ``part``, that have one of ``names`` in one of these key ``columns``."""
+        """Return the ledger rows, with their ``part``, that have one of ``names`` in one of ``columns``.
+
+        The columns must be among the indexed ones: ``clip_id``, ``of_clip`` and ``source_key``.
+        """
         parts = self._find_parts(names)
         for part, rows in iter_ledger_fragments(self._root, None, [part for part in parts if part not in self._blocks]):
             self._blocks[part] = rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
-        rows = concat_ledger_rows([self._nothing, *(self._blocks[at] for at in parts)])
+        rows = concat_ledger_rows([self._empty_rows, *(self._blocks[block] for block in parts)])
         return rows.filter(reduce(pc.or_, (pc.is_in(rows[name], pa.array(names, pa.string())) for name in columns)))
 
     def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
-        """The reason for each of these samples that training leaves out. That of a drop says what was dropped, and when."""
+        """Return a mapping from each of the samples ``ids`` that training leaves out to the reason.
+
+        For a sample that a reviewer has dropped, the reason says what was dropped, and when.
+        """
         root = self._root
         record = self._record
         raise_if_files_lost(root)
-        related, copies = _follow_copies(read_copies(root), set(ids))
-        rows = self.find_rows(related, "clip_id")
+        related_ids, copies = _follow_copies(read_copies(root), set(ids))
+        rows = self.find_rows(related_ids, "clip_id")
         replaced = ReplacedRows(root, record)
-        # What a decision means also depends on the earlier samples of its source.
-        revised = {part for each in record._replacements for part in each.parts}
-        earlier = revised.intersection(self._find_parts(set(rows["source_key"].to_pylist())) if revised else ())
-        parts = sorted(earlier.union(rows["part"].to_pylist()))
+        # What a decision means also depends on the replaced samples of its source, so read their blocks too.
+        revised_parts = {part for revision in record._replacements for part in revision.parts}
+        earlier_parts = revised_parts.intersection(
+            self._find_parts(set(rows["source_key"].to_pylist())) if revised_parts else ()
+        )
+        parts = sorted(earlier_parts.union(rows["part"].to_pylist()))
         parts = [part for part in parts if part < record.manifest.blocks]
-        found = read_left_out(root, parts, read_barred(root, parts, replaced, copies=copies), replaced, copies)
-        reasons = get_reasons_by_clip(found.filter(pc.is_in(found["clip_id"], pa.array(ids, pa.string()))))
+        left_out_rows = read_left_out(root, parts, read_barred(root, parts, replaced, copies=copies), replaced, copies)
+        reasons = get_reasons_by_clip(
+            left_out_rows.filter(pc.is_in(left_out_rows["clip_id"], pa.array(ids, pa.string())))
+        )
+
+        # Add the details of the drops.
         if DROPPED_REASON in reasons.values():
             verdicts = read_verdicts(root, parts, replaced_in=parts)
             for row, drops in verdicts.drops.items():
-                if (clip := verdicts.samples["clip_id"][row].as_py()) in reasons:
-                    each = (f"the {drop.of}" + (f" at {drop.time}" if drop.time else "") for drop in drops)
-                    reasons[clip] = get_withheld_reason(drops) or f"{DROPPED_REASON} ({'; '.join(each)})"
+                if (clip_id := verdicts.samples["clip_id"][row].as_py()) in reasons:
+                    phrases = (f"the {drop.of}" + (f" at {drop.time}" if drop.time else "") for drop in drops)
+                    reasons[clip_id] = get_withheld_reason(drops) or f"{DROPPED_REASON} ({'; '.join(phrases)})"
         return reasons
 
     def _find_parts(self, names: Collection[str]) -> list[int]:
+        """Return the sorted committed blocks that may contain one of ``names`` in a key column."""
         return [part for part in find_blocks(self._index, names) if part in self._parts]
 
 
 def _follow_copies(copies: pa.Table, ids: set[str]) -> tuple[set[str], pa.Table]:
-    """The ``ids`` with those of their better copies, on which their fate depends, and their rows of ``copies``."""
-    own = copies.filter(pc.is_in(copies["clip_id"], pa.array(ids, pa.string())))
-    better = set(pc.list_flatten(own["better_samples"]).to_pylist())
-    return (ids, own) if better <= ids else _follow_copies(copies, ids | better)
+    """Extend the sample ``ids`` recursively with their better copies, on which it depends whether they are left out.
+
+    Returns:
+        The extended set of ids, and their rows of ``copies``, the table of near-duplicates.
+    """
+    copy_rows = copies.filter(pc.is_in(copies["clip_id"], pa.array(ids, pa.string())))
+    better_ids = set(pc.list_flatten(copy_rows["better_samples"]).to_pylist())
+    return (ids, copy_rows) if better_ids <= ids else _follow_copies(copies, ids | better_ids)

@@ -1,7 +1,9 @@
-"""The place of a dataset that is made from another one. It appears whole or not at all, and overwrites nothing.
+"""Create the folder of a dataset that is made from another one, so that it appears whole or not at all and overwrites
+nothing.
 
-On a disk, it is built beside its place and renamed. In a bucket, it is built in its place, and its record comes last. Until
-then, a mark says that the next attempt may delete these files.
+Such a dataset is called a *repack* here. On a disk, it is built in a hidden folder beside its destination, and then
+renamed. In a bucket, it is built in place, and its record ``dataset.json`` is written last. Until then, a marker file
+says that the next attempt may delete these files.
 """
 
 import re
@@ -22,52 +24,74 @@ from faceloom.shards.index import DamageError
 from faceloom.storage._whole_files import file_names, files_below, move_folder, remove_files, write_atomic
 from faceloom.storage.location import is_remote
 
-_MARK = ".faceloom-repack"
-_BELOW = re.compile(
+_MARKER_NAME = ".faceloom-repack"
+"""The name of the marker file in a bucket, and the suffix of the hidden folder on a disk."""
+_NESTED_FILE_PATTERN = re.compile(
     rf".*-\d{{5,}}\b.*\.(parquet|tar)|(layers|measures|takedowns)/.*\.json|.*/{re.escape(SHARDS_CARD_NAME)}"
 )
-"""The files that a repack writes into folders."""
+"""Matches the relative paths of the files that a repack writes into subfolders."""
 
 
 @dataclass
 class Unfinished:
-    """The ``folder`` to write into. The ``record`` must be set when all else is written."""
+    """A new dataset that is being written.
+
+    Attributes:
+        folder: The folder to write into.
+        record: The new dataset's record, which the caller must set once everything else is written.
+    """
 
     folder: Path
     record: DatasetRecord | None = None
 
-    def _seal(self) -> None:
+    def _save_record(self) -> None:
+        """Write ``dataset.json``, which completes the dataset."""
         assert self.record is not None
         self.record.save(self.folder)
 
 
 def refuse_existing(out: Path) -> None:
-    """Raise :class:`UserError` if ``out`` has anything but the remains of an interrupted attempt."""
+    """Raise :class:`UserError` if ``out`` is a file, or holds anything but the remains of an interrupted attempt in a
+    bucket.
+    """
     if is_remote(out):
-        with _explained(out):
+        with _explain_write_errors(out):
             names = file_names(out) - {lease_path(out).name}
-            is_remains = _MARK in names and RECORD_NAME not in names and all(_list_files(out).values())
-            taken = not is_remains if names else out.is_file()
+            is_interrupted_attempt = (
+                _MARKER_NAME in names and RECORD_NAME not in names and all(_list_files(out).values())
+            )
+            is_taken = not is_interrupted_attempt if names else out.is_file()
     else:
-        taken = out.exists() and (not out.is_dir() or any(out.iterdir()))
-    if taken:
+        is_taken = out.exists() and (not out.is_dir() or any(out.iterdir()))
+    if is_taken:
         raise UserError(f"{out} already exists; choose another folder with --out, or delete it")
 
 
 @contextmanager
 def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
-    """At the end of the block, the new dataset becomes ``out``. If the block fails, its files are deleted."""
+    """Provide a folder for a new dataset, which becomes ``out`` at the end of the ``with`` block.
+
+    The block must write the files and set :attr:`Unfinished.record`. If it fails, its files are deleted. Otherwise the
+    new dataset is registered in ``source`` as a repack.
+
+    Raises:
+        UserError: If the dataset cannot be written, or the block meets damage in ``source``.
+    """
     try:
-        with _explained(out.absolute()), _in_place(out) if is_remote(out) else _beside(out.absolute()) as new:
-            yield new
-            assert new.record is not None
-            register_derivative(source, Derivative.from_output(source, "repack", out, new.record._id))
+        with (
+            _explain_write_errors(out.absolute()),
+            _build_in_place(out) if is_remote(out) else _build_beside(out.absolute()) as new_dataset,
+        ):
+            yield new_dataset
+            assert new_dataset.record is not None
+            register_derivative(source, Derivative.from_output(source, "repack", out, new_dataset.record._id))
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(source)}") from None
 
 
 @contextmanager
-def _explained(out: Path) -> Iterator[None]:
+def _explain_write_errors(out: Path) -> Iterator[None]:
+    """Turn an ``OSError`` within the ``with`` block into a :class:`UserError` which says that ``out`` cannot be written."""
     try:
         yield
     except OSError as error:
@@ -75,47 +99,52 @@ def _explained(out: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _beside(out: Path) -> Iterator[Unfinished]:
-    new = Unfinished(out.with_name(f".{out.name}{_MARK}"))
-    if new.folder.exists():
-        shutil.rmtree(new.folder)
+def _build_beside(out: Path) -> Iterator[Unfinished]:
+    """Provide a hidden folder beside the local path ``out``. Rename it to ``out`` on success, and delete it on failure."""
+    new_dataset = Unfinished(out.with_name(f".{out.name}{_MARKER_NAME}"))
+    if new_dataset.folder.exists():
+        shutil.rmtree(new_dataset.folder)
     try:
-        yield new
-        new._seal()
-        move_folder(new.folder, out)
+        yield new_dataset
+        new_dataset._save_record()
+        move_folder(new_dataset.folder, out)
     except BaseException:
-        shutil.rmtree(new.folder, ignore_errors=True)
+        shutil.rmtree(new_dataset.folder, ignore_errors=True)
         raise
 
 
 @contextmanager
-def _in_place(out: Path) -> Iterator[Unfinished]:
+def _build_in_place(out: Path) -> Iterator[Unfinished]:
+    """Provide the remote folder ``out`` itself, locked and marked as unfinished until its record is written."""
     with lease_for_writing(out, "shards repack") as lease:
         refuse_existing(out)
-        _clear(out)
-        write_atomic(out / _MARK, b"An unfinished repack. The next one to this place deletes its files.\n")
+        _remove_repack_files(out)
+        write_atomic(out / _MARKER_NAME, b"An unfinished repack. The next one to this place deletes its files.\n")
         try:
-            yield (new := Unfinished(out))
+            yield (new_dataset := Unfinished(out))
         except Exception:
-            # The mark stays, because a cancelled task may still finish its upload.
+            # The marker stays, because a cancelled task may still finish its upload.
             with suppress(UserError, OSError):
                 lease.check()
-                _clear(out)
+                _remove_repack_files(out)
             raise
         lease.check()
-        new._seal()
-        remove_files([out / _MARK])
+        new_dataset._save_record()
+        remove_files([out / _MARKER_NAME])
 
 
-def _clear(out: Path) -> None:
-    remove_files([path for path, is_own in _list_files(out).items() if is_own])
+def _remove_repack_files(out: Path) -> None:
+    """Delete the files below ``out`` that a repack writes, but not the marker or the lock file."""
+    remove_files([path for path, is_repack_file in _list_files(out).items() if is_repack_file])
 
 
 def _list_files(out: Path) -> dict[Path, bool]:
-    """All files but the mark and the lease, and whether a repack writes such a file."""
+    """Map each file below ``out``, except for the marker and the lock file, to whether a repack writes such a file."""
     files = {}
-    skipped = (_MARK, lease_path(out).name)
+    skipped_names = (_MARKER_NAME, lease_path(out).name)
     for path in files_below(out):
-        if (name := "/".join(steps := path.parts[len(out.parts) :])) not in skipped:
-            files[path] = bool(find_file_kind(steps[0]) and (len(steps) == 1 or _BELOW.fullmatch(name)))
+        if (name := "/".join(components := path.parts[len(out.parts) :])) not in skipped_names:
+            files[path] = bool(
+                find_file_kind(components[0]) and (len(components) == 1 or _NESTED_FILE_PATTERN.fullmatch(name))
+            )
     return files

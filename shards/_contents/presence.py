@@ -1,4 +1,7 @@
-"""Compares the files of a dataset with its inventory. Everything here raises :class:`UserError` if that is damaged."""
+"""Compare the files of a dataset with its *inventory*, the list of additional files that it must have.
+
+A listed file that is missing is *lost*. The public functions raise :class:`UserError` if the inventory is damaged.
+"""
 
 from collections.abc import Collection, Iterator
 from fnmatch import fnmatchcase
@@ -18,25 +21,38 @@ from faceloom.shards._side_tables.people import has_person_choice, read_people
 from faceloom.storage._whole_files import file_names
 from faceloom.storage.location import is_remote
 
-_REQUIRED = {kind.name: kind for kind in DATASET_FILE_KINDS if kind.required}
+_REQUIRED_KINDS = {kind.name: kind for kind in DATASET_FILE_KINDS if kind.required}
+"""The kinds of files that the inventory lists, by name."""
 
 
 def find_lost_files(root: Path, *, listing: bool = True) -> Iterator[tuple[DatasetFileKind, str]]:
-    """Each file that ``root`` must have and lacks. Without ``listing``, only the first file of a folder is looked for."""
+    """Yield the kind and the relative path of each file that the dataset ``root`` must have, but lacks.
+
+    Args:
+        listing: Whether folders may be listed. If False, only the first expected file of each folder is looked for.
+    """
     inventory = read_inventory(root)
-    for kind in _REQUIRED.values():
-        expected = inventory.list_files_under(kind.name)
+    for kind in _REQUIRED_KINDS.values():
+        expected_files = inventory.list_files_under(kind.name)
         try:
-            unseen = sorted(set(expected) - _list_files(root, kind)) if listing and expected else expected[:1]
-            yield from ((kind, file) for file in unseen if not has_file(root, file))
+            candidates = (
+                sorted(set(expected_files) - _list_files(root, kind))
+                if listing and expected_files
+                else expected_files[:1]
+            )
+            yield from ((kind, file) for file in candidates if not has_file(root, file))
         except OSError as error:
             raise UserError(f"cannot read {root / kind.name}: {error.strerror or error}") from None
 
 
 def raise_if_files_lost(root: Path, but: Collection[str] = ()) -> None:
-    """Raise :class:`LostFile` if ``root`` has lost a file, apart from the kinds ``but``.
+    """Raise :class:`LostFile` if the dataset ``root`` has lost a file.
 
-    Listing a large remote folder takes long, so the loss of one of its files is noticed when that file is read.
+    Listing a large remote folder takes long, so only its first file is looked for. The loss of another one is noticed
+    when that file is read.
+
+    Args:
+        but: The names of the kinds of files whose loss is ignored.
     """
     for kind, file in find_lost_files(root, listing=not is_remote(root)):
         if kind.name not in but:
@@ -44,25 +60,35 @@ def raise_if_files_lost(root: Path, but: Collection[str] = ()) -> None:
 
 
 def forget_lost_files(root: Path, name: str) -> list[str]:
-    """Accept the loss of the files of the kind ``name``, and return them."""
-    if name not in _REQUIRED:
-        raise UserError(f"--forget {name}: give one of {', '.join(_REQUIRED)}")
-    lost = [file for kind, file in find_lost_files(root) if kind.name == name]
+    """Remove the lost files of the kind ``name`` from the inventory, so that their loss is accepted, and return their
+    paths.
+
+    Raises:
+        UserError: If the inventory does not list files of this kind.
+    """
+    if name not in _REQUIRED_KINDS:
+        raise UserError(f"--forget {name}: give one of {', '.join(_REQUIRED_KINDS)}")
+    lost_files = [file for kind, file in find_lost_files(root) if kind.name == name]
     if name == DECISIONS_NAME:
         add_to_inventory(root, decisions=0)
-    remove_from_inventory(root, lost)
-    return lost
+    remove_from_inventory(root, lost_files)
+    return lost_files
 
 
 def update_inventory(root: Path) -> None:
-    """List every required file that ``root`` has now. A killed run or an older version may have left some unlisted."""
-    files = [file for kind in _REQUIRED.values() for file in _list_files(root, kind)]
+    """Add every required file that the dataset has now to its inventory. A killed run or an older version may have left
+    some out.
+
+    This also updates the number of decisions, and whether people were chosen.
+    """
+    files = [file for kind in _REQUIRED_KINDS.values() for file in _list_files(root, kind)]
     add_to_inventory(
         root, files, chosen=has_person_choice(read_people(root, ["chosen"])), decisions=len(read_decisions(root))
     )
 
 
 def _list_files(root: Path, kind: DatasetFileKind) -> set[str]:
+    """Return the relative paths of the existing files that match the pattern ``kind.required``."""
     if kind.required == kind.name:
         return {kind.name} if has_file(root, kind.name) else set()
     files = (f"{kind.name}/{name}" for name in file_names(root / kind.name))

@@ -1,4 +1,9 @@
-"""How large a dataset is: its shards, samples and bytes, by layer and by field, and its stored analysis."""
+"""Measure the size of a dataset: its shards, samples and bytes by layer and by field, and its stored analysis.
+
+A *layer* is a group of sample fields with its own tars (*shards*), one for each *part* or *block* of clips. A part is
+committed by writing its fragment of the layer's ledger, the table of per-clip results. The *analysis* holds the
+intermediate results of curation.
+"""
 
 import statistics
 from collections.abc import Iterator, Sequence
@@ -20,7 +25,13 @@ from faceloom.storage._whole_files import file_sizes, parquet_source
 
 @dataclass(frozen=True)
 class FieldStats:
-    """One field of a layer: how many samples have it, and its bytes in the tars without tar headers."""
+    """The size of one field of a layer.
+
+    Attributes:
+        samples: The number of samples that have the field.
+        bytes: Its total size in the tars, without tar headers.
+        mean_bytes: Its mean size per sample.
+    """
 
     field: str
     samples: int
@@ -30,10 +41,12 @@ class FieldStats:
 
 @dataclass(frozen=True)
 class LayerStats:
-    """One layer. If it is unfinished, the parts committed so far are counted.
+    """The size of one layer. For an unfinished layer, the parts that are committed so far are counted.
 
-    ``bytes`` are those of the tars. The number of samples per shard is given as minimum, median and maximum, or 0 without
-    shards.
+    Attributes:
+        bytes: The total size of the tars.
+        shard_samples_min: The smallest number of samples in a shard. Like the median and the maximum, it is 0 if there
+            are no shards.
     """
 
     layer: str
@@ -41,7 +54,7 @@ class LayerStats:
     fingerprint: str
     shards: int
     parts: int
-    """How many shards the layer has when it is complete."""
+    """The number of shards that the layer has when it is complete."""
     samples: int
     bytes: int
     shard_samples_min: int
@@ -52,14 +65,19 @@ class LayerStats:
 
 @dataclass(frozen=True)
 class AnalysisStats:
-    """The stored analysis: how many ``blocks`` have one, and the bytes of each table's files."""
+    """The size of the stored analysis.
+
+    Attributes:
+        blocks: The number of blocks that have an analysis.
+        tables: The total size in bytes of each table's files.
+    """
 
     blocks: int
     tables: dict[str, int]
 
 
 def analysis_stats(dataset: Path) -> AnalysisStats | None:
-    """None if the dataset has no analysis. Only lists files."""
+    """Return the size of a dataset's stored analysis, or None if it has none. This only lists files."""
     folders = list_analysis_folders(dataset)
     if not folders or not (parts := set(list_parts_in_folder(folders[0]))):
         return None
@@ -73,51 +91,65 @@ def analysis_stats(dataset: Path) -> AnalysisStats | None:
 
 
 def stats(dataset: Path) -> list[LayerStats]:
-    """The base first, then the other layers by name. Reads the records and the indexes, but no tars.
+    """Return the size of each layer: the base first, then the others by name. This reads the records and indexes, but
+    no tars.
 
-    Raises :class:`UserError` if the dataset is missing, or if a record or an index cannot be read.
+    Raises:
+        UserError: If the dataset is missing, or if a record or an index cannot be read.
     """
     base = DatasetRecord.load(dataset)
     parts = range(base.manifest.blocks)
     try:
-        files = base.shards or _committed(dataset, BASE_LAYER, [ledger_path(dataset, part) for part in parts])
-        found = [_layer_stats(dataset, BASE_LAYER, base.complete, base.config_fingerprint, len(parts), files)]
+        files = base.shards or _describe_committed_tars(
+            dataset, BASE_LAYER, [ledger_path(dataset, part) for part in parts]
+        )
+        layer_stats = [
+            _compute_layer_stats(dataset, BASE_LAYER, base.complete, base.config_fingerprint, len(parts), files)
+        ]
         for name in layer_names(dataset):
             layer = LayerRecord.load(dataset, name, base)
-            files = layer.shards or _committed(
+            files = layer.shards or _describe_committed_tars(
                 dataset, name, [layer_ledger_path(dataset, name, part) for part in parts]
             )
-            found.append(_layer_stats(dataset, name, layer.complete, layer.fingerprint, len(parts), files))
+            layer_stats.append(
+                _compute_layer_stats(dataset, name, layer.complete, layer.fingerprint, len(parts), files)
+            )
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(dataset)}") from None
-    return found
+    return layer_stats
 
 
-def _committed(root: Path, layer: str, fragments: Sequence[Path]) -> tuple[LayerFile, ...]:
+def _describe_committed_tars(root: Path, layer: str, fragments: Sequence[Path]) -> tuple[LayerFile, ...]:
+    """Return an entry for the tar of each part whose ledger fragment exists, for a layer whose record lists no tars yet.
+
+    Args:
+        fragments: The path of each part's ledger fragment, in part order.
+    """
     return tuple(read_layer_file(root, part, layer) for part, path in enumerate(fragments) if path.is_file())
 
 
-def _layer_stats(
-    root: Path, layer: str, complete: bool, fingerprint: str, parts: int, files: Sequence[LayerFile]
+def _compute_layer_stats(
+    root: Path, layer: str, complete: bool, fingerprint: str, num_parts: int, files: Sequence[LayerFile]
 ) -> LayerStats:
-    samples = [file.samples for file in files]
+    """Compute the statistics of one layer from the entries ``files`` of its tars, and from their indexes."""
+    samples_per_shard = [file.samples for file in files]
     return LayerStats(
         layer=layer,
         complete=complete,
         fingerprint=fingerprint,
         shards=len(files),
-        parts=parts,
-        samples=sum(samples),
+        parts=num_parts,
+        samples=sum(samples_per_shard),
         bytes=sum(file.bytes for file in files),
-        shard_samples_min=min(samples, default=0),
-        shard_samples_median=statistics.median(samples) if samples else 0,
-        shard_samples_max=max(samples, default=0),
-        fields=tuple(_field_stats(root, files)),
+        shard_samples_min=min(samples_per_shard, default=0),
+        shard_samples_median=statistics.median(samples_per_shard) if samples_per_shard else 0,
+        shard_samples_max=max(samples_per_shard, default=0),
+        fields=tuple(_iter_field_stats(root, files)),
     )
 
 
-def _field_stats(root: Path, files: Sequence[LayerFile]) -> Iterator[FieldStats]:
-    """The fields, in the order of the members."""
+def _iter_field_stats(root: Path, files: Sequence[LayerFile]) -> Iterator[FieldStats]:
+    """Yield the statistics of each field in the tars ``files``, in the order of a sample's members."""
     totals: dict[str, tuple[int, int]] = {}
     for file in files:
         path = index_path(root, file.part, file.layer)
@@ -125,9 +157,9 @@ def _field_stats(root: Path, files: Sequence[LayerFile]) -> Iterator[FieldStats]
             table = pq.read_table(parquet_source(path), columns=["field", "nbytes"])
         except (OSError, pa.ArrowException, KeyError) as error:
             raise DamageError(f"{path}: unreadable index ({error})") from error
-        grouped = table.group_by("field", use_threads=False).aggregate([("nbytes", "sum"), ("nbytes", "count")])
-        for row in grouped.to_pylist():
-            samples, nbytes = totals.get(row["field"], (0, 0))
-            totals[row["field"]] = (samples + row["nbytes_count"], nbytes + row["nbytes_sum"])
-    for field, (samples, nbytes) in totals.items():
-        yield FieldStats(field, samples, nbytes, nbytes / samples)
+        field_totals = table.group_by("field", use_threads=False).aggregate([("nbytes", "sum"), ("nbytes", "count")])
+        for row in field_totals.to_pylist():
+            num_samples, nbytes = totals.get(row["field"], (0, 0))
+            totals[row["field"]] = (num_samples + row["nbytes_count"], nbytes + row["nbytes_sum"])
+    for field, (num_samples, nbytes) in totals.items():
+        yield FieldStats(field, num_samples, nbytes, nbytes / num_samples)

@@ -1,4 +1,9 @@
-"""One layer of a dataset that exists, to write parts of another one from it: the same samples byte for byte, or fewer."""
+"""Copy samples of an existing layer into new parts, byte for byte apart from captions and labels added to ``meta.json``.
+
+A *layer* is a group of sample fields with its own tars, one for each *part* (a block of clips). Each part also has a
+*fragment* of the layer's *ledger*, the table of per-clip results. Copying a selection of rows serves both to make a new
+dataset and to rewrite a part with fewer samples.
+"""
 
 import hashlib
 from collections import defaultdict
@@ -25,23 +30,29 @@ from faceloom.storage._whole_files import map_parts, read_bytes, write_table
 
 @dataclass(frozen=True)
 class StoredLayer:
-    """A layer to copy from, with rows of its ledger."""
+    """A layer to copy from, together with rows of its ledger.
+
+    Attributes:
+        root: The folder of the existing dataset.
+        record: The dataset's record for the base layer, and otherwise the layer's own.
+    """
 
     root: Path
     name: str
     record: DatasetRecord | LayerRecord
     done: str
-    """The outcome of clips that are in a tar."""
+    """The value of ``outcome`` for the rows that have a sample in a tar, such as ``kept`` or ``encoded``."""
     rows: pa.Table
     part: npt.NDArray[np.int64]
     """The part that each row comes from."""
 
     @cached_property
     def _files(self) -> dict[int, LayerFile]:
+        """The record's entry for each of the layer's tars, by part."""
         return {file.part: file for file in self.record.shards if file.layer == self.name}
 
     def with_sample(self, numbers: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
-        """Those of the rows ``numbers`` that have a sample."""
+        """Return those of the row indices ``numbers`` whose rows have a sample in a tar."""
         return np.asarray(numbers[pc.equal(self.rows["outcome"].take(pa.array(numbers)), self.done).to_numpy()])
 
     def write_part(
@@ -53,19 +64,32 @@ class StoredLayer:
         captions: Mapping[str, Caption] = MappingProxyType({}),
         labels: Mapping[str, Mapping[str, object]] = MappingProxyType({}),
     ) -> tuple[LayerFile, str]:
-        """Write the rows ``numbers`` as one part of ``out``: tar, index and ledger fragment.
+        """Write the tar, its index and the ledger fragment of one part into the folder ``out``.
 
-        ``run``, which the fragment stores, identifies what made the layer. ``captions`` and ``labels``, by clip id, go into
-        ``meta.json``. Returns the tar's entry in the record and the fragment's sha256.
+        Args:
+            numbers: The indices in ``rows`` of the part's rows, in order.
+            run: Identifies what made the layer. The fragment stores it.
+            captions: The captions to put into the samples' ``meta.json``, by clip id.
+            labels: Further keys to put into ``meta.json``, by clip id.
+
+        Returns:
+            The tar's entry for the record, and the sha256 of the fragment.
         """
         file = write_layer(out, part, self.name, self._iter_samples(self.with_sample(numbers), captions, labels))
         return file, self.write_ledger(out, part, numbers, run)
 
     def write_ledger(self, out: Path, part: int, numbers: npt.NDArray[np.int64], run: str) -> str:
-        """Write only the ledger fragment of such a part. Returns its sha256."""
+        """Write only the ledger fragment of one part into ``out``, and return its sha256.
+
+        The column ``shard_sample``, a sample's position in its tar, is numbered anew.
+
+        Args:
+            numbers: The indices in ``rows`` of the part's rows, in order.
+            run: Identifies what made the layer. The fragment stores it.
+        """
         rows = self.rows.take(pa.array(numbers))
-        done = pc.equal(rows["outcome"], self.done).to_numpy()
-        positions = pa.array(np.cumsum(done) - 1, pa.int32(), mask=~done)
+        has_sample = pc.equal(rows["outcome"], self.done).to_numpy()
+        positions = pa.array(np.cumsum(has_sample) - 1, pa.int32(), mask=~has_sample)
         column = rows.schema.get_field_index("shard_sample")
         rows = rows.set_column(column, rows.schema.field(column), positions)
         rows = rows.replace_schema_metadata({"rows": str(len(rows)), "run": run})
@@ -75,15 +99,21 @@ class StoredLayer:
 
     def _iter_samples(
         self,
-        numbers: npt.NDArray[np.int64],
+        row_indices: npt.NDArray[np.int64],
         captions: Mapping[str, Caption],
         labels: Mapping[str, Mapping[str, object]],
     ) -> Iterator[tuple[str, dict[str, bytes]]]:
-        keys = self.rows["clip_id"].take(pa.array(numbers)).to_pylist()
-        parts = self.part[numbers].tolist()
+        """Yield the clip id and the encoded fields of the sample in each given row, with its caption and labels in
+        ``meta.json``.
+
+        Raises:
+            DamageError: If an index is damaged, or a tar lacks a sample that the ledger lists.
+        """
+        keys = self.rows["clip_id"].take(pa.array(row_indices)).to_pylist()
+        parts = self.part[row_indices].tolist()
         entries: dict[str, list[Entry]] = defaultdict(list)
-        for found in map_parts(self.root, partial(self._read_entries, set(keys)), sorted(set(parts))):
-            for entry in found:
+        for part_entries in map_parts(self.root, partial(self._read_entries, set(keys)), sorted(set(parts))):
+            for entry in part_entries:
                 entries[entry.key].append(entry)
         for key, part in zip(keys, parts, strict=True):
             tar = tar_path(self.root, part, self.name)
@@ -97,33 +127,45 @@ class StoredLayer:
             yield key, fields
 
     def _read_entries(self, keys: set[str], part: int) -> Sequence[Entry]:
+        """Return the entries of the samples ``keys`` in the index of ``part``. The index's sha256 is checked if the
+        layer is complete.
+        """
         path = index_path(self.root, part, self.name)
-        listed = self._files[part].index_sha256 if self.record.complete else None  # until then, no digests are listed
-        return _parse_index(path, _read_verified_bytes(path, listed), keys).entries
+        expected_sha256 = self._files[part].index_sha256 if self.record.complete else None
+        return _parse_index(path, _read_verified_bytes(path, expected_sha256), keys).entries
 
 
 def open_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pq.ParquetFile:
-    """A ledger fragment of the base or a layer. Raises :class:`DamageError` unless it is the one that ``record`` lists."""
+    """Open the ledger fragment of ``part``, for the base or the layer that ``record`` describes.
+
+    Raises:
+        DamageError: If the file cannot be read, or the record is complete and lists another sha256.
+    """
     path = layer_ledger_path(root, record.layer, part) if isinstance(record, LayerRecord) else ledger_path(root, part)
     data = _read_verified_bytes(path, record.ledger[part] if record.complete else None)
     return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False)
 
 
 def read_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pa.Table:
-    """The rows of :func:`open_fragment`."""
+    """Read the ledger fragment of ``part``. Raise :class:`DamageError` if it is missing or differs from a complete
+    ``record``.
+    """
     return open_fragment(root, record, part).read(use_threads=False)
 
 
 def check_sha256(path: Path, listed: str) -> None:
-    """Raise :class:`DamageError` unless the file is there and is the one that the dataset lists."""
+    """Raise :class:`DamageError` unless the file can be read and has the sha256 ``listed``."""
     _read_verified_bytes(path, listed)
 
 
-def _read_verified_bytes(path: Path, listed: str | None) -> bytes:
+def _read_verified_bytes(path: Path, expected_sha256: str | None) -> bytes:
+    """Return the bytes of a file. Raise :class:`DamageError` if it cannot be read, or lacks the expected sha256 if one
+    is given.
+    """
     try:
         data = read_bytes(path)
     except OSError as error:
         raise DamageError(f"{path}: {error.strerror}") from None
-    if listed is not None and hashlib.sha256(data).hexdigest() != listed:
+    if expected_sha256 is not None and hashlib.sha256(data).hexdigest() != expected_sha256:
         raise DamageError(f"{path}: its sha256 differs from the one that the dataset lists")
     return data

@@ -1,4 +1,9 @@
-"""The one table of samples: the ledger's rows, joined with everything that lies beside them. It needs only PyArrow."""
+"""Provide the table of samples: the rows of a dataset's ledger, joined with the columns of the files beside it.
+
+The *ledger* is the table of per-clip results, with one fragment for each *part* (a block of clips). The other files add
+captions, people, near-duplicates and the values of *measures* (plug-ins that score samples). A *scope* says which
+samples a reader gets, and the others are *left out*. The joins use only PyArrow.
+"""
 
 import difflib
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,18 +26,33 @@ from faceloom.shards._side_tables import receipts
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["stored", "not_dropped", "training"]
-"""All samples in the tars; without dropped and replaced ones; also without worse copies and people who were not chosen."""
+"""Which samples a reader gets.
+
+- ``stored``: all samples in the tars.
+- ``not_dropped``: without those that reviewers have dropped, and those that were replaced by processing their clip
+  again or removing it from its list.
+- ``training``: also without worse copies (near-duplicates of better samples) and people who were not chosen.
+"""
 META_JSON_COLUMNS = ("caption", "caption_from", PROMPT, "person", "person_name")
 """The columns that a trainer gets in ``meta.json``."""
 _BATCH_ROWS = 65_536
-_BATCH_PARTS = 512
+"""A batch is finished once it has at least this many ledger rows."""
+_MAX_BATCH_PARTS = 512
 
 
 class SampleTable:
-    """The samples of the dataset ``root``. It remembers what it has read, so make a new one to see later changes.
+    """Reads the samples of the dataset ``root`` with all their columns.
 
-    ``parts`` are by default all that ``record`` lists, or that an unfinished run has committed. Unless it is ``reviewed``,
-    drops and captions of reviewers do not count. Everything here raises :class:`UserError` if a file is lost or damaged.
+    It caches what it has read, so create a new object to see later changes. Creating and using it raises
+    :class:`UserError` if a file is lost or damaged.
+
+    Args:
+        record: The dataset's record. By default it is loaded from ``root``.
+        parts: The parts to read. By default, all that the record lists, or that an unfinished run has committed.
+        reviewed: Whether the reviewers' drops and captions count.
+
+    Attributes:
+        sources: The files beside the ledger, which are loaded on first use.
     """
 
     def __init__(
@@ -51,7 +71,7 @@ class SampleTable:
         self.sources = SideTableCache(root, self.record, parts, reviewed)
 
     def read_left_out(self, scope: Scope = "training") -> pa.Table:
-        """The stored samples that are not in ``scope``, with the columns of :data:`left_out.SCHEMA`."""
+        """Return the stored samples that are not in ``scope``, with the columns of :data:`left_out.SCHEMA`."""
         if scope not in get_args(Scope):
             raise UserError(f"there is no scope {scope!r}; give one of {', '.join(get_args(Scope))}")
         if scope == "stored":
@@ -59,124 +79,165 @@ class SampleTable:
         return self.sources.left_out if scope == "training" else self.sources.barred
 
     def count(self, scope: Scope = "training") -> int:
-        """The number of samples in ``scope``."""
+        """Return the number of samples in ``scope``."""
         if not self.record.complete:
             return sum(map(len, self.iter_batches(["clip_id"], scope)))
         return sum(file.samples for file in self.record.shards) - len(self.read_left_out(scope))
 
     def describe_training_subset(self, among: pa.Array | pa.ChunkedArray | None = None) -> str | None:
-        """How many of the samples ``among``, or of all stored ones, training gets; None if it gets them all."""
-        lacking = self.read_left_out()
+        """Return a phrase that says how many samples training gets, and why not the others. Return None if it gets them
+        all.
+
+        Args:
+            among: The ids of the samples to consider, or None for all stored samples.
+        """
+        left_out_rows = self.read_left_out()
         if among is not None:
-            lacking = lacking.filter(pc.is_in(lacking["clip_id"], among))
-        if not len(lacking):
+            left_out_rows = left_out_rows.filter(pc.is_in(left_out_rows["clip_id"], among))
+        if not len(left_out_rows):
             return None
-        samples = self.count("stored") if among is None else len(among)
+        num_samples = self.count("stored") if among is None else len(among)
         return (
-            f"training gets {samples - len(lacking):,} of {pluralize(samples, 'sample', grouped=True)} "
-            f"({left_out.summarise_reasons(lacking)})"
+            f"training gets {num_samples - len(left_out_rows):,} of {pluralize(num_samples, 'sample', grouped=True)} "
+            f"({left_out.summarise_reasons(left_out_rows)})"
         )
 
     @cached_property
     def corrected_meta_keys(self) -> tuple[str, ...]:
-        """The keys of ``meta.json`` that a list has perhaps corrected since the tars were written."""
-        return ("licence", "person_id", "may_show") * any(each.cause == "labels" for each in self.record.history)
+        """The keys of ``meta.json`` that may be outdated in the tars, because the user's list has corrected labels since."""
+        return ("licence", "person_id", "may_show") * any(change.cause == "labels" for change in self.record.history)
 
     @cached_property
     def added_columns(self) -> dict[str, ColumnGroup]:
-        """The columns that do not come from the ledger, by name."""
-        found: dict[str, ColumnGroup] = {}
-        for columns in (each for kind in DATASET_FILE_KINDS if kind.columns for each in kind.columns(self.sources)):
-            for field in columns.fields:
-                if columns.override or (field.name not in found and field.name not in self._ledger_fields):
-                    found[field.name] = columns
-        return found
+        """The columns that do not come from the ledger, each mapped to the group with which it is read."""
+        group_by_column: dict[str, ColumnGroup] = {}
+        for group in (
+            kind_group for kind in DATASET_FILE_KINDS if kind.columns for kind_group in kind.columns(self.sources)
+        ):
+            for field in group.fields:
+                if group.override or (field.name not in group_by_column and field.name not in self._ledger_fields):
+                    group_by_column[field.name] = group
+        return group_by_column
 
     @cached_property
     def schema(self) -> pa.Schema:
-        """All columns."""
-        added = {name: pa.schema(columns.fields).field(name) for name, columns in self.added_columns.items()}
-        return pa.schema((self._ledger_fields | added).values())
+        """The names and types of all columns: those of the ledger, and the added ones."""
+        added_fields = {name: pa.schema(group.fields).field(name) for name, group in self.added_columns.items()}
+        return pa.schema((self._ledger_fields | added_fields).values())
 
     def read(
         self, columns: Sequence[str] | None = None, scope: Scope | None = "training", parts: Iterable[int] | None = None
     ) -> pa.Table:
-        """All :meth:`iter_batches` in one table."""
+        """Return the samples in ``scope`` as one table, in the order of the tars. The arguments are those of
+        :meth:`iter_batches`.
+        """
         return pa.concat_tables([self._select(columns).empty_table(), *self.iter_batches(columns, scope, parts)])
 
     def iter_batches(
         self, columns: Sequence[str] | None = None, scope: Scope | None = "training", parts: Iterable[int] | None = None
     ) -> Iterator[pa.Table]:
-        """The samples in ``scope``, in the order of the tars, some whole parts at a time.
+        """Yield the samples in ``scope``, in the order of the tars, in tables that each cover some whole parts.
 
-        The scope None has every row of the ledger, rejected clips too.
+        Args:
+            columns: The columns to return, or None for all.
+            scope: Which samples to return. None gives every row of the ledger, including rejected clips.
+            parts: The parts to read, or None for all of this table's.
         """
         schema = self._select(columns)
-        unwanted = None if scope is None else self.read_left_out(scope)["clip_id"]
-        joining = JOIN_KEY_COLUMNS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
-        keys = [*JOIN_KEY_COLUMNS, *receipts.COLUMNS] if scope and self._taken_down else joining
-        stored = list(dict.fromkeys([*keys, *(name for name in schema.names if name not in self.added_columns)]))
-        for rows in self._read_ledger(stored, self.sources.parts if parts is None else parts):
-            if unwanted is not None:
-                here = unwanted.filter(pc.is_in(unwanted, rows["clip_id"]))
-                rows = rows.filter(pc.and_not(pc.equal(rows["outcome"], "kept"), pc.is_in(rows["clip_id"], here)))
-                rows = self._taken_down.without(rows)  # they are there only if somebody has put files back
-            joined = {
-                each: each.read(rows)
-                for each in {self.added_columns[name] for name in schema.names if name in self.added_columns}
+        left_out_ids = None if scope is None else self.read_left_out(scope)["clip_id"]
+        join_columns = JOIN_KEY_COLUMNS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
+        key_columns = [*JOIN_KEY_COLUMNS, *receipts.COLUMNS] if scope and self._taken_down else join_columns
+        ledger_columns = list(
+            dict.fromkeys([*key_columns, *(name for name in schema.names if name not in self.added_columns)])
+        )
+        for rows in self._read_ledger(ledger_columns, self.sources.parts if parts is None else parts):
+            if left_out_ids is not None:
+                batch_left_out_ids = left_out_ids.filter(pc.is_in(left_out_ids, rows["clip_id"]))
+                rows = rows.filter(
+                    pc.and_not(pc.equal(rows["outcome"], "kept"), pc.is_in(rows["clip_id"], batch_left_out_ids))
+                )
+
+                # Rows that a takedown has removed are present only if somebody has restored old files.
+                rows = self._taken_down.without(rows)
+
+            # Read each group of added columns once, then assemble the columns in the requested order.
+            tables_by_group = {
+                group: group.read(rows)
+                for group in {self.added_columns[name] for name in schema.names if name in self.added_columns}
             }
-            cells = [
-                _column(joined[self.added_columns[each.name]] if each.name in self.added_columns else rows, each)
-                for each in schema
+            arrays = [
+                _get_column_or_nulls(
+                    tables_by_group[self.added_columns[field.name]] if field.name in self.added_columns else rows, field
+                )
+                for field in schema
             ]
-            yield pa.table(cells, schema)
+            yield pa.table(arrays, schema)
 
     def require_complete_measures(self, columns: Iterable[str]) -> None:
-        """Raise :class:`UserError` if a measure still lacks values of one of ``columns``, in any letter case."""
+        """Raise :class:`UserError` if one of ``columns``, in any letter case, belongs to a measure that is unfinished
+        or outdated.
+        """
         names = set(map(str.lower, columns))
         for measure in self.sources.measures:
             if names & {column.name.lower() for column in measure.columns} and (
-                why := measure.explain_unusable(self.record)
+                message := measure.explain_unusable(self.record)
             ):
-                raise UserError(why)
+                raise UserError(message)
 
     def _select(self, columns: Sequence[str] | None) -> pa.Schema:
+        """Return the schema of ``columns``, or of all if None. Raise :class:`UserError` for a column that is not
+        available.
+        """
         if columns is None:
             return self.schema
         names = self.schema.names
         for name in (name for name in columns if name not in names):
             self.require_complete_measures([name])
-            near = difflib.get_close_matches(name, names)
-            raise UserError(f"{self.root} has no column {name!r}" + f"; did you mean {' or '.join(near)}?" * bool(near))
+            suggestions = difflib.get_close_matches(name, names)
+            raise UserError(
+                f"{self.root} has no column {name!r}"
+                + f"; did you mean {' or '.join(suggestions)}?" * bool(suggestions)
+            )
         return pa.schema(map(self.schema.field, dict.fromkeys(columns)))
 
     @cached_property
     def _taken_down(self) -> receipts.KeptOut:
+        """What takedowns (removals of footage or people) keep out of the dataset."""
         return receipts.kept_out(self.root)
 
     @cached_property
     def _ledger_fields(self) -> dict[str, pa.Field]:
-        first = (
+        """The ledger's columns by name: those of its first part, those that older versions lack, and ``part``."""
+        first_part_fields = (
             field for _, rows in iter_ledger_fragments(self.root, None, self.sources.parts[:1]) for field in rows.schema
         )
         fields: dict[str, pa.Field] = {}
-        for field in (*first, pa.field("clip_id", pa.string()), *NEWER_COLUMNS_SCHEMA, pa.field("part", pa.int32())):
+        for field in (
+            *first_part_fields,
+            pa.field("clip_id", pa.string()),
+            *NEWER_COLUMNS_SCHEMA,
+            pa.field("part", pa.int32()),
+        ):
             fields.setdefault(field.name, field.with_nullable(True))
         return fields
 
     def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
-        held = []
-        rows = 0
+        """Yield the ledger rows of ``parts`` in batches of whole parts, with an added column ``part``."""
+        pending_fragments = []
+        num_rows = 0
         for part, fragment in iter_ledger_fragments(self.root, columns, parts):
-            held.append(fragment.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(fragment))))
-            rows += len(fragment)
-            if rows >= _BATCH_ROWS or len(held) == _BATCH_PARTS:
-                yield pa.concat_tables(held, promote_options="default").combine_chunks()
-                held = []
-                rows = 0
-        if rows:
-            yield pa.concat_tables(held, promote_options="default").combine_chunks()
+            pending_fragments.append(
+                fragment.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(fragment)))
+            )
+            num_rows += len(fragment)
+            if num_rows >= _BATCH_ROWS or len(pending_fragments) == _MAX_BATCH_PARTS:
+                yield pa.concat_tables(pending_fragments, promote_options="default").combine_chunks()
+                pending_fragments = []
+                num_rows = 0
+        if num_rows:
+            yield pa.concat_tables(pending_fragments, promote_options="default").combine_chunks()
 
 
-def _column(rows: pa.Table, field: pa.Field) -> pa.ChunkedArray | pa.Array:
+def _get_column_or_nulls(rows: pa.Table, field: pa.Field) -> pa.ChunkedArray | pa.Array:
+    """Return the column ``field`` of ``rows``, or a column of nulls if ``rows`` lacks it."""
     return rows[field.name] if field.name in rows.column_names else pa.nulls(len(rows), field.type)
