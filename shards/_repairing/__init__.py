@@ -1,1 +1,1 @@
-"""Finds the damaged blocks of a dataset, and puts others in their place."""
+"""Find the damaged blocks (runs of clips that are committed together) of a dataset, and put new ones in their place."""

@@ -1,4 +1,13 @@
-"""Deletes files that their own command makes again, or that the dataset does not need."""
+"""Delete damaged or unwanted files of a dataset, which their own command can make again or which the dataset does not
+need.
+
+Terms:
+
+- A *block* or *part* is a run of clips. It is committed by writing its *fragment* of the *ledger*, the table of
+  per-clip results.
+- A *layer* is a group of sample fields with its own tars, ledger and record. Curation writes the *base* layer.
+- A *measure* is a set of added columns, and the *analysis* holds the intermediate results of curation.
+"""
 
 import re
 from contextlib import suppress
@@ -21,73 +30,98 @@ from faceloom.shards.verify import verify
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, remove_folder, remove_temporaries
 
 DISCARDABLE_NAMES = (RECORD_NAME, LAYERS_FOLDER, ANALYSIS_FOLDER)
+"""The names that :func:`discard_damaged` accepts."""
 DISCARDABLE_PREFIXES = (f"{LAYERS_FOLDER}/", f"{MEASURES_FOLDER}/")
-"""How the names begin that :func:`discard_layer_or_measure` takes."""
+"""The prefixes of the names that :func:`discard_layer_or_measure` accepts."""
 
 
 def discard_damaged(root: Path, name: str) -> int:
-    """Delete what is damaged of ``name``, which is :data:`DISCARDABLE_NAMES`. Returns the number of blocks and records.
+    """Delete what is damaged of the dataset's record, of its layers or of its analysis.
 
-    Raises :class:`UserError` if ``root`` is no dataset, or is in use.
+    Args:
+        name: One of :data:`DISCARDABLE_NAMES`.
+
+    Returns:
+        The number of blocks and records that were discarded.
+
+    Raises:
+        UserError: If ``root`` is not a dataset, or another command is writing to it.
     """
     if name == RECORD_NAME and list_committed_parts(root):
         with lease_for_writing(root, "verify"):
             return _discard_record(root / name, DatasetRecord)
     DatasetRecord.load(root)
     with lease_for_writing(root, "verify"):
-        damaged = {problem.file for problem in verify(root)}
+        damaged_files = {problem.file for problem in verify(root)}
         if name == LAYERS_FOLDER:
-            return sum(_discard_layer(root, layer, damaged) for layer in layer_names(root))
-        found = (parse_analysis_part(root / file) for file in damaged if file.startswith(f"{name}/"))
-        for part in (parts := {part for part in found if part is not None}):
+            return sum(_discard_layer(root, layer, damaged_files) for layer in layer_names(root))
+        damaged_parts = (parse_analysis_part(root / file) for file in damaged_files if file.startswith(f"{name}/"))
+        for part in (parts := {part for part in damaged_parts if part is not None}):
             remove_analysis(root, part)
         return len(parts)
 
 
 def discard_layer_or_measure(root: Path, name: str) -> None:
-    """Delete ``layers/NAME`` or ``measures/NAME``, damaged or not. After an interruption, call it again.
+    """Delete ``layers/NAME`` or ``measures/NAME``, damaged or not. If this is interrupted, call it again.
 
-    Raises :class:`UserError` if the dataset has no such thing, or if a command is writing it.
+    Raises:
+        UserError: If the dataset has no such layer or measure, or a command is writing it.
     """
     DatasetRecord.load(root)
-    folder, _, which = name.partition("/")
-    there = sorted({file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")})
-    job = job_path(root, which)
-    if which not in there and (which == BUILD_JOB_NAME or job.name not in file_names(root)):
-        raise UserError(f"{root} has no {name} (it has: {', '.join(there) or 'none'})")
+    folder, _, item_name = name.partition("/")
+    existing_names = sorted(
+        {file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")}
+    )
+    job = job_path(root, item_name)
+    if item_name not in existing_names and (item_name == BUILD_JOB_NAME or job.name not in file_names(root)):
+        raise UserError(f"{root} has no {name} (it has: {', '.join(existing_names) or 'none'})")
     if folder == MEASURES_FOLDER:
-        with measure_lease(root, which):
-            _remove_whole(root / name)
-            if which == SEARCH_MEASURE:
+        with measure_lease(root, item_name):
+            _remove_folder_or_raise(root / name)
+            if item_name == SEARCH_MEASURE:
                 remove_ended_job(job)
         return
-    with lease_for_writing(root, "verify", which):
-        remove_files([layer_record_path(root, which)])  # first, so that no reader opens half a layer
-        own = re.compile(rf"part-\d+\.{re.escape(which)}\.(?:tar|parquet)")
-        remove_files([root / SHARD_FOLDER / file for file in file_names(root / SHARD_FOLDER) if own.fullmatch(file)])
-        _remove_whole(root / name)
+    with lease_for_writing(root, "verify", item_name):
+        # Delete the record first, so that no reader opens half a layer.
+        remove_files([layer_record_path(root, item_name)])
+        layer_file_pattern = re.compile(rf"part-\d+\.{re.escape(item_name)}\.(?:tar|parquet)")
+        remove_files(
+            [
+                root / SHARD_FOLDER / file
+                for file in file_names(root / SHARD_FOLDER)
+                if layer_file_pattern.fullmatch(file)
+            ]
+        )
+        _remove_folder_or_raise(root / name)
         remove_ended_job(job)
 
 
-def _remove_whole(folder: Path) -> None:
+def _remove_folder_or_raise(folder: Path) -> None:
+    """Delete a folder, and raise :class:`UserError` if anything remains in it."""
     remove_folder(folder)
     if file_names(folder):
         raise UserError(f"{folder} cannot be deleted; fix its permissions, then run this again")
 
 
-def _discard_layer(root: Path, layer: str, damaged: set[str]) -> int:
-    """A part without a fragment is encoded again."""
+def _discard_layer(root: Path, layer: str, damaged_files: set[str]) -> int:
+    """Delete the ledger fragments of a layer's damaged parts, so that these are encoded again, and its record if that
+    is damaged.
+
+    Returns:
+        The number of parts and records that were discarded.
+    """
     pattern = re.compile(rf"layers/{layer}/part-(\d+)\.parquet|shards/part-(\d+)\.{layer}\.(?:tar|parquet)")
-    parts = {int(found[1] or found[2]) for found in map(pattern.fullmatch, damaged) if found}
+    parts = {int(match[1] or match[2]) for match in map(pattern.fullmatch, damaged_files) if match}
     with lease_for_writing(root, "verify", layer):
         remove_files([layer_ledger_path(root, layer, part) for part in parts])
         return len(parts) + _discard_record(layer_record_path(root, layer), LayerRecord)
 
 
-def _discard_record(path: Path, kind: type[SealedRecord]) -> int:
+def _discard_record(path: Path, record_class: type[SealedRecord]) -> int:
+    """Delete the record at ``path`` if it cannot be parsed. Return 1 if it was deleted, and otherwise 0."""
     with suppress(FileNotFoundError):
         try:
-            kind.from_bytes(read_bytes(path), path, "")
+            record_class.from_bytes(read_bytes(path), path, "")
         except UserError:
             remove_files([path])
             return 1
@@ -95,22 +129,29 @@ def _discard_record(path: Path, kind: type[SealedRecord]) -> int:
 
 
 def _remove_unfinished_blocks(root: Path) -> None:
-    layers = {BASE_LAYER: (LEDGER_FOLDER,)} | {name: (LAYERS_FOLDER, name) for name in layer_names(root)}
-    committed = {
+    """Delete temporary files, and the files that an interrupted run wrote for blocks that it did not commit.
+
+    Uncommitted tars and indexes are deleted for every layer that has a record. The per-block files of other folders are
+    deleted only if the dataset is unfinished.
+    """
+    ledger_folders = {BASE_LAYER: (LEDGER_FOLDER,)} | {name: (LAYERS_FOLDER, name) for name in layer_names(root)}
+    committed_stems = {
         layer: {name.partition(".")[0] for name in file_names(root.joinpath(*folder))}
-        for layer, folder in layers.items()
+        for layer, folder in ledger_folders.items()
     }
     record = DatasetRecord.load(root).in_work(root)
-    # The user may have deleted a fragment, so that the next run decides its block again.
-    unfinished = not record.complete or (not record.repacked and len(committed[BASE_LAYER]) < len(record.ledger))
+    # The user may have deleted a fragment, so that the next run processes its block again.
+    is_unfinished = not record.complete or (
+        not record.repacked and len(committed_stems[BASE_LAYER]) < len(record.ledger)
+    )
     folders = {kind.name for kind in DATASET_FILE_KINDS if kind.by_block} & file_names(root)
     for folder in (root, *(root / name for name in sorted(folders))):
         remove_temporaries(folder)
-        has_shards = folder.name == SHARD_FOLDER
-        for name in file_names(folder) if has_shards or unfinished else ():
-            part, _, rest = name.partition(".")
+        is_shard_folder = folder.name == SHARD_FOLDER
+        for name in file_names(folder) if is_shard_folder or is_unfinished else ():
+            stem, _, suffixes = name.partition(".")
             # A file beside the ledger, such as signatures/part-00042.parquet, belongs to the base.
-            layer = rest.rpartition(".")[0] if has_shards else BASE_LAYER
-            if part.startswith("part-") and part not in committed.get(layer, {part}):
+            layer = suffixes.rpartition(".")[0] if is_shard_folder else BASE_LAYER
+            if stem.startswith("part-") and stem not in committed_stems.get(layer, {stem}):
                 remove_from_inventory(root, [f"{folder.name}/{name}"])
                 remove_files([folder / name])

@@ -1,4 +1,12 @@
-"""A repair leaves out replaced samples. They become gaps, as after a takedown, so that readers and layers go on."""
+"""Describe a repaired tar that only lacks some of its old samples, so that readers and layers can carry on.
+
+A repair omits *replaced* samples, whose clips were processed again or removed from their list. They become *gaps*,
+which are recorded just like the samples that a takedown removes: by their hashed ids and their positions in the old
+tar.
+
+A *part* is a block of clips, with a tar and a *fragment* of the ledger (the table of per-clip results). A *layer* is a
+further group of sample fields with its own tars. The new files are *prepared* in the folder ``next/``.
+"""
 
 import hashlib
 from collections.abc import Sequence
@@ -22,31 +30,47 @@ from faceloom.storage._whole_files import read_bytes
 
 
 def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPart | None:
-    """How the prepared tar ``new`` differs from the old one, if it is known only to lack samples or to have other labels."""
+    """Return which samples of the old tar are missing from the prepared one, if nothing else but labels has changed.
+
+    The tars are compared by the checksums in their indexes. If the old index is damaged, the ids and time spans in the
+    ledger fragments are compared instead.
+
+    Args:
+        new: The entry of the prepared tar.
+
+    Returns:
+        The description of the change, or None if the tars differ in other ways or that cannot be determined.
+    """
     part = new.part
-    old = record.shards[new.part]
-    now = read_index(index_path(root / NEXT_FOLDER, part))
-    was = list[str]()
+    old_tar = record.shards[new.part]
+    new_index = read_index(index_path(root / NEXT_FOLDER, part))
+    old_keys = list[str]()
     try:
-        index = read_index(index_path(root, part))
-        # A corrected label changes meta.json.
-        same = [
-            {(each.member, each.crc32c) for each in own.entries if each.field != "meta.json"} for own in (now, index)
+        old_index = read_index(index_path(root, part))
+        # Ignore meta.json, which a corrected label changes.
+        member_sets = [
+            {(entry.member, entry.crc32c) for entry in tar_index.entries if entry.field != "meta.json"}
+            for tar_index in (new_index, old_index)
         ]
-        was = list(index.keys) if same[0] <= same[1] else []
+        old_keys = list(old_index.keys) if member_sets[0] <= member_sets[1] else []
     except DamageError:
         with suppress(UserError, DamageError):
-            (made,) = read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], None, "repair it again")
-            before = _list_windows(read_fragment(root, record, part))
-            was = [clip for clip, *_ in before] if set(_list_windows(made)) <= set(before) else []
-    staying = set(now.keys)
-    if len(was) != old.samples or tuple(key for key in was if key in staying) != now.keys:
+            (new_fragment,) = read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], None, "repair it again")
+            old_windows = _list_windows(read_fragment(root, record, part))
+            old_keys = (
+                [clip_id for clip_id, *_ in old_windows] if set(_list_windows(new_fragment)) <= set(old_windows) else []
+            )
+    new_keys = set(new_index.keys)
+    if len(old_keys) != old_tar.samples or tuple(key for key in old_keys if key in new_keys) != new_index.keys:
         return None
-    rows = {_TakedownEntry.hash_id(key): row for row, key in enumerate(was) if key not in staying}
-    return _RewrittenPart(part=part, layer=old.layer, ledger=record.ledger[part], tars=(old, new), rows=rows)
+    gap_positions = {_TakedownEntry.hash_id(key): row for row, key in enumerate(old_keys) if key not in new_keys}
+    return _RewrittenPart(
+        part=part, layer=old_tar.layer, ledger=record.ledger[part], tars=(old_tar, new), rows=gap_positions
+    )
 
 
 def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
+    """Return the clip id, the start and the end of each kept sample in a ledger fragment."""
     return list(
         zip(*extract_sample_spans(rows, 0).select(["clip_id", "t0_s", "t1_s"]).to_pydict().values(), strict=True)
     )
@@ -55,37 +79,51 @@ def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
 def prepare_layer_with_gaps(
     root: Path, base: DatasetRecord, name: str, gaps: Sequence[_RewrittenPart]
 ) -> tuple[LayerRecord, list[_RewrittenPart]] | None:
-    """Write the parts of a layer without the samples of the ``gaps``. None if it lacks a part, or is damaged."""
+    """Write new versions of the parts of the layer ``name`` into ``next/``, without the samples that ``gaps`` lists.
+
+    Returns:
+        The layer's updated record, which is not saved, and the description of each rewritten part. None if the layer
+        lacks one of these parts or is damaged.
+    """
     try:
         layer = LayerRecord.load(root, name, base, may_lag=True)
         changes = []
-        shards = {each.part: each for each in layer.shards}
-        ledger = list(layer.ledger)
-        for each in gaps:
-            if (part := each.part) >= len(ledger):
+        shards = {file.part: file for file in layer.shards}
+        fragment_hashes = list(layer.ledger)
+        for gap in gaps:
+            if (part := gap.part) >= len(fragment_hashes):
                 return None
             rows = read_fragment(root, layer, part)
-            stored = StoredLayer(root, name, layer, "encoded", rows, np.full(len(rows), part))
-            ids, run = rows["clip_id"].to_pylist(), (rows.schema.metadata or {}).get(b"run", b"").decode()
-            gone = {clip for clip in ids if _TakedownEntry.hash_id(clip) in each.rows}
-            tar, ledger[part] = stored.write_part(
-                root / NEXT_FOLDER, part, np.flatnonzero([clip not in gone for clip in ids]), run
+            stored_layer = StoredLayer(root, name, layer, "encoded", rows, np.full(len(rows), part))
+            ids = rows["clip_id"].to_pylist()
+            run = (rows.schema.metadata or {}).get(b"run", b"").decode()
+            removed_ids = {clip_id for clip_id in ids if _TakedownEntry.hash_id(clip_id) in gap.rows}
+            tar, fragment_hashes[part] = stored_layer.write_part(
+                root / NEXT_FOLDER, part, np.flatnonzero([clip_id not in removed_ids for clip_id in ids]), run
             )
-            changes.append(describe_rewrite(stored, part, gone, None if tar == shards[part] else tar))
+            changes.append(describe_rewrite(stored_layer, part, removed_ids, None if tar == shards[part] else tar))
             shards[part] = tar
     except (UserError, DamageError):
         return None
-    return layer.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(ledger)}), changes
+    return layer.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(fragment_hashes)}), changes
 
 
 def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> _RewrittenPart:
-    """How ``layer`` changes when it loses the rows ``gone``, and perhaps gets a ``new`` tar."""
+    """Describe how one part of a layer changes when it loses samples, for the readers that started before the change.
+
+    Args:
+        layer: The layer, with the ledger rows of this part only.
+        gone: The ids of the removed rows.
+        new: The entry of the part's new tar, or None if the tar stays the same.
+    """
     if layer.record.complete:
-        old = layer._files[part]
-        ledger = layer.record.ledger[part]
-    else:  # it is being extended, and lists no files until that is done
-        old = read_layer_file(layer.root, part, layer.name)
-        ledger = hashlib.sha256(read_bytes(layer_ledger_path(layer.root, layer.name, part))).hexdigest()
+        old_tar = layer._files[part]
+        fragment_sha256 = layer.record.ledger[part]
+    else:  # The layer is being extended, and its record lists no files until that is done.
+        old_tar = read_layer_file(layer.root, part, layer.name)
+        fragment_sha256 = hashlib.sha256(read_bytes(layer_ledger_path(layer.root, layer.name, part))).hexdigest()
     keys = layer.rows["clip_id"].filter(pc.equal(layer.rows["outcome"], layer.done)).to_pylist()
-    rows = {_TakedownEntry.hash_id(key): row for row, key in enumerate(keys) if key in gone}
-    return _RewrittenPart(part=part, layer=layer.name, ledger=ledger, tars=(old, new) if new else (), rows=rows)
+    gap_positions = {_TakedownEntry.hash_id(key): row for row, key in enumerate(keys) if key in gone}
+    return _RewrittenPart(
+        part=part, layer=layer.name, ledger=fragment_sha256, tars=(old_tar, new) if new else (), rows=gap_positions
+    )

@@ -1,4 +1,9 @@
-"""Puts blocks that were prepared in ``next/`` in the place of damaged ones, all at once."""
+"""Replace the damaged blocks of a dataset, all at once, with blocks that were *prepared* in the folder ``next/``.
+
+A *block* is a run of clips, and its number is called ``part``. It has a tar and a *fragment* of the *ledger*, the table
+of per-clip results. A *layer* is a further group of sample fields with its own tars. A *gap* is a sample that a
+repaired tar merely lacks; see ``gaps.py``.
+"""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -36,115 +41,172 @@ from faceloom.storage._whole_files import files_below, read_bytes, remove_files,
 
 
 def read_prepared_outcomes(root: Path, part: int) -> pa.Table:
-    """The outcomes of a prepared block."""
+    """Return the ids, sources, outcomes and file checksums in the ledger fragment of a prepared block."""
     columns = ["clip_id", "of_clip", "dataset", "source_key", "outcome", "file_checksum"]
     return next(read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
 
 
 def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> DatasetRecord:
-    """Replace these ``parts``, and return the new record. The caller holds the lease.
+    """Put the prepared blocks ``parts`` in place, and return the dataset's new record.
 
-    If they have their old bytes, the record stays as it is, and so does all that depends on it. Otherwise the dataset goes
-    on under a new checksum, and its layers lose the parts with other samples. Samples that are only left out become gaps.
+    If the blocks have their old bytes, the record stays the same, and so does everything that depends on it. Otherwise
+    the dataset continues under a new checksum. If its tars only have gaps, the layers are rewritten with the same gaps
+    where possible. If not, the layers lose the parts whose tars have changed.
+
+    The caller must hold the dataset's lease, the lock that keeps other writers out.
     """
     prepared = root / NEXT_FOLDER
     shards = list(record.shards)
-    ledger = list(record.ledger)
-    changed = {}
-    only_shards = set()
+    fragment_hashes = list(record.ledger)
+
+    # Compare each prepared block with what the record lists.
+    outcomes_by_changed_part = {}
+    tar_only_stems = set()
     for part in parts:
         shards[part] = read_layer_file(prepared, part)
         sha256 = hashlib.sha256(read_bytes(ledger_path(prepared, part))).hexdigest()
-        if (shards[part], sha256) == (record.shards[part], ledger[part]):
+        if (shards[part], sha256) == (record.shards[part], fragment_hashes[part]):
             continue
         if shards[part] == record.shards[part] and has_intact_fragment(root, record, part):
-            # The old rows still know why a video was rejected that is gone now.
-            only_shards.add(part_name(part))
+            # Keep the old rows, which still say why a video was rejected that is gone now.
+            tar_only_stems.add(part_name(part))
         else:
-            ledger[part], changed[part] = sha256, read_prepared_outcomes(root, part)
-    beside = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
-    remove_files([path for path in beside if path.stem in only_shards])
-    new = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(ledger)})
-    if changed:
-        other = [part for part in changed if shards[part].sha256 != record.shards[part].sha256]
-        gaps = [each for part in other if (each := find_gaps(root, record, shards[part]))]
-        layers, rewritten = _prepare_layers(root, record, other, gaps)
-        new = _continue(root, record, new, changed, [*gaps, *rewritten])
+            fragment_hashes[part] = sha256
+            outcomes_by_changed_part[part] = read_prepared_outcomes(root, part)
+    non_shard_files = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
+    remove_files([path for path in non_shard_files if path.stem in tar_only_stems])
+
+    # Bring everything that depends on the changed blocks up to date.
+    new_record = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(fragment_hashes)})
+    if outcomes_by_changed_part:
+        parts_with_new_tar = [
+            part for part in outcomes_by_changed_part if shards[part].sha256 != record.shards[part].sha256
+        ]
+        gaps = [gap for part in parts_with_new_tar if (gap := find_gaps(root, record, shards[part]))]
+        layers, rewritten_layer_parts = _prepare_layers(root, record, parts_with_new_tar, gaps)
+        new_record = _make_successor_record(
+            root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts]
+        )
         for layer in layers:
-            layer.model_copy(update={"base": new.checksum} if layer.base == record.checksum else {}).save(prepared)
-        _prepare_tables(root, changed)
-        remove_volumes(root, changed)
-    for part in changed:
+            layer.model_copy(update={"base": new_record.checksum} if layer.base == record.checksum else {}).save(
+                prepared
+            )
+        _prepare_tables(root, outcomes_by_changed_part)
+        remove_volumes(root, outcomes_by_changed_part)
+    for part in outcomes_by_changed_part:
         remove_analysis(root, part)
-    new.save(prepared)
+    new_record.save(prepared)
     record._commit_prepared_files(root)
-    return new
+    return new_record
 
 
 def _prepare_layers(
     root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[_RewrittenPart]
 ) -> tuple[list[LayerRecord], list[_RewrittenPart]]:
-    """The layers that follow the ``gaps``, and how. The others lose these ``parts``."""
+    """Rewrite each layer with the same gaps as the base where possible, and otherwise delete its files for ``parts``.
+
+    Args:
+        parts: The parts whose base tar has changed. Layers can be rewritten only if each of them has an entry in
+            ``gaps``.
+
+    Returns:
+        The new records of the rewritten layers, and the descriptions of their rewritten parts.
+    """
     layers = []
-    rewritten = []
+    rewritten_parts = []
     for name in layer_names(root):
-        if len(gaps) == len(parts) and (made := prepare_layer_with_gaps(root, record, name, gaps)):
-            layers.append(made[0])
-            rewritten += made[1]
+        if len(gaps) == len(parts) and (result := prepare_layer_with_gaps(root, record, name, gaps)):
+            layers.append(result[0])
+            rewritten_parts += result[1]
             continue
         for folder, part in product((root / NEXT_FOLDER, root), parts):
             remove_files([layer_ledger_path(folder, name, part)])
             remove_files([tar_path(folder, part, name), index_path(folder, part, name)])
-    return layers, rewritten
+    return layers, rewritten_parts
 
 
-def _continue(
-    root: Path, old: DatasetRecord, new: DatasetRecord, changed: Mapping[int, pa.Table], gaps: Sequence[_RewrittenPart]
+def _make_successor_record(
+    root: Path,
+    old_record: DatasetRecord,
+    new_record: DatasetRecord,
+    outcomes_by_part: Mapping[int, pa.Table],
+    gaps: Sequence[_RewrittenPart],
 ) -> DatasetRecord:
-    """``new`` as the successor of ``old``. Also prepares the record of a run that is adding clips."""
-    blocks = old.manifest.blocks
-    before = tuple(map(old.manifest.block_rows, range(blocks)))
-    counts = tuple(changed[part]["of_clip"].null_count if part in changed else before[part] for part in range(blocks))
-    unbridged = changed.keys() - {each.part for each in gaps}
-    same = min((part for part in unbridged if new.shards[part].sha256 != old.shards[part].sha256), default=blocks)
-    grown = {checksum: count for checksum, count in {**old.grown_from, old.checksum: blocks}.items() if count <= same}
-    summary = ManifestSummary.of(old.manifest.sha256, 0, old.manifest.block_clips, counts)
-    update = {"manifest": summary, "continues": (*old.continues, old.checksum), "grown_from": grown}
-    new = new.model_copy(update=update)._with_history_from(old, "repair")
+    """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
+
+    If an unfinished run is adding clips to the dataset, an updated record for that run is also written into ``next/``.
+
+    Args:
+        outcomes_by_part: The ledger rows of each changed block.
+    """
+    num_blocks = old_record.manifest.blocks
+    old_clip_counts = tuple(map(old_record.manifest.block_rows, range(num_blocks)))
+    new_clip_counts = tuple(
+        outcomes_by_part[part]["of_clip"].null_count if part in outcomes_by_part else old_clip_counts[part]
+        for part in range(num_blocks)
+    )
+
+    # A training run that began on an earlier version can continue only if its blocks have the same tars, apart from
+    # gaps.
+    parts_without_gaps = outcomes_by_part.keys() - {gap.part for gap in gaps}
+    num_compatible_blocks = min(
+        (part for part in parts_without_gaps if new_record.shards[part].sha256 != old_record.shards[part].sha256),
+        default=num_blocks,
+    )
+    grown_from = {
+        checksum: count
+        for checksum, count in {**old_record.grown_from, old_record.checksum: num_blocks}.items()
+        if count <= num_compatible_blocks
+    }
+    summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_clip_counts)
+    update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
+    new_record = new_record.model_copy(update=update)._with_history_from(old_record, "repair")
     if gaps:
-        new = new.model_copy(
-            update={"removals": (*old.removals, _TakedownEntry(base=old.checksum, rewritten=tuple(gaps), doubtful=()))}
+        new_record = new_record.model_copy(
+            update={
+                "removals": (
+                    *old_record.removals,
+                    _TakedownEntry(base=old_record.checksum, rewritten=tuple(gaps), doubtful=()),
+                )
+            }
         )
-    if (adding := old.in_work(root)) is old:
-        remove_files([root / NEXT_RECORD_NAME])  # a finished run may have left it, and it would count again
-        return new
-    # Without its manifest's hash, that run plans its remaining blocks anew.
-    earlier = counts + adding.manifest.earlier[blocks:]
-    clips = adding.manifest.clips + sum(counts) - sum(before)
-    summary = adding.manifest.model_copy(update={"sha256": "", "earlier": earlier, "clips": clips})
-    grown = grown | {new.checksum: blocks}
-    update = {"manifest": summary, "continues": (*new.continues, new.checksum), "grown_from": grown}
-    adding.model_copy(update=update).save(root / NEXT_FOLDER, NEXT_RECORD_NAME)
-    return new
+    if (pending_record := old_record.in_work(root)) is old_record:
+        remove_files([root / NEXT_RECORD_NAME])  # A finished run may have left it, and it would count again.
+        return new_record
+    # Clear the hash of that run's manifest (its list of clips), so that it plans its remaining blocks again.
+    earlier_counts = new_clip_counts + pending_record.manifest.earlier[num_blocks:]
+    num_clips = pending_record.manifest.clips + sum(new_clip_counts) - sum(old_clip_counts)
+    summary = pending_record.manifest.model_copy(update={"sha256": "", "earlier": earlier_counts, "clips": num_clips})
+    grown_from = grown_from | {new_record.checksum: num_blocks}
+    update = {"manifest": summary, "continues": (*new_record.continues, new_record.checksum), "grown_from": grown_from}
+    pending_record.model_copy(update=update).save(root / NEXT_FOLDER, NEXT_RECORD_NAME)
+    return new_record
 
 
-def _prepare_tables(root: Path, changed: Mapping[int, pa.Table]) -> None:
-    """Captions, added columns and copies lose the samples that these blocks no longer have."""
+def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> None:
+    """Write the captions, added columns and near-duplicates into ``next/``, without the samples that the changed blocks
+    have lost.
+
+    Args:
+        outcomes_by_part: The new ledger rows of each changed block.
+    """
     prepared = root / NEXT_FOLDER
     copies = read_copies(root)
     measures = read_measures(root)
-    gone = set[str]()
-    for (part, rows), captions in zip(changed.items(), StoredCaptions(root).read(list(changed)), strict=True):
-        samples = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
+    removed_ids = set[str]()
+    for (part, rows), captions in zip(
+        outcomes_by_part.items(), StoredCaptions(root).read(list(outcomes_by_part)), strict=True
+    ):
+        sample_ids = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
         if captions is not None:
-            write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], samples)))
+            write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
         for table in (
             copies.filter(pc.field("part") == part),
-            *(read_measure_values(root, each, [part]) for each in measures),
+            *(read_measure_values(root, measure, [part]) for measure in measures),
         ):
-            gone |= set(table["clip_id"].to_pylist()) - set(samples.to_pylist())
-    if gone:
-        remove_measure_rows(root, prepared, pa.array(gone))
+            removed_ids |= set(table["clip_id"].to_pylist()) - set(sample_ids.to_pylist())
+    if removed_ids:
+        remove_measure_rows(root, prepared, pa.array(removed_ids))
     if len(copies):
         write_inventory(prepared, read_inventory(root))
-        write_copies(prepared, drop_copy_rows(copies, pa.array(gone, pa.string())))
+        write_copies(prepared, drop_copy_rows(copies, pa.array(removed_ids, pa.string())))
