@@ -1,4 +1,9 @@
-"""Choice of the codec, which encodes a sample's pictures into the latents that a model is trained on, and decodes them."""
+"""Define the interface of a codec, and load the one that the configuration names.
+
+A *codec* encodes a sample's frames into the latents on which a model is trained, and decodes latents back into frames.
+*Moments* are the mean of the latents, followed by their log-variance if the codec has one. In shapes, ``F`` is the
+number of latent frames, and ``h`` and ``w`` are the latent height and width.
+"""
 
 from typing import Protocol
 
@@ -8,38 +13,41 @@ from faceloom.training.config import CodecConfig
 
 
 class Codec(Protocol):
-    """Encodes pictures into latents and back. Sizes follow from the input: 49 frames of 480×720 give latents [13, 60, 90].
+    """An encoder from frames to latents, with the matching decoder.
 
-    Pictures are uint8 RGB, with sides that are multiples of 8. A video has 4k+1 of them. Anything else raises ``ValueError``.
-    Latents are not multiplied by a scaling factor. Encoders return bfloat16 numbers as their bits, uint16, which
-    :func:`faceloom.training.encoding.latents.bfloat16_values` converts to numbers.
+    Sizes follow from the input: 49 frames of 480×720 give a latent grid of ``[13, 60, 90]``. Frames are uint8 RGB,
+    their sides are multiples of 8, and a video has 4k+1 of them. Any other input raises ``ValueError``.
+
+    Latents are not multiplied by a scaling factor. The encoders return the bit patterns of bfloat16 numbers as uint16,
+    which :func:`faceloom.training.encoding.latents.bfloat16_values` converts to float32.
     """
 
     name: str
-    moment_channels: int  # 16, or 32 if a log-variance follows the mean
+    moment_channels: int
+    """The number of channels of the moments: 16, or 32 if a log-variance follows the mean."""
 
     @property
     def fingerprint(self) -> str:
-        """Sha256 over everything that affects the latents of given pictures."""
+        """A SHA-256 hash of everything that affects the latents of a given input."""
 
     def encode_video(self, frames: np.ndarray) -> np.ndarray:
-        """``frames`` [4F−3, 8h, 8w, 3] → moments [``moment_channels``, F, h, w]."""
+        """Encode frames ``[4F−3, 8h, 8w, 3]`` into moments ``[moment_channels, F, h, w]``."""
 
     def encode_landmarks(self, frames: np.ndarray) -> np.ndarray:
-        """Drawn landmarks ``frames`` [4F−3, 8h, 8w, 3] → latents [16, F, h, w], the mode of their distribution."""
+        """Encode landmark drawings ``[4F−3, 8h, 8w, 3]`` into latents ``[16, F, h, w]``, the mode of their distribution."""
 
     def encode_reference(self, image: np.ndarray) -> np.ndarray:
-        """``image`` [8h, 8w, 3] → moments [``moment_channels``, 1, h, w]."""
+        """Encode one image ``[8h, 8w, 3]`` into moments ``[moment_channels, 1, h, w]``."""
 
     def decode_landmarks(self, latents: np.ndarray) -> np.ndarray:
-        """``latents`` float32 [16, F, h, w] of drawn landmarks → frames uint8 [4F−3, 8h, 8w, 3]."""
+        """Decode the float32 latents ``[16, F, h, w]`` of landmark drawings into uint8 frames ``[4F−3, 8h, 8w, 3]``."""
 
     def decode(self, latents: np.ndarray) -> np.ndarray:
-        """``latents`` float32 [16, F, h, w] → frames uint8 [4F−3, 8h, 8w, 3]."""
+        """Decode the float32 latents ``[16, F, h, w]`` of a video into uint8 frames ``[4F−3, 8h, 8w, 3]``."""
 
 
 def load_codec(config: CodecConfig) -> Codec:
-    """The codec that ``config`` names. Raises :class:`UserError` if its model is missing or cannot be loaded."""
+    """Create the codec that ``config`` names. Raise :class:`UserError` if its model is missing or cannot be loaded."""
     if config.codec == "vae":
         from faceloom.training.encoding.vae import VaeCodec
 

@@ -1,4 +1,4 @@
-"""Decodes the model's latents into frames to look at."""
+"""Decode the model's latents into full-size frames for viewing."""
 
 from collections.abc import Callable
 
@@ -10,10 +10,14 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 
 
 def whole_frames(decode: Callable[[np.ndarray], np.ndarray], latents: Tensor, scale: float) -> np.ndarray:
-    """Latents [1, F, 16, h, w], ``scale`` times those of a codec → frames uint8 [4F−3, 480, 720, 3].
+    """Decode the latents of one clip into uint8 frames ``[4F−3, 480, 720, 3]``.
 
-    ``decode`` is one of the codec's decoders. From shrunk latents (:mod:`faceloom.training.encoding.shrink`) it makes smaller
-    frames, which are then enlarged.
+    Downsampled latents (see :mod:`faceloom.training.encoding.shrink`) decode to smaller frames, which are then enlarged.
+
+    Args:
+        decode: The codec's ``decode`` or ``decode_landmarks``.
+        latents: The scaled latents that the model works with, ``[1, F, 16, h, w]``.
+        scale: The factor by which the codec's latents were multiplied.
     """
     frames = decode((latents[0].float() / scale).transpose(0, 1).contiguous().cpu().numpy())
     if frames.shape[1:3] == (HEIGHT, WIDTH):

@@ -1,4 +1,8 @@
-"""What ``faceloom encode`` prints: its plan, and the outcomes of the samples."""
+"""Format what ``faceloom encode`` prints: its plan, its notes, and the outcomes of the samples.
+
+The command adds latents to a dataset as a *layer*, a group of sample fields with its own tars. It works through the
+dataset's *parts*, which are blocks of consecutive clips.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -14,18 +18,26 @@ from faceloom.training.encoding.plan import EncodePlan
 
 
 def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -> Table:
-    """The plan, as ``--plan`` prints it. ``resources`` are those of the cluster, ``workers`` is the number of encoders."""
+    """Build the table that ``--plan`` prints.
+
+    Args:
+        resources: The Ray resources of the cluster.
+        workers: The number of encoding workers.
+    """
     table = Table(title="plan", show_header=False, title_justify="left")
     config = plan.config
-    left = plan.samples - plan.samples_done
-    gb = left * plan.sample_nbytes / 1e9
-    size = f"{gb:.3g} GB" if gb < 999 else f"{gb / 1000:,.1f} TB"
+    num_samples_left = plan.samples - plan.samples_done
+    size_gb = num_samples_left * plan.sample_nbytes / 1e9
+    size_text = f"{size_gb:.3g} GB" if size_gb < 999 else f"{size_gb / 1000:,.1f} TB"
     codec = config.codec.codec
     for name, value in {
         "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",
         "layer": plan.record.layer,
         "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
-        "to do": f"{pluralize(len(plan.parts) - len(plan.done), 'part')}, {pluralize(left, 'sample')}, {size}",
+        "to do": (
+            f"{pluralize(len(plan.parts) - len(plan.done), 'part')}, "
+            f"{pluralize(num_samples_left, 'sample')}, {size_text}"
+        ),
         "codec": f"{config.codec.vae_model}, {config.codec.dtype}" if codec == "vae" else codec,
         "layout": config.layout,
         "landmarks": f"{plan.backend}, {config.landmarks.mode}, {config.landmarks.style}",
@@ -38,7 +50,7 @@ def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -
 
 
 def stand_in_note(config: EncodeConfig) -> str | None:
-    """A note if the layer gets shrunk pixels in place of the VAE's latents; else None."""
+    """Return a note that SkyReels-A1 cannot be trained on the latents if the codec is ``pixels``, and otherwise None."""
     if config.codec.codec != "pixels":
         return None
     return (
@@ -48,23 +60,31 @@ def stand_in_note(config: EncodeConfig) -> str | None:
 
 
 def next_command(plan: EncodePlan, source: str | None = None, address: str | None = None) -> str:
-    """The command that trains on this layer: with the configuration ``source`` if that fits, else by the codec."""
+    """Suggest the command that trains on the encoded layer.
+
+    Args:
+        source: The ``--config`` of the encoding run. It is reused if it describes a training run that fits the layer.
+            Otherwise a packaged configuration is chosen.
+        address: The address of the Ray cluster, if any.
+    """
     return suggest_training(plan.dataset, plan.record.layer, plan.config.deciding, source, address)
 
 
 def outcome_lines(plan: EncodePlan, outcomes: pa.Table) -> Iterator[str]:
-    """How many samples were encoded, and the first of those that failed."""
+    """Return lines that count the encoded and the failed samples, and describe the first failures."""
     return summary_lines(plan.dataset, plan.record.layer, outcomes)
 
 
-def _describe_kept_settings(plan: EncodePlan, asked: EncodeConfig) -> Iterator[str]:
-    """A note for each setting that the layer keeps from its start, against what was ``asked``."""
-    for key, kept, other in (
-        ("layout", plan.config.layout, asked.layout),
-        ("landmarks.mode", plan.config.landmarks.mode, asked.landmarks.mode),
+def _describe_kept_settings(plan: EncodePlan, requested_config: EncodeConfig) -> Iterator[str]:
+    """Yield a note if the layout or the landmark mode differs from the requested one, because the layer was begun with
+    another.
+    """
+    for key, layer_value, requested_value in (
+        ("layout", plan.config.layout, requested_config.layout),
+        ("landmarks.mode", plan.config.landmarks.mode, requested_config.landmarks.mode),
     ):
-        if kept != other:
+        if layer_value != requested_value:
             yield (
-                f"layer {plan.record.layer} was begun with {key}={kept}, which still applies to it; for {other}, encode a "
-                "layer with another name: --layer latents-NAME"
+                f"layer {plan.record.layer} was begun with {key}={layer_value}, which still applies to it; "
+                f"for {requested_value}, encode a layer with another name: --layer latents-NAME"
             )

@@ -1,4 +1,12 @@
-"""What the landmark guider sees of a sample: its landmarks, drawn on black. ``faceloom encode`` and training both use it."""
+"""Draw a sample's facial landmarks on black, which is the input of the landmark guider.
+
+The *guider* is the network that encodes these drawings into latents. Both ``faceloom encode`` and training draw with
+this module. The *reference* is the frame that stands for the portrait to be animated, and a *backend* (MediaPipe or
+SMIRK) turns the stored landmarks into the points to draw.
+
+The *layout* says which 49 frames are drawn: those of the sample (``contiguous49``), or the reference followed by frames
+1 to 48 (``ref1+48``).
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -23,30 +31,39 @@ LANDMARK_FIELDS = (
     "smirk_crop.npy",
     "meta.json",
 )
-"""The fields of the base layer that drawings are made from. SMIRK's fields exist only if SMIRK is the backend."""
+"""The sample fields from which drawings are made. SMIRK's fields exist only if SMIRK is the backend."""
 
 REFERENCE_STYLE = "a1_2d"
 """The style in which SkyReels-A1's inference draws the landmarks of the reference, whatever the style of the other frames."""
 
 
 def _list_landmark_fields(backend: str) -> list[str]:
+    """Return those of :data:`LANDMARK_FIELDS` that a dataset with the given landmark backend has."""
     return [name for name in LANDMARK_FIELDS if backend == "smirk" or not name.startswith("smirk")]
 
 
 def _get_reference_frame(meta: Mapping[str, Any], config: RenderConfig) -> int:
-    """The frame of a sample that stands for the portrait."""
+    """Return the index of the sample's reference frame: 0 in the modes ``first`` and ``animate``, and otherwise the
+    stored one.
+    """
     return 0 if config._starts_at_reference else int(meta["reference_frame"])
 
 
 def draw_landmarks(
     fields: Mapping[str, Any], backend: Backend, config: RenderConfig, layout: Layout = "contiguous49"
 ) -> np.ndarray:
-    """The landmarks of a sample in its crop, uint8 RGB [49, 480, 720, 3], one drawing for each picture of ``layout``.
+    """Draw the landmarks of a sample in its crop, and return uint8 RGB frames ``[49, 480, 720, 3]``.
 
-    ``fields`` are :data:`LANDMARK_FIELDS`, decoded. Frames that only repeat the clip's last frame also repeat its drawing,
-    and do not affect what ``relative`` learns about the face. In the layout ``ref1+48``, the first drawing shows what
-    MediaPipe found in the reference frame, in :data:`REFERENCE_STYLE`. Raises ``ValueError`` if the sample was recorded for
-    another backend.
+    Padding frames, which only repeat the clip's last frame, also repeat its drawing. They do not affect what the mode
+    ``relative`` learns about the face.
+
+    Args:
+        fields: The sample's decoded :data:`LANDMARK_FIELDS`.
+        layout: With ``ref1+48``, the first drawing shows the landmarks that MediaPipe found in the reference frame, in
+            :data:`REFERENCE_STYLE`.
+
+    Raises:
+        ValueError: If the sample was recorded for another backend.
     """
     return _draw_points(_place_points(fields, backend, config), fields, config, layout)
 
@@ -54,15 +71,25 @@ def draw_landmarks(
 def _place_points(
     fields: Mapping[str, Any], backend: Backend, config: RenderConfig, driver: LandmarkRecord | None = None
 ) -> np.ndarray:
-    """The points to draw [T, 478, 2], in px of the crop. With a ``driver``, the sample's face moves as that one does."""
+    """Return the landmarks to draw, ``[T, 478, 2]``, in pixels of the sample's crop.
+
+    Args:
+        driver: The landmarks of another clip, whose motion is retargeted onto the sample's reference face. By default,
+            the sample's own motion is used.
+
+    Raises:
+        ValueError: If the sample was recorded for another backend.
+    """
     meta = fields["meta.json"]
     if meta["landmark_backend"] != backend.name:
         raise ValueError(f"landmarks recorded for {meta['landmark_backend']}, the dataset's config says {backend.name}")
     record = record_of(fields)
-    frame = _get_reference_frame(meta, config)
+    reference_frame = _get_reference_frame(meta, config)
     if driver is None and config._has_head_translation:
         return _move_into_crop(backend.own(record), meta)
-    points_px = _move_into_crop(backend.onto(driver or record, record.frames(slice(frame, frame + 1))), meta)
+    points_px = _move_into_crop(
+        backend.onto(driver or record, record.frames(slice(reference_frame, reference_frame + 1))), meta
+    )
     if driver is not None and config._has_head_translation:
         left, right = meta["valid_x0x1"]
         add_head_translation(points_px, driver, np.arange(len(driver)), backend, Box(left, 0, right, HEIGHT))
@@ -70,13 +97,19 @@ def _place_points(
 
 
 def _draw_points(points_px: np.ndarray, fields: Mapping[str, Any], config: RenderConfig, layout: Layout) -> np.ndarray:
-    drawn = draw_clip(points_px[np.arange(FRAMES).clip(max=len(points_px) - 1)], HEIGHT, WIDTH, config.style)
+    """Draw landmarks ``[T, 478, 2]``, in pixels of the crop, as uint8 RGB frames ``[49, 480, 720, 3]``.
+
+    A shorter clip is padded with its last frame. In the layout ``ref1+48``, the first drawing is replaced by that of
+    the sample's reference frame.
+    """
+    drawings = draw_clip(points_px[np.arange(FRAMES).clip(max=len(points_px) - 1)], HEIGHT, WIDTH, config.style)
     if layout == "ref1+48":
         meta = fields["meta.json"]
-        reference = record_of(fields).points[[_get_reference_frame(meta, config)]]
-        drawn[:1] = draw_clip(_move_into_crop(reference, meta), HEIGHT, WIDTH, REFERENCE_STYLE)
-    return drawn
+        reference_points = record_of(fields).points[[_get_reference_frame(meta, config)]]
+        drawings[:1] = draw_clip(_move_into_crop(reference_points, meta), HEIGHT, WIDTH, REFERENCE_STYLE)
+    return drawings
 
 
 def _move_into_crop(normalised: np.ndarray, meta: Mapping[str, Any]) -> np.ndarray:
+    """Convert landmarks from normalised coordinates of the source frame to pixels of the sample's crop."""
     return to_crop(normalised, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))

@@ -1,4 +1,9 @@
-"""Encodes a sample into latents: reads its fields from the base layer, draws its landmarks, and encodes the pictures."""
+"""Encode one sample into latents: read its fields, draw its landmarks, and run the codec.
+
+The fields come from the dataset's *base layer*, which curation writes. The results form a new *layer*, a group of
+fields with its own tars. The *codec* turns frames into latents, and *moments* are their mean and, for a VAE,
+log-variance.
+"""
 
 from typing import Any
 
@@ -33,9 +38,15 @@ SOURCE_FIELDS = frozenset({"video.mp4", *LANDMARK_FIELDS})
 
 
 class SampleEncoder:
-    """Encodes samples of the dataset at ``root`` whose landmarks were recorded for ``backend``.
+    """A worker that encodes the samples of one dataset.
 
-    Raises :class:`UserError` if a model is missing, or if the codec on this node does not have the fingerprint ``codec``.
+    Args:
+        root: The dataset's folder or URL.
+        backend: The landmark backend for which the dataset was recorded.
+        codec: The fingerprint that the codec has where the command runs.
+
+    Raises:
+        UserError: If a model is missing, or if the codec has another fingerprint on this node.
     """
 
     def __init__(self, root: str, config: EncodeConfig, backend: BackendName, codec: str) -> None:
@@ -60,22 +71,27 @@ class SampleEncoder:
         self._backend = load_backend(backend, root)
 
     def encode(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
-        """The outcome, and the encoded fields of the layer unless the sample failed."""
+        """Encode the video, the landmark drawings and the reference frame of a sample.
+
+        Returns:
+            The outcome, and the serialised fields of the new layer by name. The fields are None if the sample failed.
+        """
         stage = "read"
         try:
             fields = read_source(self._root, sample)
             stage = "video"
             frames = whole_video(fields["video.mp4"])
             stage = "landmarks"
-            drawn = draw_landmarks(fields, self._backend, self._render, self._layout)
+            drawings = draw_landmarks(fields, self._backend, self._render, self._layout)
             stage = "codec"
-            # From the decoded video, like the video's own latents, because reference.jpg was compressed once more.
+            # Take the reference from the decoded video, like the video's own latents, because `reference.jpg` was
+            # compressed once more.
             reference = frames[_get_reference_frame(fields["meta.json"], self._render)]
             if self._layout == "ref1+48":
                 frames = np.concatenate([reference[None], frames[1:]])
             latents = {
                 "video_moments.safetensors": self._codec.encode_video(frames),
-                "landmark_latents.safetensors": self._codec.encode_landmarks(drawn),
+                "landmark_latents.safetensors": self._codec.encode_landmarks(drawings),
                 "reference_moments.safetensors": self._codec.encode_reference(reference),
             }
             return Encoded(sample.clip_id), {name: encode_field(name, value) for name, value in latents.items()}

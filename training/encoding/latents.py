@@ -1,26 +1,26 @@
-"""The latent grid that all codecs share, and bfloat16 for numpy, which has no such type.
+"""Define the latent grid that all codecs share, and convert to and from bfloat16, which NumPy lacks.
 
-A latent cell covers 8×8 px. In time, latent 0 stands for frame 0 alone, and latent k for frames 4k−3 … 4k, as in CogVideoX's
-causal VAE. 49 frames thus give 13 latents.
+A *cell* is one spatial position of a latent frame, and covers 8×8 px. In time, latent frame 0 stands for video frame 0
+alone, and latent frame k for frames 4k−3 … 4k, as in CogVideoX's causal VAE. 49 frames thus give 13 latent frames.
 """
 
 import numpy as np
 
 CELL = 8
-"""Pixels per latent cell, along each side."""
+"""The side length of a latent cell, in pixels."""
 
 STRIDE = 4
-"""Frames per latent, after the first frame."""
+"""The number of video frames per latent frame, after the first."""
 
 CHANNELS = 16
-"""Channels of a latent. A codec's moments have as many, or twice as many: mean, then log-variance."""
+"""The number of latent channels. A codec that also stores the log-variance after the mean has twice as many."""
 
 
 def check_frames(frames: np.ndarray) -> None:
     """Raise ``ValueError`` unless ``frames`` are uint8 [4k+1, H, W, 3] with H and W multiples of 8."""
     shape = frames.shape
-    fits = frames.ndim == 4 and shape[0] % STRIDE == 1 and shape[3] == 3
-    if frames.dtype != np.uint8 or not fits or shape[1] % CELL or shape[2] % CELL:
+    is_video_shape = frames.ndim == 4 and shape[0] % STRIDE == 1 and shape[3] == 3
+    if frames.dtype != np.uint8 or not is_video_shape or shape[1] % CELL or shape[2] % CELL:
         raise ValueError(f"expected frames uint8 [4k+1, 8h, 8w, 3], got {frames.dtype} {list(shape)}")
 
 
@@ -31,17 +31,18 @@ def check_latents(latents: np.ndarray) -> None:
 
 
 def bfloat16_bits(values: np.ndarray) -> np.ndarray:
-    """The bits, uint16, of the bfloat16 numbers nearest to float32 ``values``. Ties go to the even number.
+    """Round float32 values to the nearest bfloat16, with ties to even, and return the bit patterns as uint16.
 
-    Raises ``ValueError`` for NaN and infinity, because rounding could turn their bits into a number.
+    Raises:
+        ValueError: If a value is NaN or infinite, because rounding could turn its bits into a finite number.
     """
     if not np.isfinite(values).all():
         raise ValueError("the latents hold a value that is not finite")
     bits = np.ascontiguousarray(values, np.float32).view(np.uint32)
-    to_even = (bits >> 16) & 1
-    return ((bits + np.uint32(0x7FFF) + to_even) >> 16).astype(np.uint16)
+    tie_breaker = (bits >> 16) & 1
+    return ((bits + np.uint32(0x7FFF) + tie_breaker) >> 16).astype(np.uint16)
 
 
 def bfloat16_values(bits: np.ndarray) -> np.ndarray:
-    """The float32 numbers that the uint16 ``bits`` stand for, without any rounding."""
+    """Convert uint16 bit patterns of bfloat16 numbers to float32, without any rounding."""
     return (bits.astype(np.uint32) << 16).view(np.float32)

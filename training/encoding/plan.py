@@ -1,4 +1,10 @@
-"""Plans what ``faceloom encode`` will do, and finds all problems that can be known in advance."""
+"""Plan what ``faceloom encode`` will do, and find the problems that can be known in advance.
+
+The command computes latents from the dataset's *base layer*, which curation wrote, and stores them as a new *layer*: a
+group of fields with its own tars. It works through *parts*, which are blocks of consecutive clips. A layer's *record*
+is the JSON file with its settings and their fingerprint, which must be unchanged to resume an interrupted run. The
+*codec* turns frames into latents.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -26,12 +32,20 @@ from faceloom.training.encoding.encoder import SOURCE_FIELDS
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import VaeCodec, _describe_missing_vae
 
-_UNKNOWN = "not known without the missing models"
+_UNKNOWN_FINGERPRINT = "not known without the missing models"
+"""The text that a plan shows in place of a fingerprint that depends on a missing model."""
 
 
 @dataclass(frozen=True)
 class EncodePlan(LayerPlan):
-    """A run that may start: what it encodes from which base layer, and what is already done."""
+    """A checked encoding run: its settings, its input, and what is already done.
+
+    Attributes:
+        base: The record of the dataset.
+        record: The record of the layer of latents.
+        backend: The landmark backend for which the dataset was recorded.
+        done: The numbers of the parts that are already encoded.
+    """
 
     config: EncodeConfig
     dataset: Path
@@ -40,52 +54,58 @@ class EncodePlan(LayerPlan):
     backend: BackendName
     codec_fingerprint: str
     sample_nbytes: int
-    """Size of the latents of one sample."""
+    """The size of one sample's latents, in bytes."""
     done: frozenset[int]
     _lacking: tuple[str, ...] = ()
-    """The models that a plan that is only shown did not find, each with how to get it."""
+    """A message for each missing model, with how to get it. Only a plan that is made for display can have any."""
 
     source_fields = SOURCE_FIELDS
 
 
 def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) -> EncodePlan:
-    """Check the base layer, the codec and the models, and compare them with what ``dataset`` already holds of ``layer``.
+    """Check the dataset, the codec and the models, and plan the encoding of the parts that ``layer`` still lacks.
 
-    Raises :class:`UserError` that names the problem and the remedy: an unfinished dataset, a missing model, or a layer of
-    that name that was encoded with other settings.
+    Raises:
+        UserError: If the dataset is unfinished, a model is missing, or a layer of this name was encoded with other
+            settings. The message names the problem and the remedy.
     """
     return _prepare_encode_plan(config, dataset, layer, is_shown=False)
 
 
 def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, is_shown: bool) -> EncodePlan:
-    """As :func:`prepare`. A plan that only ``is_shown`` lists missing models instead of refusing them."""
+    """Check the dataset, the codec and the models, and plan the encoding of the parts that ``layer`` still lacks.
+
+    Args:
+        is_shown: Whether the plan is only for display. Missing models are then listed in the plan instead of raising
+            :class:`UserError`.
+    """
     dataset = find_dataset(dataset)
     _check_layer_name(layer)
     base = finished_base(dataset)
     refuse_unreserved_gpu(config.codec.device, config.run.gpus, device_key="codec.device", gpus_key="run.gpus")
     backend: BackendName = base.config.get("landmarks", {}).get("backend", "mediapipe")
-    before = begun(dataset, layer, base)
-    if before is not None:
-        config = as_begun(config, before.config)
+    earlier_record = begun(dataset, layer, base)
+    if earlier_record is not None:
+        config = as_begun(config, earlier_record.config)
     elif config.run.gpus and config.codec.device != "cpu" and list_old_gpu_names():
         config = _prefer_float32(config)
-    lacking = []
-    if is_shown and (absent := _describe_missing_vae(config.codec)):
-        lacking.append(absent)
-        codec_fingerprint = _UNKNOWN
+    missing_models = []
+    if is_shown and (missing_vae := _describe_missing_vae(config.codec)):
+        missing_models.append(missing_vae)
+        codec_fingerprint = _UNKNOWN_FINGERPRINT
         moment_channels = VaeCodec.moment_channels
     else:
-        # On the CPU, because the driver reserves no GPU and may have none.
+        # Load the codec on the CPU, because the process that runs the command reserves no GPU and may have none.
         codec = load_codec(config.codec.model_copy(update={"device": "cpu"}))
         codec_fingerprint = codec.fingerprint
         moment_channels = codec.moment_channels
     try:
-        drawn_by = backend_fingerprint(backend, f"{dataset} (landmarks.backend)")
+        landmarks_fingerprint = backend_fingerprint(backend, f"{dataset} (landmarks.backend)")
     except UserError as error:
         if not is_shown:
             raise
-        lacking.append(str(error))
-        drawn_by = _UNKNOWN
+        missing_models.append(str(error))
+        landmarks_fingerprint = _UNKNOWN_FINGERPRINT
     record = LayerRecord(
         layer=layer,
         complete=False,
@@ -95,16 +115,19 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
             codec=codec_fingerprint,
             landmarks=config.landmarks.model_dump(mode="json"),
             layout=config.layout,
-            backend=drawn_by,
+            backend=landmarks_fingerprint,
             run=config.deciding.get("run"),
         ),
         base=base.checksum,
     )
-    if lacking:
-        record = record.model_copy(update={"fingerprint": _presume_fingerprint(record, before)})
+    if missing_models:
+        record = record.model_copy(update={"fingerprint": _presume_fingerprint(record, earlier_record)})
     remedy = f"encode into a layer with another name, with --layer {LATENTS_LAYER}-NAME"
-    record, done = resumed(dataset, base, before, record, remedy)
-    cells = (moment_channels + CHANNELS) * LATENT_FRAMES + moment_channels
+    record, done_parts = resumed(dataset, base, earlier_record, record, remedy)
+
+    # A sample has the moments of the video, the latents of the landmarks, and the moments of one reference frame. Each
+    # value takes two bytes.
+    values_per_cell = (moment_channels + CHANNELS) * LATENT_FRAMES + moment_channels
     return EncodePlan(
         config=config,
         dataset=dataset,
@@ -112,53 +135,63 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
         record=record,
         backend=backend,
         codec_fingerprint=codec_fingerprint,
-        sample_nbytes=2 * cells * LATENT_HEIGHT * LATENT_WIDTH,
-        done=done,
-        _lacking=tuple(lacking),
+        sample_nbytes=2 * values_per_cell * LATENT_HEIGHT * LATENT_WIDTH,
+        done=done_parts,
+        _lacking=tuple(missing_models),
     )
 
 
 def as_begun(config: EncodeConfig, tree: Mapping[str, Any]) -> EncodeConfig:
-    """``config`` for going on with the layer whose record has the configuration ``tree``.
+    """Return ``config`` with the settings that a layer keeps from the run that began it.
 
-    Layers that an earlier release made with the packaged configuration ``skyreels_a1`` have the layout ``contiguous49``, and
-    with ``lora`` the mode ``self`` or ``animate``. They keep both, unless the user has set others. So does a layer keep
-    the float32 of an old GPU.
+    Layers that an earlier version made with the packaged configuration ``skyreels_a1`` have the layout
+    ``contiguous49``, and those made with ``lora`` have the landmark mode ``self`` or ``animate``. A layer keeps that
+    layout, the modes ``self``, ``first`` and ``animate``, and the float32 that is chosen for an old GPU, unless the
+    user has set other values.
+
+    Args:
+        tree: The configuration in the layer's record.
     """
     if tree.get("codec", {}).get("dtype") == "fp32":
         config = _prefer_float32(config)
     mode = tree.get("landmarks", {}).get("mode")
     if "mode" not in config.landmarks.model_fields_set and mode in ("self", "first", "animate"):
         config = config.model_copy(update={"landmarks": config.landmarks.model_copy(update={"mode": mode})})
-    released: Layout = "contiguous49"
-    if "layout" in config.model_fields_set or tree.get("layout") != released:
+    earlier_layout: Layout = "contiguous49"
+    if "layout" in config.model_fields_set or tree.get("layout") != earlier_layout:
         return config
-    return config.model_copy(update={"layout": released})
+    return config.model_copy(update={"layout": earlier_layout})
 
 
 def pool_size(run: EncodeRunConfig, resources: Mapping[str, float]) -> int:
-    """Number of encoders that fit into a cluster with ``resources``; see :func:`faceloom.runtime.workers.pool_size`."""
+    """Return how many encoding workers fit into a cluster; see :func:`faceloom.runtime.workers.pool_size`."""
     return size_of(run, resources, worker="an encoder", section="run")
 
 
-def _presume_fingerprint(record: LayerRecord, before: LayerRecord | None) -> str:
-    """That of the begun layer, if nothing but the missing models could differ from it."""
-    if before is None:
-        return _UNKNOWN
-    unchecked: tuple[str, ...] = ("codec.vae_model:",)  # the same weights may lie elsewhere
-    if record.config["codec_fingerprint"] == _UNKNOWN:
-        unchecked += ("codec_fingerprint:",)
-    is_same = all(change.startswith(unchecked) for change in differences(before.config, record.config))
-    return before.fingerprint if is_same else _UNKNOWN
+def _presume_fingerprint(record: LayerRecord, earlier_record: LayerRecord | None) -> str:
+    """Guess the fingerprint of a layer when missing models prevent computing it.
+
+    This is the fingerprint in the earlier record if only the missing models could differ from it. Otherwise it is
+    :data:`_UNKNOWN_FINGERPRINT`.
+    """
+    if earlier_record is None:
+        return _UNKNOWN_FINGERPRINT
+    ignored_keys: tuple[str, ...] = ("codec.vae_model:",)  # the same weights may lie elsewhere
+    if record.config["codec_fingerprint"] == _UNKNOWN_FINGERPRINT:
+        ignored_keys += ("codec_fingerprint:",)
+    is_same = all(change.startswith(ignored_keys) for change in differences(earlier_record.config, record.config))
+    return earlier_record.fingerprint if is_same else _UNKNOWN_FINGERPRINT
 
 
 def _prefer_float32(config: EncodeConfig) -> EncodeConfig:
+    """Return ``config`` with the VAE in float32, unless the codec is not the VAE or the user has set ``codec.dtype``."""
     if config.codec.codec != "vae" or "dtype" in config.codec.model_fields_set:
         return config
     return config.model_copy(update={"codec": config.codec.model_copy(update={"dtype": "fp32"})})
 
 
 def _check_layer_name(layer: str) -> None:
+    """Raise :class:`UserError` unless ``layer`` is a valid layer name of the form ``latents`` or ``latents-NAME``."""
     if not LAYER_NAME.fullmatch(layer) or layer.partition("-")[0] != LATENTS_LAYER:
         raise UserError(
             f"--layer {layer!r}: a layer of latents must be named {LATENTS_LAYER}, or {LATENTS_LAYER}-NAME, where NAME "

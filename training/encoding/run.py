@@ -1,4 +1,4 @@
-"""The encoding run: a pool of encoders makes a layer of latents."""
+"""Run ``faceloom encode`` on Ray: a pool of workers encodes the samples, and their latents are added to the dataset."""
 
 import math
 from functools import partial
@@ -13,28 +13,35 @@ from faceloom.training.encoding.encoder import EncodeWorker
 from faceloom.training.encoding.plan import EncodePlan, pool_size
 
 _REMEDIES = {"": AGAIN, "DeadlineExceeded": "raise run.deadline_s"}
+"""The advice for each type of failure. The empty key is the default."""
 
 
 class EncodeRunner(LayerRunner[EncodePlan]):
-    """Carries out an :class:`EncodePlan`."""
+    """The runner that carries out an :class:`EncodePlan`."""
 
     _command = "encode"
     _remedies = _REMEDIES
 
     def _engine(self) -> Engine[BaseSample, Encoded]:
+        """Create the engine that distributes the remaining samples over a pool of encoding workers."""
         plan = self._plan
-        run = self._plan.config.run
-        arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.backend, plan.codec_fingerprint
+        run_config = self._plan.config.run
+
+        # Every worker is constructed with these arguments, so the configuration is put into Ray's object store only
+        # once.
+        worker_arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.backend, plan.codec_fingerprint
         return self._make_single_pool_engine(
             "encoder",
             plan.blocks_left(),
-            lambda: apply_placement(EncodeWorker, num_cpus=run.cpus, num_gpus=run.gpus).remote(*arguments),
+            lambda: apply_placement(EncodeWorker, num_cpus=run_config.cpus, num_gpus=run_config.gpus).remote(
+                *worker_arguments
+            ),
             "encode",
-            run,
-            partial(pool_size, run),
-            wait_s=run.wait_s,
+            run_config,
+            partial(pool_size, run_config),
+            wait_s=run_config.wait_s,
             workers=self._workers,
             item_mib=math.ceil(plan.sample_nbytes / 2**20),
-            held_mib=run.held_mib,
+            held_mib=run_config.held_mib,
             deputy=self._make_deputy,
         )

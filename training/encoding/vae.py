@@ -1,4 +1,9 @@
-"""The codec ``vae``: the causal 3D autoencoder of CogVideoX, from a local checkpoint."""
+"""The codec ``vae``, which encodes frames with the causal 3D autoencoder of CogVideoX from a local checkpoint.
+
+*Moments* are the mean and the log-variance of the latent distribution, and a *cell* is one spatial position of a latent
+frame. In shapes, ``F`` is the number of latent frames, and ``h`` and ``w`` count cells. A *pipeline* is a diffusers
+checkpoint with one subfolder per model, such as ``vae/``.
+"""
 
 import hashlib
 import logging
@@ -21,14 +26,15 @@ if TYPE_CHECKING:
 
 
 class VaeCodec:
-    """``AutoencoderKLCogVideoX`` of diffusers.
+    """A codec that wraps ``AutoencoderKLCogVideoX`` of diffusers.
 
-    Video and reference are stored as moments: 16 channels of mean, then 16 of log-variance as the network returns it, before
-    diffusers clamps it to [−30, 20]. Landmarks are stored as the mean, which is what SkyReels-A1 feeds. Nothing is random. On
-    the CPU, the last bits depend on the number of torch's threads.
+    Videos and reference images are stored as moments: 16 channels of mean, then 16 of log-variance as the model returns
+    it, before diffusers clamps it to [−30, 20]. Landmark drawings are stored as the mean, which is what SkyReels-A1
+    uses. Nothing is random, but on the CPU the last bits depend on the number of torch's threads.
 
-    Raises :class:`UserError` if the checkpoint is missing or incomplete, or if it is not a VAE with 16 channels, 8×8 px per
-    cell and 4 frames per latent.
+    Raises:
+        UserError: If the checkpoint is missing or incomplete, or is not a VAE with 16 channels, 8×8 px per cell and 4
+            frames per latent frame.
     """
 
     name = "vae"
@@ -60,7 +66,7 @@ class VaeCodec:
 
     @property
     def fingerprint(self) -> str:
-        """Covers the weights themselves, wherever they were loaded from. The first use takes seconds."""
+        """A hash of the settings and the weights, wherever these were loaded from. The first access takes seconds."""
         if self._fingerprint is None:
             self._fingerprint = fingerprint(
                 codec="vae",
@@ -68,12 +74,14 @@ class VaeCodec:
                 config=self._config,
                 dtype=str(self._vae.dtype),
                 tiling=self._tiling,
-                weights=_digest(self._vae.state_dict()),
+                weights=_hash_weights(self._vae.state_dict()),
             )
         return self._fingerprint
 
     def encode_video(self, frames: np.ndarray) -> np.ndarray:
-        """``frames`` uint8 [4F−3, 8h, 8w, 3] → bits uint16 [32, F, h, w]: mean, log-variance."""
+        """Encode uint8 frames ``[4F−3, 8h, 8w, 3]`` into mean and log-variance ``[32, F, h, w]``, as uint16 bit
+        patterns of bfloat16.
+        """
         import torch
 
         check_frames(frames)
@@ -83,21 +91,29 @@ class VaeCodec:
         return bfloat16_bits(moments.float().cpu().numpy())
 
     def encode_landmarks(self, frames: np.ndarray) -> np.ndarray:
-        """``frames`` uint8 [4F−3, 8h, 8w, 3] → bits uint16 [16, F, h, w]: the mean, which is a Gaussian's mode."""
+        """Encode uint8 landmark drawings ``[4F−3, 8h, 8w, 3]`` into latents ``[16, F, h, w]``, as uint16 bit patterns
+        of bfloat16.
+
+        The latents are the mean of the Gaussian, which is also its mode.
+        """
         return self.encode_video(frames)[:CHANNELS]
 
     def encode_reference(self, image: np.ndarray) -> np.ndarray:
-        """``image`` uint8 [8h, 8w, 3] → bits uint16 [32, 1, h, w]: mean, log-variance."""
+        """Encode one uint8 image ``[8h, 8w, 3]`` into mean and log-variance ``[32, 1, h, w]``, as uint16 bit patterns
+        of bfloat16.
+        """
         return self.encode_video(image[None])
 
     def decode_landmarks(self, latents: np.ndarray) -> np.ndarray:
-        """Like :meth:`decode`, because drawings are encoded like any other video."""
+        """Decode the latents of landmark drawings with :meth:`decode`, because drawings are encoded like any other video."""
         return self.decode(latents)
 
     def decode(self, latents: np.ndarray) -> np.ndarray:
-        """``latents`` float32 [16, F, h, w], F odd → frames uint8 [4F−3, 8h, 8w, 3].
+        """Decode float32 latents ``[16, F, h, w]`` into uint8 frames ``[4F−3, 8h, 8w, 3]``.
 
-        Raises ``ValueError`` for an even F, because diffusers would decode latent 0 as four frames instead of one.
+        Raises:
+            ValueError: If ``F`` is even, because diffusers would then decode latent frame 0 as four frames instead of
+                one.
         """
         import torch
 
@@ -110,69 +126,85 @@ class VaeCodec:
 
 
 def to_frames(pixels: "Tensor") -> np.ndarray:
-    """Output of a VAE, [3, T, H, W], nominally in [-1, 1] → frames uint8 [T, H, W, 3]."""
+    """Convert a VAE's output ``[3, T, H, W]``, nominally in [-1, 1], to uint8 frames ``[T, H, W, 3]``."""
     frames = ((pixels.float() + 1) * 127.5).round().clamp(0, 255).byte().permute(1, 2, 3, 0)
     result: np.ndarray = frames.contiguous().cpu().numpy()
     return result
 
 
 def fetch_vae(codec: CodecConfig) -> None:
-    """Fetch the codec's VAE if it is one of the hub that this machine lacks. Loading never does, because plans load, too.
+    """Download the codec's VAE if it is a model on the Hugging Face hub that this machine lacks.
 
-    Raises :class:`UserError` if that fails.
+    Loading never downloads, because planning a run also loads the VAE.
+
+    Raises:
+        UserError: If the download fails.
     """
     if codec.codec == "vae":
         try:
             hub.fetch(codec.vae_model, "vae", wanted_by="codec.vae_model")
         except UserError as error:
-            raise UserError(f"{error}\n{_remedy(codec.vae_model, 'codec.vae_model')}") from None
+            raise UserError(f"{error}\n{_format_remedy(codec.vae_model, 'codec.vae_model')}") from None
 
 
 def _describe_missing_vae(codec: CodecConfig) -> str | None:
-    """Say how to get the codec's VAE, if this machine lacks it. A folder or a URL that holds none is another fault."""
+    """Return a message on how to get the codec's VAE if this machine lacks it, and otherwise None.
+
+    A URL or an existing folder gives None even if it holds no VAE, because that is a different error.
+    """
     model = codec.vae_model
     if codec.codec != "vae" or "://" in model or Path(model).exists() or hub.cached(model, "vae"):
         return None
     reason = "is not on this machine; the run downloads it" if hub.is_id(model) else "is no folder"
-    return f"codec.vae_model: {model!r} {reason}\n{_remedy(model, 'codec.vae_model')}"
+    return f"codec.vae_model: {model!r} {reason}\n{_format_remedy(model, 'codec.vae_model')}"
 
 
 def read_config(model: str, key: str = "codec.vae_model") -> dict[str, Any]:
-    """The ``config.json`` of the VAE ``model``, without diffusers' own entries. ``key`` is the config key that names it.
+    """Read the ``config.json`` of a VAE, without the entries that diffusers adds for itself.
 
-    Raises :class:`UserError` if there is no such file, or if it belongs to another class of model.
+    Args:
+        key: The setting that names the model, for error messages.
+
+    Raises:
+        UserError: If there is no such file, or if it belongs to another class of model.
     """
     from diffusers import AutoencoderKLCogVideoX
 
     model = local_model(model)
     try:
-        config = AutoencoderKLCogVideoX.load_config(_place(model), subfolder=_subfolder(model), local_files_only=True)
+        config = AutoencoderKLCogVideoX.load_config(
+            _resolve_model_path(model), subfolder=_find_subfolder(model), local_files_only=True
+        )
     except (OSError, ValueError) as error:
         reason = "neither a folder that holds a VAE nor the id of a pipeline in the local Hugging Face cache"
-        raise UserError(f"{key}: {model!r} is {reason}\n{_remedy(model, key)}") from error
-    kind = config.get("_class_name")
-    if kind != "AutoencoderKLCogVideoX":
+        raise UserError(f"{key}: {model!r} is {reason}\n{_format_remedy(model, key)}") from error
+    class_name = config.get("_class_name")
+    if class_name != "AutoencoderKLCogVideoX":
         raise UserError(
-            f"{key}: {model!r} holds a model of class {kind}, not AutoencoderKLCogVideoX\n{_remedy(model, key)}"
+            f"{key}: {model!r} holds a model of class {class_name}, not AutoencoderKLCogVideoX\n{_format_remedy(model, key)}"
         )
     return {name: value for name, value in config.items() if not name.startswith("_")}
 
 
 def load_vae(model: str, dtype: Literal["fp32", "bf16"], key: str = "codec.vae_model") -> Any:
-    """The ``AutoencoderKLCogVideoX`` of a checkpoint in evaluation mode.
+    """Load the ``AutoencoderKLCogVideoX`` of a checkpoint, in evaluation mode.
 
-    ``model`` is a folder, a URL or the id of a pipeline in the local Hugging Face cache; ``key`` is its config key.
-    Raises :class:`UserError` if its weights cannot be read, if some are missing or unused, or if its latent grid is not that
-    of :mod:`faceloom.training.encoding.latents`.
+    Args:
+        model: A folder, a URL, or the id of a pipeline in the local Hugging Face cache.
+        key: The setting that names the model, for error messages.
+
+    Raises:
+        UserError: If the weights cannot be read, if some are missing or unused, or if the latent grid is not that of
+            :mod:`faceloom.training.encoding.latents`.
     """
     import torch
     from diffusers import AutoencoderKLCogVideoX
 
     model = local_model(model)
     try:
-        vae, report = AutoencoderKLCogVideoX.from_pretrained(
-            _place(model),
-            subfolder=_subfolder(model),
+        vae, loading_info = AutoencoderKLCogVideoX.from_pretrained(
+            _resolve_model_path(model),
+            subfolder=_find_subfolder(model),
             torch_dtype={"fp32": torch.float32, "bf16": torch.bfloat16}[dtype],
             local_files_only=True,
             use_safetensors=True,
@@ -181,43 +213,52 @@ def load_vae(model: str, dtype: Literal["fp32", "bf16"], key: str = "codec.vae_m
         )
     except (OSError, RuntimeError, ValueError) as error:
         reason = " ".join(line.strip() for line in str(error).splitlines()[:2])  # the first line may be only a heading
-        raise UserError(f"{key}: cannot load {model!r}: {reason}\n{_remedy(model, key)}") from error
+        raise UserError(f"{key}: cannot load {model!r}: {reason}\n{_format_remedy(model, key)}") from error
     for problem, names in (
-        ("lacks", report["missing_keys"]),
-        ("has a tensor that does not fit its config.json:", report["unexpected_keys"]),
+        ("lacks", loading_info["missing_keys"]),
+        ("has a tensor that does not fit its config.json:", loading_info["unexpected_keys"]),
     ):
         if names:
-            first = f"{min(names)} (and {len(names) - 1} more)"
-            raise UserError(f"{key}: the checkpoint {model!r} {problem} {first}\n{_remedy(model, key)}")
+            example = f"{min(names)} (and {len(names) - 1} more)"
+            raise UserError(f"{key}: the checkpoint {model!r} {problem} {example}\n{_format_remedy(model, key)}")
     _check_grid(model, vae.config, key)
     return vae.eval()
 
 
 def _check_grid(model: str, config: Any, key: str) -> None:
-    grid = (
+    """Raise :class:`UserError` unless the VAE takes RGB and has the expected latent channels and compression in space
+    and time.
+    """
+    checks = (
         ("channels per latent (latent_channels)", config.latent_channels, CHANNELS),
         ("px per cell (2 to the power of its downsamplings)", 2 ** (len(config.block_out_channels) - 1), CELL),
         ("frames per latent (temporal_compression_ratio)", config.temporal_compression_ratio, STRIDE),
         ("colour channels (in_channels)", config.in_channels, 3),
     )
-    for what, found, wanted in grid:
-        if found != wanted:
-            raise UserError(f"{key}: {model!r} has {found} {what}, but samples need {wanted}\n{_remedy(model, key)}")
+    for description, actual, expected in checks:
+        if actual != expected:
+            raise UserError(
+                f"{key}: {model!r} has {actual} {description}, but samples need {expected}\n{_format_remedy(model, key)}"
+            )
 
 
-def _place(model: str) -> str:
-    """Diffusers would find an id in the cache neither at a recorded revision nor under its other name."""
+def _resolve_model_path(model: str) -> str:
+    """Return the folder of the cached snapshot if ``model`` is a cached hub id, and otherwise ``model`` itself.
+
+    diffusers would not find an id that is cached at a pinned revision or under the model's other name.
+    """
     return model if Path(model).is_dir() else str(hub.cached(model, "vae") or model)
 
 
-def _subfolder(model: str) -> str | None:
-    """Folder of the VAE within a checkpoint: ``vae`` in a pipeline, None in a VAE's own folder."""
+def _find_subfolder(model: str) -> str | None:
+    """Return the VAE's subfolder in a checkpoint: ``vae`` for a pipeline, or None for the VAE's own folder."""
     return None if (Path(model) / "config.json").is_file() else "vae"
 
 
-def _remedy(model: str, key: str) -> str:
+def _format_remedy(model: str, key: str) -> str:
+    """Return the end of an error message that explains how to download the VAE, or how to do without it."""
     source = model if hub.is_id(model) else CodecConfig.model_fields["vae_model"].default
-    source = row.hub_id if (row := hub.recorded(source)) else source
+    source = hub_entry.hub_id if (hub_entry := hub.recorded(source)) else source
     return (
         f"download it with: hf download {source} --include 'vae/*'\n"
         f"or, into a folder to copy elsewhere: hf download {source} --include 'vae/*' --local-dir DIR, "
@@ -226,7 +267,8 @@ def _remedy(model: str, key: str) -> str:
     )
 
 
-def _digest(weights: dict[str, Any]) -> str:
+def _hash_weights(weights: dict[str, Any]) -> str:
+    """Return the SHA-256 hash of the names, dtypes, shapes and values in a state dict."""
     import torch
 
     digest = hashlib.sha256()
