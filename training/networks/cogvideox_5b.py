@@ -1,9 +1,10 @@
-"""Configuration of CogVideoX-5B-I2V from its public files, for everything that is known without its weights.
+"""The configuration of CogVideoX-5B-I2V, for everything that must be known without its checkpoint.
 
-A run reads the files of its own checkpoint. These values serve plans that are made before anything is downloaded, and give
-models from scratch everything except their sizes. Source: ``config.json`` and ``scheduler_config.json`` of
-THUDM/CogVideoX-5b-I2V. Only entries that differ from diffusers' defaults are listed, and those whose defaults differ between
-versions.
+A run reads the files of its own checkpoint. These values serve the estimates that are made before anything is
+downloaded, and give models that are trained from scratch everything except their sizes.
+
+They come from ``config.json`` and ``scheduler_config.json`` of THUDM/CogVideoX-5b-I2V. Only the entries that differ
+from diffusers' defaults are listed, and those whose defaults differ between versions.
 """
 
 from types import MappingProxyType

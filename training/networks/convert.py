@@ -1,4 +1,8 @@
-"""Converts checkpoints of CogVideoX-5B-I2V and of SkyReels-A1's release to the names of our model, and back to the release's.
+"""Convert the tensors of pretrained checkpoints to the names and shapes of our model, and back to the release's names.
+
+The *base* is CogVideoX-5B-I2V, the *release* is SkyReels-A1's published weights, and an *export* is a model that
+``faceloom export`` wrote. Our model takes *face tokens*, an embedding of the face, in place of text tokens, and its *face
+projector* maps them to the size of the text embeddings.
 
 ================================== =========================================== ===========================================
 ours                               the release's ``transformer/``              CogVideoX-5B-I2V's ``transformer/``
@@ -24,34 +28,41 @@ from faceloom.training.config import FaceTokens
 from faceloom.training.encoding.latents import CHANNELS
 
 Kind = Literal["base", "release", "export"]
-"""CogVideoX-5B-I2V, the release of SkyReels-A1, or a folder written by ``faceloom export --layout diffusers``."""
+"""The kind of a checkpoint: CogVideoX-5B-I2V, the release of SkyReels-A1, or a folder written by
+``faceloom export --layout diffusers``.
+"""
 
 INPUTS = 3 * CHANNELS
-"""Channels of the transformer's input: noise | landmarks | reference."""
+"""The number of input channels of the transformer: the noisy latents, the landmarks and the reference, in this order."""
 
-_PROJECTOR = "patch_embed.pose_proj."
-_PATCHES = "patch_embed.proj.weight"
-_POSITIONS = "patch_embed.pos_embedding"
+_PROJECTOR_PREFIX = "patch_embed.pose_proj."
+"""The prefix of the face projector's tensors in the release."""
+_PATCH_EMBEDDING_KEY = "patch_embed.proj.weight"
+_POSITION_EMBEDDING_KEY = "patch_embed.pos_embedding"
 
 
 def kind_of(source: str, config: Mapping[str, Any], shapes: Mapping[str, tuple[int, ...]], projector: bool) -> Kind:
-    """Kind of the checkpoint ``source``, recognised by its transformer's config and tensors.
+    """Recognise the kind of a checkpoint by the configuration and the tensor shapes of its transformer.
 
-    ``projector``: whether a face projector lies beside the transformer. Raises :class:`UserError` with the reason for any
-    other model.
+    Args:
+        source: The checkpoint's name, for error messages.
+        projector: Whether the checkpoint has a separate folder with a face projector.
+
+    Raises:
+        UserError: If it is any other model. The message gives the reason.
     """
     portrait_config(source, config)
-    channels = shapes.get(_PATCHES, (0, 0))[1]
+    channels = shapes.get(_PATCH_EMBEDDING_KEY, (0, 0))[1]
     if channels == 2 * CHANNELS:
         return "base"
-    if channels == INPUTS and any(name.startswith(_PROJECTOR) for name in shapes):
+    if channels == INPUTS and any(name.startswith(_PROJECTOR_PREFIX) for name in shapes):
         return "release"
     if channels == INPUTS and projector:
         return "export"
     reason = {
-        0: f"has no tensor {_PATCHES}",
+        0: f"has no tensor {_PATCH_EMBEDDING_KEY}",
         CHANNELS: "takes no image, because it is a text-to-video model",
-        INPUTS: f"has no face projector: neither {_PROJECTOR}* among its tensors nor a folder face_projector/",
+        INPUTS: f"has no face projector: neither {_PROJECTOR_PREFIX}* among its tensors nor a folder face_projector/",
     }.get(channels, f"takes {channels} channels")
     raise UserError(
         f"model.init: the transformer of {source} {reason}; use CogVideoX-5B-I2V, the release of SkyReels-A1 or an export"
@@ -59,11 +70,18 @@ def kind_of(source: str, config: Mapping[str, Any], shapes: Mapping[str, tuple[i
 
 
 def portrait_config(source: str, config: Mapping[str, Any]) -> dict[str, Any]:
-    """Arguments of our transformer, from the ``config.json`` of a CogVideoX 1.0 image-to-video transformer.
+    """Derive the arguments of our transformer from the ``config.json`` of a CogVideoX 1.0 image-to-video transformer.
 
-    The files of CogVideoX and of the release say 226 tokens, but the release's code always uses 729. Models from scratch may
-    have fewer (:class:`faceloom.training.config.ScratchConfig`), as their files say. Raises :class:`UserError` for CogVideoX
-    1.5, whose patches span two frames and which takes a frame offset. SkyReels-A1 is built on 1.0.
+    The files of CogVideoX and of the release specify 226 tokens, but the release's code always uses 729. Models that
+    are trained from scratch may have fewer (see :class:`faceloom.training.config.ScratchConfig`), and keep the number
+    in their files.
+
+    Args:
+        source: The checkpoint's name, for error messages.
+
+    Raises:
+        UserError: If it is CogVideoX 1.5, whose patches span two frames and which takes a frame offset. SkyReels-A1 is
+            built on 1.0.
     """
     for key, meaning in (("patch_size_t", "patches over time"), ("ofs_embed_dim", "an offset embedding")):
         if config.get(key) is not None:
@@ -71,58 +89,80 @@ def portrait_config(source: str, config: Mapping[str, Any]) -> dict[str, Any]:
                 f"model.init: {source} is a CogVideoX 1.5 ({key} {config[key]}: {meaning}); SkyReels-A1 needs 1.0, such as "
                 "THUDM/CogVideoX-5b-I2V"
             )
-    kept = {
+    arguments = {
         name: value
         for name, value in config.items()
         if not name.startswith("_") and name not in ("patch_size_t", "ofs_embed_dim")
     }
-    tokens = kept.get("max_text_seq_length")
-    tokens = tokens if tokens in get_args(FaceTokens) else FACE_TOKENS
-    return kept | {"in_channels": INPUTS, "out_channels": CHANNELS, "max_text_seq_length": tokens}
+    num_tokens = arguments.get("max_text_seq_length")
+    num_tokens = num_tokens if num_tokens in get_args(FaceTokens) else FACE_TOKENS
+    return arguments | {"in_channels": INPUTS, "out_channels": CHANNELS, "max_text_seq_length": num_tokens}
 
 
 def from_base(name: str, tensor: Tensor, config: Mapping[str, Any]) -> Tensor:
-    """The tensor ``name`` of a CogVideoX-5B-I2V with this ``config``, as our transformer needs it.
+    """Adapt a tensor of CogVideoX-5B-I2V to our transformer. Only the patch and position embeddings change.
 
-    The landmark channels, between noise and reference, start at zero. So do the positions of the face tokens. With any
-    landmarks, and with as many text tokens in place of the face tokens, the output is then that of the base model. (The
-    release's loader copies the reference's weights into the landmark channels.) Raises ``ValueError`` for unexpected shapes.
+    The landmark channels are inserted between those of the noise and the reference, and start at zero. The position
+    embeddings of the face tokens also start at zero. With any landmarks, and with as many text tokens in place of the
+    face tokens, the output is then that of the base model. (The release's loader instead copies the reference's weights
+    into the landmark channels.)
+
+    Args:
+        config: The ``config.json`` of the base model's transformer.
+
+    Raises:
+        ValueError: If the patch embedding has an unexpected number of input channels.
     """
-    if name == _PATCHES:
+    if name == _PATCH_EMBEDDING_KEY:
         noise, reference = torch.split(tensor, CHANNELS, dim=1)
         return torch.cat([noise, torch.zeros_like(noise), reference], dim=1)
-    if name == _POSITIONS:
-        patches = tensor[:, config.get("max_text_seq_length", 226) :]
-        return torch.cat([patches.new_zeros(1, FACE_TOKENS, patches.shape[2]), patches], dim=1)
+    if name == _POSITION_EMBEDDING_KEY:
+        patch_positions = tensor[:, config.get("max_text_seq_length", 226) :]
+        return torch.cat([patch_positions.new_zeros(1, FACE_TOKENS, patch_positions.shape[2]), patch_positions], dim=1)
     return tensor
 
 
 def from_release(name: str) -> str:
-    """Our name for a tensor in the release's ``transformer/``."""
-    return f"face.{name.removeprefix(_PROJECTOR)}" if name.startswith(_PROJECTOR) else f"transformer.{name}"
+    """Return our model's name for a tensor in the release's ``transformer/``."""
+    return (
+        f"face.{name.removeprefix(_PROJECTOR_PREFIX)}" if name.startswith(_PROJECTOR_PREFIX) else f"transformer.{name}"
+    )
 
 
 def to_release(name: str) -> str:
-    """The inverse of :func:`from_release`. Raises ``ValueError`` for a tensor that has no place there."""
+    """Return the release's name for a tensor of our model. Raise ``ValueError`` if its ``transformer/`` has no place
+    for it.
+    """
     part, _, rest = name.partition(".")
     if part == "face":
-        return f"{_PROJECTOR}{rest}"
-    if part == "transformer" and not rest.startswith(_PROJECTOR):
+        return f"{_PROJECTOR_PREFIX}{rest}"
+    if part == "transformer" and not rest.startswith(_PROJECTOR_PREFIX):
         return rest
     raise ValueError(f"the release's transformer has no place for {name}")
 
 
 def check_fit(source: str, found: Mapping[str, tuple[int, ...]], expected: Mapping[str, tuple[int, ...]]) -> None:
-    """Raise :class:`UserError` that names a tensor, unless ``found`` has exactly the names and shapes in ``expected``."""
+    """Raise :class:`UserError` unless a checkpoint has exactly the expected tensors. The message names one that differs.
+
+    Args:
+        source: The checkpoint's name, for the message.
+        found: The shapes in the checkpoint, by tensor name.
+        expected: The shapes that the model needs.
+    """
     for problem, names in (
         ("lacks", expected.keys() - found.keys()),
         ("has the unknown tensor", found.keys() - expected.keys()),
         ("has the wrong shape for", {name for name in expected.keys() & found.keys() if found[name] != expected[name]}),
     ):
         if names:
-            first = min(names)
-            shapes = f": {found[first]}, not {expected[first]}" if first in found and first in expected else ""
-            more = f" (and {len(names) - 1} more)" if len(names) > 1 else ""
+            first_name = min(names)
+            shape_note = (
+                f": {found[first_name]}, not {expected[first_name]}"
+                if first_name in found and first_name in expected
+                else ""
+            )
+            count_note = f" (and {len(names) - 1} more)" if len(names) > 1 else ""
             raise UserError(
-                f"the checkpoint {source} {problem} {first}{shapes}{more}; get a new copy, or use another checkpoint"
+                f"the checkpoint {source} {problem} {first_name}{shape_note}{count_note}; "
+                "get a new copy, or use another checkpoint"
             )

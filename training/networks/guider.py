@@ -1,7 +1,11 @@
-"""Encodes pictures into latents during training: drawn landmarks with gradients, reference frames without.
+"""Encode images into latents during training: landmark drawings with gradients, and reference frames without.
 
-Pixels are floats in [-1, 1], [B, 3, 4F−3, 8h, 8w] in R, G, B. Latents are [B, C, F, h, w], computed in the same way as the
-stored latents of :mod:`faceloom.training.encoding.codec`.
+The *guider* is the trainable network that encodes the drawings. A *codec* made the latents that the dataset stores; it
+is CogVideoX's VAE, or the model-free ``pixels`` (see :mod:`faceloom.training.encoding.pixels`). A *cell* is one spatial
+position of a latent frame, and has four *quarters*. *Moments* are the mean and, for a VAE, log-variance of latents.
+
+Pixels are RGB floats in [-1, 1], ``[B, 3, 4F−3, 8h, 8w]``. Latents are ``[B, C, F, h, w]``, and are computed in the
+same way as the stored ones.
 """
 
 import itertools
@@ -19,16 +23,17 @@ from faceloom.training.encoding.pixels import BLACK, CHROMA_GAIN, DETAIL_GAIN, D
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.encoding.vae import load_vae, read_config
 
-_FRAMES_AT_A_TIME = 8
-"""``num_sample_frames_batch_size`` of diffusers' AutoencoderKLCogVideoX. Another number gives other latents."""
+_FRAMES_PER_GROUP = 8
+"""The ``num_sample_frames_batch_size`` of diffusers' ``AutoencoderKLCogVideoX``. Another value would give other latents."""
 
 
 class LandmarkGuider(DeviceAndDtype):
-    """The trainable encoder of a CogVideoX VAE, which is the guider of SkyReels-A1 (§3.2). The VAE's decoder is not used.
+    """The landmark guider of SkyReels-A1 (§3.2): the trainable encoder of a CogVideoX VAE, without its decoder.
 
-    Gradients reach every parameter; the names are ``encoder.*`` as in the VAE. The encoder's activations are not kept for the
-    backward pass, but recomputed for eight frames at a time. For 49 frames of 480×720 in bfloat16, this takes 34 GiB instead
-    of 112 GiB: 21 while a group is recomputed, and the rest for the caches between groups and for gradients.
+    Gradients reach every parameter, and the parameters are named ``encoder.*`` as in the VAE. Activations are not kept
+    for the backward pass, but recomputed in groups of eight frames. For 49 frames of 480×720 in bfloat16, this takes 34
+    GiB instead of 112 GiB: 21 GiB while a group is recomputed, and the rest for the caches between groups and for
+    gradients.
     """
 
     def __init__(self, encoder: nn.Module, scaling_factor: float) -> None:
@@ -37,18 +42,24 @@ class LandmarkGuider(DeviceAndDtype):
         self.scaling_factor = scaling_factor
 
     def forward(self, pixels: Tensor) -> Tensor:
-        """``pixels`` [B, 3, 4F−3, 8h, 8w] → latents [B, 16, F, h, w]: the mode, times the VAE's scaling factor."""
-        moments = _encode(self.encoder, pixels.to(self.dtype))
+        """Encode drawings ``[B, 3, 4F−3, 8h, 8w]`` into latents ``[B, 16, F, h, w]``: the mode, times the VAE's scaling
+        factor.
+        """
+        moments = _encode_in_groups(self.encoder, pixels.to(self.dtype))
         latents: Tensor = self.scaling_factor * moments[:, :CHANNELS]
         return latents
 
 
 class PixelsGuider(DeviceAndDtype):
-    """A stand-in for machines without the VAE: the latents of the codec ``pixels`` plus a convolution that starts at zero.
+    """A small guider for machines without the VAE: the latents of the codec ``pixels``, plus a learnt term that starts
+    at zero.
 
-    It only provides something to train in place of the real guider's encoder. ``grid`` is (h, w) of the latents it returns.
-    If that is coarser than cells of 8×8 px, they are reduced by :func:`faceloom.training.encoding.shrink.shrunk`.
-    With ``channels``, a :class:`DrawingEncoder` of that width takes the place of the convolution.
+    It only provides something to train in place of the real guider's encoder.
+
+    Args:
+        grid: The height and width of the output latents. If it is coarser than cells of 8×8 px, the latents are
+            downsampled as by :func:`faceloom.training.encoding.shrink.shrunk`.
+        channels: The width of the :class:`DrawingEncoder` that computes the learnt term. With 0, one convolution does.
     """
 
     def __init__(self, grid: tuple[int, int], channels: int = 0) -> None:
@@ -64,24 +75,26 @@ class PixelsGuider(DeviceAndDtype):
             nn.init.zeros_(self.conv.bias)
 
     def forward(self, pixels: Tensor) -> Tensor:
-        """``pixels`` [B, 3, 4F−3, H, W] → latents [B, 16, F, *grid]."""
+        """Encode drawings ``[B, 3, 4F−3, H, W]`` into latents ``[B, 16, F, *grid]``."""
         if self.channels:
-            # Pooling gives the same latents several times as fast, but with other last bits.
+            # Pooling the frames gives the same latents as shrinking afterwards, apart from the last bits, and is
+            # several times as fast.
             frames = pixels.transpose(1, 2).flatten(0, 1)
             quarters = functional.avg_pool2d(frames, pixels.shape[-1] * QUARTER // (CELL * self.grid[1]))
             quarters = torch.unflatten(quarters, 0, (len(pixels), -1)).transpose(1, 2)
             latents = _subtract_black(_encode_quarters(quarters))
-            learned: Tensor = self.encoder(quarters.to(self.dtype))
+            residual: Tensor = self.encoder(quarters.to(self.dtype))
         else:
             latents = shrunk(drawing_latents(pixels), pixels.shape[-2] // (CELL * self.grid[0]))
-            learned = self.conv(latents.to(self.dtype))
-        return latents.to(self.dtype) + learned
+            residual = self.conv(latents.to(self.dtype))
+        return latents.to(self.dtype) + residual
 
 
 class PictureEncoder(nn.Module):
-    """The codec of the stored latents, for pictures that change during training, such as a reference with added noise.
+    """A frozen copy of the dataset's codec, for images that change during training, such as a reference with added noise.
 
-    Frozen. Raises :class:`UserError` if the codec's model is missing or cannot be loaded.
+    Raises:
+        UserError: If the codec's model is missing or cannot be loaded.
     """
 
     def __init__(self, codec: CodecConfig) -> None:
@@ -96,7 +109,9 @@ class PictureEncoder(nn.Module):
 
     @torch.no_grad()
     def forward(self, pixels: Tensor) -> Tensor:
-        """``pixels`` [B, 3, 4F−3, 8h, 8w] → moments float32 [B, 16 or 32, F, h, w], unscaled, as the dataset stores them."""
+        """Encode pixels ``[B, 3, 4F−3, 8h, 8w]`` into float32 moments ``[B, 16 or 32, F, h, w]``, unscaled as in the
+        dataset.
+        """
         if self.vae is None:
             return pixel_latents(pixels)
         moments: Tensor = self.vae.encode(pixels.to(self.vae.dtype)).latent_dist.parameters
@@ -104,23 +119,28 @@ class PictureEncoder(nn.Module):
 
 
 def latent_scale(codec: CodecConfig) -> float:
-    """Factor between stored latents and those that the transformer sees: the VAE's scaling factor, or 1 for ``pixels``."""
+    """Return the factor from stored latents to those that the transformer sees: the VAE's scaling factor, or 1 for
+    ``pixels``.
+    """
     return float(read_config(codec.vae_model)["scaling_factor"]) if codec.codec == "vae" else 1.0
 
 
 def pixel_latents(pixels: Tensor) -> Tensor:
-    """Latents as :class:`faceloom.training.encoding.pixels.PixelsCodec` makes them, before it rounds to bfloat16.
+    """Encode pixels ``[B, 3, 4F−3, 8h, 8w]`` into float32 latents ``[B, 16, F, h, w]`` of the codec ``pixels``.
 
-    ``pixels`` [B, 3, 4F−3, 8h, 8w] → float32 [B, 16, F, h, w].
+    They equal those of :class:`faceloom.training.encoding.pixels.PixelsCodec` before it rounds to bfloat16.
     """
-    # Means first, because there are 16 times as many pixels. `avg_pool3d` would copy frames in their stored memory layout.
-    *outer, height, width = pixels.shape
-    fine = pixels.reshape(*outer, height // QUARTER, QUARTER, width // QUARTER, QUARTER)
-    return _encode_quarters(fine.mean(dim=(-1, -3), dtype=torch.float32))
+    # Average first, because there are 16 times as many pixels as quarters. `avg_pool3d` would copy frames that are in
+    # their stored memory layout.
+    *leading_dims, height, width = pixels.shape
+    quarter_pixels = pixels.reshape(*leading_dims, height // QUARTER, QUARTER, width // QUARTER, QUARTER)
+    return _encode_quarters(quarter_pixels.mean(dim=(-1, -3), dtype=torch.float32))
 
 
 def _encode_quarters(quarters: Tensor) -> Tensor:
-    """Mean colours of the cells' quarters [B, 3, 4F−3, 2h, 2w] → latents [B, 16, F, h, w]."""
+    """Encode the mean colours of the cells' quarters ``[B, 3, 4F−3, 2h, 2w]``, in [-1, 1], into latents
+    ``[B, 16, F, h, w]``.
+    """
     r, g, b = (((quarters + 1) * 127.5 - 128) / 128).unbind(1)
     luma = (r + 2 * g + b) / 4
     orange = (r - b) / 2
@@ -131,47 +151,64 @@ def _encode_quarters(quarters: Tensor) -> Tensor:
     down = (rows[..., 0::2, :] - rows[..., 1::2, :]) / 4
 
     channels = [
-        gain * _by_latent(functional.avg_pool2d(colour, CELL // QUARTER))
+        gain * _frames_to_channels(functional.avg_pool2d(colour, CELL // QUARTER))
         for gain, colour in ((LUMA_GAIN, luma), (CHROMA_GAIN, orange), (CHROMA_GAIN, green))
     ]
-    channels += [DETAIL_GAIN * _halves(_by_latent(detail)) for detail in (across, down)]
+    channels += [DETAIL_GAIN * _average_frame_pairs(_frames_to_channels(detail)) for detail in (across, down)]
     return torch.cat(channels, dim=1)
 
 
 def drawing_latents(pixels: Tensor) -> Tensor:
-    """Like :func:`pixel_latents`, but for drawn landmarks, as the codec's ``encode_landmarks`` encodes them."""
+    """Encode landmark drawings ``[B, 3, 4F−3, 8h, 8w]`` into float32 latents ``[B, 16, F, h, w]``, as the codec
+    ``pixels`` does.
+    """
     return _subtract_black(pixel_latents(pixels))
 
 
 def _subtract_black(latents: Tensor) -> Tensor:
+    """Turn ordinary latents of the codec ``pixels`` into those of a drawing: their amplified difference from black."""
     return DRAWING_GAIN * (latents - torch.from_numpy(BLACK).to(latents.device))
 
 
-def _by_latent(values: Tensor) -> Tensor:
-    """One value per frame [B, 4F−3, h, w] → one channel per frame of a latent [B, 4, F, h, w]. Frame 0 fills latent 0."""
-    filled = torch.cat([values[:, :1].expand(-1, STRIDE - 1, -1, -1), values], dim=1)
-    return filled.reshape(len(filled), -1, STRIDE, *filled.shape[2:]).transpose(1, 2)
+def _frames_to_channels(values: Tensor) -> Tensor:
+    """Regroup values per frame ``[B, 4F−3, h, w]`` into four channels per latent frame, ``[B, 4, F, h, w]``.
+
+    Frame 0 fills all four channels of latent frame 0.
+    """
+    padded = torch.cat([values[:, :1].expand(-1, STRIDE - 1, -1, -1), values], dim=1)
+    return padded.reshape(len(padded), -1, STRIDE, *padded.shape[2:]).transpose(1, 2)
 
 
-def _halves(channels: Tensor) -> Tensor:
-    """Means of the first two and of the last two frames of each latent: [B, 4, F, h, w] → [B, 2, F, h, w]."""
+def _average_frame_pairs(channels: Tensor) -> Tensor:
+    """Average the first two and the last two frames of each latent frame, from ``[B, 4, F, h, w]`` to
+    ``[B, 2, F, h, w]``.
+    """
     return (channels[:, 0::2] + channels[:, 1::2]) / 2
 
 
-def _encode(encoder: nn.Module, pixels: Tensor) -> Tensor:
-    """Moments [B, 32, F, h, w], with the same groups of frames and the same caches as ``AutoencoderKLCogVideoX.encode``.
+def _encode_in_groups(encoder: nn.Module, pixels: Tensor) -> Tensor:
+    """Run a VAE's encoder on groups of frames with activation checkpointing, and return the moments ``[B, 32, F, h, w]``.
 
-    That method would keep the activations of all groups for the backward pass.
+    The groups and the caches between them are those of ``AutoencoderKLCogVideoX.encode``, but that method would keep
+    the activations of all groups for the backward pass.
     """
-    frames = pixels.shape[2]
-    edges = [0, *range(_FRAMES_AT_A_TIME + frames % _FRAMES_AT_A_TIME, frames, _FRAMES_AT_A_TIME), frames]
+    num_frames = pixels.shape[2]
+
+    # The first group also takes the frames that do not fill a group.
+    group_edges = [
+        0,
+        *range(_FRAMES_PER_GROUP + num_frames % _FRAMES_PER_GROUP, num_frames, _FRAMES_PER_GROUP),
+        num_frames,
+    ]
     cache = None
     moments = []
-    for start, end in itertools.pairwise(edges):
+    for start, end in itertools.pairwise(group_edges):
         group = pixels[:, :, start:end]
         if torch.is_grad_enabled():
-            part, cache = checkpoint(encoder, group, None, cache, use_reentrant=False, preserve_rng_state=False)
+            group_moments, cache = checkpoint(
+                encoder, group, None, cache, use_reentrant=False, preserve_rng_state=False
+            )
         else:
-            part, cache = encoder(group, None, cache)
-        moments.append(part)
+            group_moments, cache = encoder(group, None, cache)
+        moments.append(group_moments)
     return torch.cat(moments, dim=2)

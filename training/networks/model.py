@@ -1,7 +1,12 @@
 """The model of SkyReels-A1: CogVideoX's transformer, a projector for face tokens, and a landmark guider.
 
-``build_model`` creates it with its initial weights. How the weights of each kind of checkpoint are converted is in
-:mod:`faceloom.training.networks.convert`.
+*Face tokens* are the SigLIP embedding of the face, which replaces the text. The *guider* encodes drawings of facial
+landmarks into latents, and the *reference* is the portrait to be animated.
+
+:func:`build_model` creates the model with its initial weights. They are random, or come from a *pipeline*, which is a
+diffusers checkpoint folder: CogVideoX-5B-I2V, the *release* (SkyReels-A1's published weights), or an *export* of an
+earlier run. :mod:`faceloom.training.networks.convert` describes how each kind is converted. The *preview* is a small
+model for CPUs that learns only how lips and eyes move.
 """
 
 import inspect
@@ -28,16 +33,18 @@ from faceloom.training.networks.guider import LandmarkGuider, PixelsGuider
 from faceloom.training.networks.pretrained import CONFIG, Weights, fetch_pipeline, find_pipeline, read_json
 from faceloom.weights import hub
 
-_RELEASE = "Skywork/SkyReels-A1"
-"""It has the sizes of CogVideoX-5B."""
+_RELEASE_HUB_ID = "Skywork/SkyReels-A1"
+"""The Hugging Face id of SkyReels-A1, which has the sizes of CogVideoX-5B."""
 
 
 class PortraitModel(nn.Module):
-    """Predicts the velocity of a noisy clip from a reference frame, drawn landmarks and face tokens.
+    """A diffusion model that predicts the velocity of a noisy clip from a reference frame, landmarks and face tokens.
 
-    ``transformer`` is diffusers' own ``CogVideoXTransformer3DModel`` with 48 input channels (noise | landmarks | reference,
-    the order of the released pipeline) and with face tokens in place of text. ``face`` makes these tokens from SigLIP's 729.
-    ``guider`` encodes drawings into landmark latents. It may be None if those latents are given.
+    Attributes:
+        transformer: diffusers' own ``CogVideoXTransformer3DModel``, with face tokens in place of text. Its 48 input
+            channels are the noisy latents, the landmarks and the reference, in the order of SkyReels-A1's pipeline.
+        face: Projects SigLIP's 729 tokens to the transformer's tokens.
+        guider: Encodes drawings into landmark latents. It may be None if those latents are always passed in.
     """
 
     def __init__(
@@ -51,19 +58,22 @@ class PortraitModel(nn.Module):
         self.face = face
         self.guider = guider
         self._rotary: dict[torch.device, tuple[Tensor, Tensor]] = {}
+        """The cached rotary position embedding for each device."""
 
     @property
     def latent_shape(self) -> tuple[int, int, int, int]:
-        """(F, C, h, w) of the only clip size that the model supports."""
+        """The latent shape ``(F, C, h, w)`` of the only clip size that the model supports."""
         config = self.transformer.config
-        frames = (config.sample_frames - 1) // config.temporal_compression_ratio + 1
-        return frames, CHANNELS, config.sample_height, config.sample_width
+        num_frames = (config.sample_frames - 1) // config.temporal_compression_ratio + 1
+        return num_frames, CHANNELS, config.sample_height, config.sample_width
 
     @property
     def _drawing_shape(self) -> tuple[int, int, int]:
-        """(T, H, W) of the drawings that have one cell for each cell of the latents."""
-        frames, _, height, width = self.latent_shape
-        return STRIDE * (frames - 1) + 1, CELL * height, CELL * width
+        """The size ``(T, H, W)`` of the landmark drawings that correspond to :attr:`latent_shape`, at 8×8 px per latent
+        cell.
+        """
+        num_frames, _, height, width = self.latent_shape
+        return STRIDE * (num_frames - 1) + 1, CELL * height, CELL * width
 
     def forward(
         self,
@@ -75,13 +85,21 @@ class PortraitModel(nn.Module):
         renders: Tensor | None = None,
         drop_landmarks: Tensor | None = None,
     ) -> Tensor:
-        """The velocity [B, F, 16, h, w] of ``noisy``, in its dtype unless autocast changes it.
+        """Predict the velocity ``[B, F, 16, h, w]`` of a noisy clip, in the clip's dtype unless autocast changes it.
 
-        ``noisy``, ``reference`` and ``landmarks`` are scaled latents [B, F, 16, h, w], ``timestep`` is int64 [B] in 0…999,
-        and ``face_tokens`` are [B, 729, 1152]. Instead of ``landmarks``, ``renders`` uint8 [B, 4F−3, H, W, 3] may be given,
-        which the guider encodes. ``drop_landmarks`` bool [B] sets the landmark latents of those samples to zero. Raises
-        ``ValueError`` for latents of another size, because diffusers would silently replace the learned positions, and unless
-        exactly one of ``landmarks`` and ``renders`` is given.
+        Args:
+            noisy: The scaled latents of the clip with noise, ``[B, F, 16, h, w]``.
+            timestep: The noise levels from 0 to 999, int64 ``[B]``.
+            reference: The scaled latents of the reference, ``[B, F, 16, h, w]``.
+            face_tokens: The embedding of the face, ``[B, 729, 1152]``.
+            landmarks: The scaled latents of the landmark drawings, ``[B, F, 16, h, w]``.
+            renders: The drawings themselves, uint8 ``[B, 4F−3, H, W, 3]``, which the guider encodes.
+            drop_landmarks: Selects the samples whose landmark latents are set to zero, bool ``[B]``.
+
+        Raises:
+            ValueError: If the latents have another size than :attr:`latent_shape`, because diffusers would silently
+                replace the learnt position embeddings. Also unless exactly one of ``landmarks`` and ``renders`` is
+                passed.
         """
         if noisy.shape[1:] != self.latent_shape:
             raise ValueError(
@@ -105,25 +123,28 @@ class PortraitModel(nn.Module):
         return velocity
 
     def landmark_latents(self, renders: Tensor) -> Tensor:
-        """Drawings uint8 [B, 4F−3, H, W, 3] → scaled latents [B, F, 16, h, w], with gradients for the guider."""
+        """Encode uint8 drawings ``[B, 4F−3, H, W, 3]`` into scaled latents ``[B, F, 16, h, w]``, with gradients for the
+        guider.
+        """
         if self.guider is None:
             raise ValueError("the model was built without its landmark guider")
         if renders.is_cuda and len(renders) > 1 and not torch.is_grad_enabled():
             # Guidance doubles the batch, and two videos at once would not fit a GPU of 24 GB beside the transformer.
-            return torch.cat([self.landmark_latents(each[None]) for each in renders])
+            return torch.cat([self.landmark_latents(clip_renders[None]) for clip_renders in renders])
         pixels = renders.permute(0, 4, 1, 2, 3).float().div_(127.5).sub_(1)
         latents: Tensor = self.guider(pixels)
         return latents.transpose(1, 2)
 
     def _rotary_embedding(self, device: torch.device) -> tuple[Tensor, Tensor]:
-        # Not buffers, because casting the model to bfloat16 would round them.
+        """Return the rotary position embedding of the video tokens, which is computed once per device."""
+        # The embeddings are not buffers, because casting the model to bfloat16 would round them.
         if device not in self._rotary:
             config = self.transformer.config
-            frames, _, height, width = self.latent_shape
-            patches = (height // config.patch_size, width // config.patch_size)
+            num_frames, _, height, width = self.latent_shape
+            patch_grid = (height // config.patch_size, width // config.patch_size)
             # The base grid is the whole grid, so the pipeline's crop covers everything.
             self._rotary[device] = get_3d_rotary_pos_embed(
-                config.attention_head_dim, ((0, 0), patches), patches, frames, device=device
+                config.attention_head_dim, ((0, 0), patch_grid), patch_grid, num_frames, device=device
             )
         return self._rotary[device]
 
@@ -136,36 +157,46 @@ def build_model(
     guider: bool,
     device: Literal["cpu", "meta"] = "cpu",
 ) -> PortraitModel:
-    """The model with its initial weights in float32. On ``meta``, only its structure, for which config files are enough.
+    """Build the model with its initial weights, in float32.
 
-    ``grid`` is (h, w) of the latents. Equal configs and checkpoints give identical bits in every process. Memory holds only
-    one copy of the weights. Raises :class:`UserError` if a checkpoint is missing, incomplete, of another model or of another
-    grid.
+    The same configuration and checkpoint give identical bits in every process. Memory holds only one copy of the weights.
+
+    Args:
+        grid: The height and width of the latents.
+        guider: Whether to include the landmark guider.
+        device: With ``meta``, only the structure is built, for which configuration files are enough.
+
+    Raises:
+        UserError: If a checkpoint is missing or incomplete, or belongs to another model or another grid.
     """
     pipeline = _find_init(config, device)
-    sizes = _transformer_sizes(config, pipeline, grid)
+    transformer_kwargs = _make_transformer_kwargs(config, pipeline, grid)
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(config.seed)
         # The checkpoint's tensors replace parameters that never took any memory.
         with torch.device("meta" if pipeline else device):
-            transformer = CogVideoXTransformer3DModel(**sizes).float()  # its positions would be float64
+            transformer = CogVideoXTransformer3DModel(**transformer_kwargs).float()  # its positions would be float64
         with torch.device(device):
-            face = FaceProjector(sizes["text_embed_dim"], sizes["max_text_seq_length"])
-        encoder = _build_guider(config, codec, grid, device) if guider else None
-        kind: Any = PreviewModel if isinstance(encoder, PreviewGuider) else PortraitModel
-        model: PortraitModel = kind(transformer, face, encoder)
+            face = FaceProjector(transformer_kwargs["text_embed_dim"], transformer_kwargs["max_text_seq_length"])
+        guider_module = _build_guider(config, codec, grid, device) if guider else None
+        model_class: Any = PreviewModel if isinstance(guider_module, PreviewGuider) else PortraitModel
+        model: PortraitModel = model_class(transformer, face, guider_module)
     if config.init == SCRATCH:
         # As after conversion from CogVideoX: landmarks have no effect until a stage learns to read them.
         nn.init.zeros_(transformer.patch_embed.proj.weight[:, CHANNELS : 2 * CHANNELS].data)
     if pipeline and device == "cpu":
-        _load(model, pipeline)
+        _load_pipeline_weights(model, pipeline)
     return model
 
 
 def load_schedule_config(config: ModelConfig) -> dict[str, Any]:
-    """The noise schedule that ``config.init`` was trained with: its ``scheduler_config.json``, not the defaults of a class.
+    """Return the noise schedule with which ``config.init`` was trained.
 
-    Raises :class:`UserError` if the checkpoint has no such file.
+    It is read from the checkpoint's ``scheduler_config.json``, and not from the defaults of a class. A model from
+    scratch gets the schedule of CogVideoX-5B with its own SNR shift.
+
+    Raises:
+        UserError: If the checkpoint has no such file.
     """
     if config.init == SCRATCH:
         return cogvideox_5b.SCHEDULER | {"snr_shift_scale": config.scratch.snr_shift}
@@ -173,22 +204,31 @@ def load_schedule_config(config: ModelConfig) -> dict[str, Any]:
 
 
 def guider_source(config: ModelConfig, codec: CodecConfig) -> str:
-    """Folder, or id in the Hugging Face cache, of the model that the landmark guider starts from."""
+    """Return the folder or Hugging Face id of the model from which the landmark guider starts.
+
+    This is ``model.guider`` if that is set, or else the guider of ``model.init``, or else the codec's VAE.
+    """
     if config.guider is not None:
         guider = local_model(config.guider)
-        return str(_own_guider(Path(guider)) or guider)
-    # Before a download, there is no folder to look into.
+        return str(_find_guider_folder(Path(guider)) or guider)
+    # `meta` avoids a download. Before one, there is no folder to look into.
     pipeline = _find_init(config, "meta")
-    return str((pipeline and _own_guider(pipeline)) or codec.vae_model)
+    return str((pipeline and _find_guider_folder(pipeline)) or codec.vae_model)
 
 
-def _own_guider(folder: Path) -> Path | None:
-    """The guider in the folder of a release (``pose_guider``) or of an export (``guider``); None if there is none."""
+def _find_guider_folder(folder: Path) -> Path | None:
+    """Return the guider's subfolder in the release (``pose_guider``) or in an export (``guider``), or None if there is
+    none.
+    """
     return next((folder / name for name in ("pose_guider", "guider") if (folder / name).is_dir()), None)
 
 
 def _find_init(config: ModelConfig, device: str) -> Path | None:
-    """Folder of the pipeline ``config.init``. None for ``scratch``, and on ``meta`` for an absent model of known sizes."""
+    """Return the folder of the pipeline ``config.init``, or None for a model from scratch.
+
+    Unless ``device`` is ``meta``, a known pipeline is downloaded if necessary. On ``meta``, the result is also None if
+    CogVideoX-5B or the release is absent, because their sizes are known.
+    """
     if config.init == SCRATCH:
         return None
     if device != "meta":
@@ -196,77 +236,90 @@ def _find_init(config: ModelConfig, device: str) -> Path | None:
     try:
         return find_pipeline(config.init, "model.init")
     except UserError:
-        if device == "meta" and (config.init == _RELEASE or _is_cogvideox_5b(config.init)):
+        if device == "meta" and (config.init == _RELEASE_HUB_ID or _is_cogvideox_5b(config.init)):
             return None
         raise
 
 
 def _is_cogvideox_5b(model: str) -> bool:
+    """Return whether ``model`` is one of the Hugging Face ids of CogVideoX-5B-I2V."""
     return hub.recorded(model) == hub.recorded(cogvideox_5b.HUB_ID)
 
 
-def _transformer_sizes(config: ModelConfig, pipeline: Path | None, grid: tuple[int, int]) -> dict[str, Any]:
-    """Arguments of the transformer. Refuses those that this version of diffusers does not know, and another ``grid``."""
+def _make_transformer_kwargs(config: ModelConfig, pipeline: Path | None, grid: tuple[int, int]) -> dict[str, Any]:
+    """Return the constructor arguments of the transformer.
+
+    Raises:
+        UserError: If the checkpoint has arguments that this version of diffusers does not know, or another latent grid.
+    """
     if config.init == SCRATCH:
-        scratch = config.scratch.model_dump(exclude={"guider_channels", "snr_shift", "preview"})
-        scratch |= {
-            "max_text_seq_length": scratch.pop("face_tokens"),
+        scratch_kwargs = config.scratch.model_dump(exclude={"guider_channels", "snr_shift", "preview"})
+        scratch_kwargs |= {
+            "max_text_seq_length": scratch_kwargs.pop("face_tokens"),
             "sample_height": grid[0],
             "sample_width": grid[1],
             "use_learned_positional_embeddings": not config.scratch.preview,
         }
-        return portrait_config(SCRATCH, cogvideox_5b.TRANSFORMER | scratch)
-    read = read_json(pipeline / "transformer" / CONFIG) if pipeline else cogvideox_5b.TRANSFORMER
-    sizes = portrait_config(config.init, read)
-    unknown = sizes.keys() - inspect.signature(CogVideoXTransformer3DModel.__init__).parameters.keys()
-    if unknown:
-        raise UserError(f"model.init: {config.init} is not a CogVideoX: its config.json has {min(unknown)}")
-    made_for = (sizes.get("sample_height", 60), sizes.get("sample_width", 90))
-    if made_for != grid:
+        return portrait_config(SCRATCH, cogvideox_5b.TRANSFORMER | scratch_kwargs)
+    stored_config = read_json(pipeline / "transformer" / CONFIG) if pipeline else cogvideox_5b.TRANSFORMER
+    kwargs = portrait_config(config.init, stored_config)
+    unknown_keys = kwargs.keys() - inspect.signature(CogVideoXTransformer3DModel.__init__).parameters.keys()
+    if unknown_keys:
+        raise UserError(f"model.init: {config.init} is not a CogVideoX: its config.json has {min(unknown_keys)}")
+    checkpoint_grid = (kwargs.get("sample_height", 60), kwargs.get("sample_width", 90))
+    if checkpoint_grid != grid:
         raise UserError(
-            f"model.init: {config.init} is for latents of {made_for[0]}×{made_for[1]} cells, but these have "
+            f"model.init: {config.init} is for latents of {checkpoint_grid[0]}×{checkpoint_grid[1]} cells, but these have "
             f"{grid[0]}×{grid[1]}; set data.shrink to 1 for pretrained weights, or to the value that the checkpoint was "
             "trained with"
         )
-    return sizes
+    return kwargs
 
 
-def _load(model: PortraitModel, pipeline: Path) -> None:
-    """Load the weights in ``pipeline``. The guider keeps its own, and so does the face projector if ``pipeline`` has none."""
+def _load_pipeline_weights(model: PortraitModel, pipeline: Path) -> None:
+    """Load a pipeline's weights into the model.
+
+    The guider keeps its current weights, and so does the face projector if the pipeline has none.
+    """
     folder = pipeline / "transformer"
-    projector = pipeline / "face_projector"
+    projector_folder = pipeline / "face_projector"
     config = read_json(folder / CONFIG)
     weights = Weights(folder)
-    kind = kind_of(str(pipeline), config, weights.shapes, projector.is_dir())
+    kind = kind_of(str(pipeline), config, weights.shapes, projector_folder.is_dir())
 
-    def named(name: str, tensor: Tensor) -> tuple[str, Tensor]:
+    def convert_tensor(name: str, tensor: Tensor) -> tuple[str, Tensor]:
         if kind == "release":
             return from_release(name), tensor
         return f"transformer.{name}", from_base(name, tensor, config) if kind == "base" else tensor
 
-    found = dict(named(name, torch.empty(shape, device="meta")) for name, shape in weights.shapes.items())
-    kept = ("guider.", "face.") if kind == "base" else ("guider.",)
-    state = {name: tensor for name, tensor in model.state_dict().items() if name.startswith(kept)}
+    # Check the names and shapes on the meta device before the transformer's weights are read.
+    converted_meta_tensors = dict(
+        convert_tensor(name, torch.empty(shape, device="meta")) for name, shape in weights.shapes.items()
+    )
+    kept_prefixes = ("guider.", "face.") if kind == "base" else ("guider.",)
+    state = {name: tensor for name, tensor in model.state_dict().items() if name.startswith(kept_prefixes)}
     if kind == "export":
-        state.update((f"face.{name}", tensor) for name, tensor in Weights(projector))
-    check_fit(str(pipeline), _shapes(found | state), _shapes(model.state_dict()))
-    state.update(named(name, tensor) for name, tensor in weights)
+        state.update((f"face.{name}", tensor) for name, tensor in Weights(projector_folder))
+    check_fit(str(pipeline), _get_shapes(converted_meta_tensors | state), _get_shapes(model.state_dict()))
+    state.update(convert_tensor(name, tensor) for name, tensor in weights)
     model.load_state_dict(state, strict=True, assign=True)
 
 
-def _shapes(tensors: Mapping[str, Tensor]) -> dict[str, tuple[int, ...]]:
+def _get_shapes(tensors: Mapping[str, Tensor]) -> dict[str, tuple[int, ...]]:
+    """Return the shape of each tensor, by name."""
     return {name: tuple(tensor.shape) for name, tensor in tensors.items()}
 
 
 def _build_guider(
     config: ModelConfig, codec: CodecConfig, grid: tuple[int, int], device: str
 ) -> LandmarkGuider | PixelsGuider | PreviewGuider:
+    """Build the landmark guider: a VAE's encoder, or a small stand-in if the codec is ``pixels``."""
     source = guider_source(config, codec)
     if codec.codec == "pixels":
         return _build_stand_in(config, source, grid, device)
     if device == "meta":
         with torch.device("meta"):
-            vae = AutoencoderKLCogVideoX(**_vae_sizes(source))
+            vae = AutoencoderKLCogVideoX(**_read_vae_kwargs(source))
     else:
         if source == codec.vae_model:
             fetch_vae(codec)
@@ -278,7 +331,10 @@ def _build_guider(
     return LandmarkGuider(vae.encoder, vae.config.scaling_factor)
 
 
-def _vae_sizes(source: str) -> Mapping[str, Any]:
+def _read_vae_kwargs(source: str) -> Mapping[str, Any]:
+    """Return the constructor arguments of a VAE. For CogVideoX-5B, fall back on the built-in ones if its files are
+    absent.
+    """
     try:
         return read_config(source)
     except UserError:
@@ -290,21 +346,27 @@ def _vae_sizes(source: str) -> Mapping[str, Any]:
 def _build_stand_in(
     config: ModelConfig, source: str, grid: tuple[int, int], device: str
 ) -> PixelsGuider | PreviewGuider:
-    """The guider that an earlier run with the codec ``pixels`` trained, if ``source`` holds one, or else a new one."""
+    """Build the small guider for the codec ``pixels``, with the weights of an earlier run if ``source`` holds such a
+    guider.
+
+    Raises:
+        UserError: If the stored guider does not fit the model, or if ``model.guider`` names a model without such a
+            guider. On ``meta``, only a mix-up of preview and ordinary guiders is detected.
+    """
     folder = Path(source)
-    stored = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
-    is_stored = stored.get("_class_name") in (PixelsGuider.__name__, PreviewGuider.__name__)
+    stored_config = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
+    is_stored = stored_config.get("_class_name") in (PixelsGuider.__name__, PreviewGuider.__name__)
     is_preview = config.scratch.preview
-    if is_stored and is_preview != (stored["_class_name"] == PreviewGuider.__name__):
+    if is_stored and is_preview != (stored_config["_class_name"] == PreviewGuider.__name__):
         raise UserError(
             f"model.init: only --config preview trains a preview, and no other model; {source} does not fit"
         )
-    channels = stored.get("channels", 0) if is_stored else config.scratch.guider_channels
+    channels = stored_config.get("channels", 0) if is_stored else config.scratch.guider_channels
     with torch.device(device):
         guider = PreviewGuider(channels) if is_preview else PixelsGuider(grid, channels)
     if device == "cpu" and is_stored:
         weights = Weights(folder)
-        check_fit(source, weights.shapes, _shapes(guider.state_dict()))
+        check_fit(source, weights.shapes, _get_shapes(guider.state_dict()))
         guider.load_state_dict(dict(weights), strict=True, assign=True)
     elif device == "cpu" and config.guider is not None:
         raise UserError(

@@ -1,4 +1,7 @@
-"""Finds folders of pretrained models in the layout of diffusers, and reads them one tensor at a time."""
+"""Find pretrained models in the folder layout of diffusers, and read their weights one tensor at a time.
+
+A *pipeline* is a checkpoint folder with one subfolder, or *part*, per model, such as ``transformer/``.
+"""
 
 import json
 from collections.abc import Iterator
@@ -18,47 +21,63 @@ if TYPE_CHECKING:
 CONFIG = "config.json"
 WEIGHTS = "diffusion_pytorch_model.safetensors"
 INDEX = f"{WEIGHTS}.index.json"
-"""Says which file holds which tensor, if there are several files."""
+"""The file that maps each tensor to its file, if the weights are split over several."""
 
 
 def fetch_pipeline(model: str, key: str) -> None:
-    """Fetch transformer and scheduler of ``model`` if it is a pipeline of ``models.toml`` that this machine lacks.
+    """Download the transformer and the scheduler of a pipeline, if ``models.toml`` lists it and this machine lacks it.
 
-    Other pipelines may have parts, such as a guider, whose absence would go unnoticed, so the user downloads them whole.
-    Raises :class:`UserError` that names the config key ``key`` if fetching fails.
+    The user must download other pipelines whole, because they may have parts, such as a landmark guider, whose absence
+    would go unnoticed.
+
+    Args:
+        key: The setting that names the model, for the error message.
+
+    Raises:
+        UserError: If the download fails.
     """
     if hub.recorded(model) and hub.cached(model, "transformer") is None:
         try:
             hub.fetch(model, "transformer", "scheduler", wanted_by=key)
         except UserError as error:
-            raise UserError(f"{error}\n{_remedy(key)}") from None
+            raise UserError(f"{error}\n{_format_remedy(key)}") from None
 
 
 def find_pipeline(model: str, key: str) -> Path:
-    """Folder of the pipeline ``model``: a folder that contains ``transformer/``, or an id in the local Hugging Face cache.
+    """Return the local folder of a pipeline.
 
-    Raises :class:`UserError` that names the config key ``key`` if there is no such pipeline.
+    Args:
+        model: A folder or URL that contains ``transformer/``, or an id in the local Hugging Face cache.
+        key: The setting that names the model, for the error message.
+
+    Raises:
+        UserError: If there is no such pipeline.
     """
     transformer = find_part(model, "transformer")
     if transformer is None:
         raise UserError(
             f"{key}: {model!r} is neither a folder with transformer/{CONFIG} nor the id of a pipeline in the local Hugging "
-            f"Face cache; {_remedy(key)}"
+            f"Face cache; {_format_remedy(key)}"
         )
     return transformer.parent
 
 
 def find_part(model: str, part: str) -> Path | None:
-    """Folder ``part`` of a pipeline, itself a folder, a URL or an id in the local Hugging Face cache. None if it lacks it."""
+    """Return the local folder of one part of a pipeline, or None if it is not found.
+
+    Args:
+        model: A folder, a URL, or an id in the local Hugging Face cache.
+    """
     model = local_model(model)
     if (Path(model) / part / CONFIG).is_file():
         return Path(model) / part
-    # A plan needs only the settings, so a download without weights counts, too.
+    # Planning a run needs only the configuration, so a download without weights counts too.
     snapshot = hub.cached(model, part) or next(hub.snapshots(model, part), None)
     return snapshot / part if snapshot else None
 
 
-def _remedy(key: str) -> str:
+def _format_remedy(key: str) -> str:
+    """Return the end of an error message that explains how to download a pipeline, or how to train without one."""
     return (
         "download one with: hf download zai-org/CogVideoX-5b-I2V 'transformer/*' 'scheduler/*' 'vae/*'\n"
         f"or, for a trial without pretrained weights, use: --set {key}=scratch"
@@ -89,20 +108,22 @@ class Weights:
         folder = location(folder)
         self._folder = folder
         index = folder / INDEX
-        listed = read_json(index)["weight_map"] if index.is_file() else None
-        self._files = [folder / name for name in (sorted(set(listed.values())) if listed else [WEIGHTS])]
+        weight_map = read_json(index)["weight_map"] if index.is_file() else None
+        self._files = [folder / name for name in (sorted(set(weight_map.values())) if weight_map else [WEIGHTS])]
         self.shapes: dict[str, tuple[int, ...]] = {}
-        """Shape of every tensor, by name."""
+        """The shape of every tensor, by name."""
         for file in self._files:
             with self._open(file, "np") as tensors:
                 for name in tensors.keys():  # noqa: SIM118 - not a mapping
                     self.shapes[name] = tuple(tensors.get_slice(name).get_shape())
-        if listed is not None and listed.keys() != self.shapes.keys():
-            first = min(listed.keys() ^ self.shapes.keys())
-            raise UserError(f"{index} and the files it lists disagree about {first}; get a new copy of the checkpoint")
+        if weight_map is not None and weight_map.keys() != self.shapes.keys():
+            first_name = min(weight_map.keys() ^ self.shapes.keys())
+            raise UserError(
+                f"{index} and the files it lists disagree about {first_name}; get a new copy of the checkpoint"
+            )
 
     def __iter__(self) -> Iterator[tuple[str, "Tensor"]]:
-        """Yields every tensor with its name, as a float32 copy. Only one tensor at a time is in memory twice."""
+        """Yield the name and a float32 copy of every tensor. Only one tensor at a time is in memory twice."""
         import torch
 
         for file in self._files:
@@ -111,6 +132,7 @@ class Weights:
                     yield name, tensors.get_tensor(name).to(torch.float32, copy=True)
 
     def _open(self, file: Path, framework: Literal["np", "pt"]) -> Any:
+        """Open a safetensors file. Raise :class:`UserError` if it is missing or unreadable."""
         try:
             return safe_open(file, framework=framework)
         except FileNotFoundError:
