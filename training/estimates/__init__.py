@@ -1,1 +1,1 @@
-"""``faceloom train --plan``: parameters, memory, operations and hours, computed before any weight is loaded."""
+"""``faceloom train --plan``: estimate a run's parameters, memory, operations and hours before any weights are loaded."""

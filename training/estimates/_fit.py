@@ -1,6 +1,11 @@
-"""Finds before the first step what would stop a stage. ``train --plan`` and the run both ask here.
+"""Check before the first step that the remaining stages of a run fit its GPUs. Both ``train --plan`` and the run use
+this.
 
-Only what is certain is refused. Activations are a forecast, so they give a warning.
+A *stage* is a phase of training with its own trained parameters, and a *plan* holds the memory estimates of all stages.
+An *old* GPU is one below compute capability 8.0, which has no fused attention in bfloat16.
+
+Weights, gradients and optimizer state are known exactly, so a stage whose state does not fit is refused. Activations
+are only estimated, so they normally give just a warning.
 """
 
 import logging
@@ -22,135 +27,176 @@ from faceloom.training.networks.model import build_model
 logger = logging.getLogger(__name__)
 
 _GIB = 2**30
-_USABLE = 0.95
-"""The share of a GPU that a forecast may fill. The rest is for CUDA itself."""
-_STATE = ("weights", "gradients", "optimizer", "moving average")
-"""The items of a plan that are exact, that every optimizer step needs at once, and that FSDP shards."""
-_UNFUSED = "has no fused attention for bf16"
-_FULL_PRECISION = "start a run with --set dtype=fp32 (--from takes a checkpoint), or use a newer GPU"
+_USABLE_FRACTION = 0.95
+"""The fraction of a GPU's memory that an estimate may fill. The rest is for CUDA itself."""
+_STATE_ITEMS = ("weights", "gradients", "optimizer", "moving average")
+"""The memory items of a plan that are exact, that every optimizer step needs at once, and that FSDP shards."""
+_NO_FUSED_ATTENTION = "has no fused attention for bf16"
+_FP32_ADVICE = "start a run with --set dtype=fp32 (--from takes a checkpoint), or use a newer GPU"
 
 
 def resolve_train_config(job: Job, card: GpuSpec | None) -> TrainConfig:
-    """Give the settings of ``job`` the precision for ``card``, and what a begun run keeps."""
+    """Return the job's configuration with the precision for the GPU, and with the settings that a resumed run keeps.
+
+    Args:
+        card: The GPU that limits the run, or None on CPUs.
+    """
     config = choose_precision(job, card is not None and card.is_old)
     parallel = restore_activation_settings(config.parallel, find_run_record(job.out) if job.resume else {})
     return config.model_copy(update={"parallel": parallel})
 
 
 def check_stages_fit(
-    job: Job, config: TrainConfig, ranks: int, card: GpuSpec | None, made: TrainPlan | None = None
+    job: Job, config: TrainConfig, ranks: int, card: GpuSpec | None, train_plan: TrainPlan | None = None
 ) -> None:
-    """Check the stages that ``job`` has before it, for ``ranks`` GPUs like ``card``, or CPUs. Reads no weights.
+    """Check that the job's remaining stages can run on the hardware, and warn if one may not. This reads no weights.
 
-    ``config`` comes from :func:`resolve_train_config`, and ``made`` is its plan, if there is one already. Raises
-    :class:`UserError` if the ranks cannot share the batch or the model, or if a stage cannot fit. Warns if one may not.
+    Args:
+        config: The result of :func:`resolve_train_config`.
+        ranks: The number of training processes.
+        card: The GPU of each rank, or None on CPUs, where memory is not checked.
+        train_plan: The plan for ``config``, if the caller already has one.
+
+    Raises:
+        UserError: If the batch or the model cannot be divided among the ranks, or if a stage cannot fit.
     """
-    done = count_done_steps(job)
-    check_rank_count(config, ranks, done)
-    first = count_done_stages(config, done)
-    if card is None or first == len(config.stages):
+    num_done_steps = count_done_steps(job)
+    check_rank_count(config, ranks, num_done_steps)
+    first_stage = count_done_stages(config, num_done_steps)
+    if card is None or first_stage == len(config.stages):
         return
     try:
-        made = made or plan(config, ranks, card.kind, memory=card.memory)
-    except UserError:  # the run says so in its turn, on all ranks
+        train_plan = train_plan or plan(config, ranks, card.kind, memory=card.memory)
+    except UserError:  # The run itself reports this later, on all ranks.
         return
-    is_raised = card.is_old and config.dtype != job.config.dtype
-    if made.machines.memory:
+    is_fp32_automatic = card.is_old and config.dtype != job.config.dtype
+    if train_plan.machines.memory:
         if card.is_old and config.dtype == "bf16":
-            _check_attention(made)
-        _check_memory(made, first, is_raised)
+            _check_attention(train_plan)
+        _check_memory(train_plan, first_stage, is_fp32_automatic)
     if card.is_old and job.config.dtype == "bf16":
         logger.warning("%s", describe_precision(config, card.kind))
 
 
 def describe_precision(config: TrainConfig, gpu: str) -> str:
-    """One sentence for the old GPU with the name ``gpu``."""
+    """Return a sentence on what it means for the run that the GPU named ``gpu`` has no fused attention in bfloat16."""
     if config.dtype == "fp32":
-        return f"the {gpu} {_UNFUSED}, so this run computes in fp32"
-    return f"the {gpu} {_UNFUSED}, so only a tiny model fits; {_FULL_PRECISION}"
+        return f"the {gpu} {_NO_FUSED_ATTENTION}, so this run computes in fp32"
+    return f"the {gpu} {_NO_FUSED_ATTENTION}, so only a tiny model fits; {_FP32_ADVICE}"
 
 
-def _check_attention(made: TrainPlan) -> None:
-    """Without a fused kernel, torch makes the matrix of tokens by tokens, in float32."""
-    config = made.config
-    machines = made.machines
-    sizes = build_model(config.model, config.codec, config.data.grid, guider=False, device="meta").transformer.config
-    matrix = 4 * config.batch.micro * sizes.num_attention_heads * made.stages[0].tokens ** 2
-    if matrix > machines.memory:
+def _check_attention(train_plan: TrainPlan) -> None:
+    """Raise :class:`UserError` if one attention matrix exceeds the GPU's memory.
+
+    Without a fused kernel, torch materialises the matrix of tokens by tokens, in float32.
+    """
+    config = train_plan.config
+    machines = train_plan.machines
+    transformer_config = build_model(
+        config.model, config.codec, config.data.grid, guider=False, device="meta"
+    ).transformer.config
+    matrix_bytes = 4 * config.batch.micro * transformer_config.num_attention_heads * train_plan.stages[0].tokens ** 2
+    if matrix_bytes > machines.memory:
         raise UserError(
-            f"the {machines.kind} {_UNFUSED}: one matrix takes {matrix / _GIB:.1f} GiB, and the GPU has "
-            f"{machines.memory / _GIB:.1f} GiB; {_FULL_PRECISION}"
+            f"the {machines.kind} {_NO_FUSED_ATTENTION}: one matrix takes {matrix_bytes / _GIB:.1f} GiB, and the GPU has "
+            f"{machines.memory / _GIB:.1f} GiB; {_FP32_ADVICE}"
         )
 
 
-def _check_memory(made: TrainPlan, first: int, is_raised: bool) -> None:
-    """Check the stages from number ``first``. ``is_raised``: whether the run takes fp32 without having been asked to."""
-    if _fits(made, first):
+def _check_memory(train_plan: TrainPlan, first_stage: int, is_fp32_automatic: bool) -> None:
+    """Raise :class:`UserError` if the exact state of a stage exceeds the GPU's memory, and warn if its estimated total
+    may.
+
+    Args:
+        first_stage: The index of the first stage to check.
+        is_fp32_automatic: Whether the run switched to float32 without being asked to. An estimated total above the
+            GPU's memory is then an error too.
+    """
+    if _all_stages_fit(train_plan, first_stage):
         return
-    stages = made.stages[first:]
-    kind = made.machines.kind
-    memory = made.machines.memory
-    impossible = [stage for stage in stages if _count_state(stage) > memory]
-    stage = max(impossible or stages, key=lambda stage: stage.memory_total)
-    needs = f"needs {stage.memory_total / _GIB:.1f} GiB"
-    if impossible:
-        needs += f", {_count_state(stage) / _GIB:.1f} of them for weights, gradients and optimizer state"
-    needs += f", and the {kind} has {memory / _GIB:.1f}"
-    remedy = _find_remedy(made, first)
-    if is_raised and stage.memory_total > memory:
-        anyway = "" if impossible else "; or try anyway with --set dtype=fp32"
-        raise UserError(f"{describe_precision(made.config, kind)}; stage {stage.name} then {needs}; {remedy}{anyway}")
-    if impossible:
-        raise UserError(f"stage {stage.name} cannot fit: it {needs}; {remedy}")
+    stages = train_plan.stages[first_stage:]
+    gpu_name = train_plan.machines.kind
+    memory = train_plan.machines.memory
+    impossible_stages = [stage for stage in stages if _count_state_bytes(stage) > memory]
+    stage = max(impossible_stages or stages, key=lambda stage: stage.memory_total)
+    needs_text = f"needs {stage.memory_total / _GIB:.1f} GiB"
+    if impossible_stages:
+        needs_text += f", {_count_state_bytes(stage) / _GIB:.1f} of them for weights, gradients and optimizer state"
+    needs_text += f", and the {gpu_name} has {memory / _GIB:.1f}"
+    remedy = _find_remedy(train_plan, first_stage)
+    if is_fp32_automatic and stage.memory_total > memory:
+        override_advice = "" if impossible_stages else "; or try anyway with --set dtype=fp32"
+        raise UserError(
+            f"{describe_precision(train_plan.config, gpu_name)}; stage {stage.name} then {needs_text}; "
+            f"{remedy}{override_advice}"
+        )
+    if impossible_stages:
+        raise UserError(f"stage {stage.name} cannot fit: it {needs_text}; {remedy}")
     logger.warning(
         "stage %s may run out of memory: by the forecast, it %s, of which CUDA takes some; %s; --rehearse tries it now",
         stage.name,
-        needs,
+        needs_text,
         remedy,
     )
 
 
-def _fits(made: TrainPlan, first: int) -> bool:
-    return all(stage.memory_total <= _USABLE * made.machines.memory for stage in made.stages[first:])
+def _all_stages_fit(train_plan: TrainPlan, first_stage: int) -> bool:
+    """Return whether the estimate of every stage from index ``first_stage`` on fits the usable memory of a GPU."""
+    return all(
+        stage.memory_total <= _USABLE_FRACTION * train_plan.machines.memory for stage in train_plan.stages[first_stage:]
+    )
 
 
-def _count_state(stage: StagePlan) -> int:
-    return sum(stage.memory.get(item, 0) for item in _STATE)
+def _count_state_bytes(stage: StagePlan) -> int:
+    """Return the bytes per GPU of a stage's weights, gradients, optimizer state and moving average."""
+    return sum(stage.memory.get(item, 0) for item in _STATE_ITEMS)
 
 
-def _find_remedy(made: TrainPlan, first: int) -> str:
-    """Say how many of these GPUs the stages need, or which settings. None of these changes what is trained."""
-    ways = []
-    if gpus := _count_gpus(made, first):
-        ways.append(f"on {gpus} GPUs")
-    lean = made
+def _find_remedy(train_plan: TrainPlan, first_stage: int) -> str:
+    """Return advice on how many GPUs, which settings or which larger GPUs make the stages from ``first_stage`` on fit.
+
+    None of these changes what is trained.
+    """
+    options = []
+    if gpus := _find_min_gpu_count(train_plan, first_stage):
+        options.append(f"on {gpus} GPUs")
+
+    # Apply the savings one after the other until the stages fit, and mention only those that lower the peak.
+    lean_plan = train_plan
     flags = ""
-    for setting, config in _list_savings(made.config):
-        machines = made.machines
-        before = _find_peak(lean.stages[first:])
+    for setting, config in _iter_memory_savings(train_plan.config):
+        machines = train_plan.machines
+        previous_peak = _find_peak(lean_plan.stages[first_stage:])
         with suppress(UserError):
-            lean = plan(config, machines.gpus, machines.kind, memory=machines.memory)
-        if _find_peak(lean.stages[first:]) < before:
+            lean_plan = plan(config, machines.gpus, machines.kind, memory=machines.memory)
+        if _find_peak(lean_plan.stages[first_stage:]) < previous_peak:
             flags += f" --set {setting}"
-        if _fits(lean, first):
-            ways.append(f"with{flags}")
+        if _all_stages_fit(lean_plan, first_stage):
+            options.append(f"with{flags}")
             break
-    if not _fits(lean, first) and (fewer := _count_gpus(lean, first)) and fewer != gpus:
-        ways.append(f"on {fewer} GPUs with{flags}")
-    if ways:
-        return f"it would fit {', or '.join(ways)}"
-    larger = f"use GPUs of {math.ceil(_find_peak(lean.stages[first:]) / _USABLE / _GIB)} GiB or more"
-    return f"{larger}, with{flags}" if flags else larger
+    if (
+        not _all_stages_fit(lean_plan, first_stage)
+        and (lean_gpus := _find_min_gpu_count(lean_plan, first_stage))
+        and lean_gpus != gpus
+    ):
+        options.append(f"on {lean_gpus} GPUs with{flags}")
+    if options:
+        return f"it would fit {', or '.join(options)}"
+    larger_gpu_advice = (
+        f"use GPUs of {math.ceil(_find_peak(lean_plan.stages[first_stage:]) / _USABLE_FRACTION / _GIB)} GiB or more"
+    )
+    return f"{larger_gpu_advice}, with{flags}" if flags else larger_gpu_advice
 
 
 def _find_peak(stages: Sequence[StagePlan]) -> int:
+    """Return the largest estimated memory per GPU among the stages, in bytes."""
     return max(stage.memory_total for stage in stages)
 
 
-def _list_savings(config: TrainConfig) -> Iterator[tuple[str, TrainConfig]]:
-    """Yield each setting that saves memory, and the configuration with it and with those before it."""
-    keeping = config.parallel.activation_checkpointing
-    if keeping is not True and (keeping != "auto" or config.parallel.memory_share > _USABLE):
+def _iter_memory_savings(config: TrainConfig) -> Iterator[tuple[str, TrainConfig]]:
+    """Yield each setting that may save memory, with a configuration that has this setting and all earlier ones."""
+    checkpointing = config.parallel.activation_checkpointing
+    if checkpointing is not True and (checkpointing != "auto" or config.parallel.memory_share > _USABLE_FRACTION):
         parallel = config.parallel.model_copy(update={"activation_checkpointing": True})
         config = config.model_copy(update={"parallel": parallel})
         yield "parallel.activation_checkpointing=true", config
@@ -162,18 +208,23 @@ def _list_savings(config: TrainConfig) -> Iterator[tuple[str, TrainConfig]]:
         yield "parallel.replicas=1", config
 
 
-def _count_gpus(made: TrainPlan, first: int) -> int | None:
-    """Count the fewest GPUs of this kind on which the stages fit. Only what FSDP shards shrinks with more of them."""
-    now = made.machines.gpus
+def _find_min_gpu_count(train_plan: TrainPlan, first_stage: int) -> int | None:
+    """Return the smallest larger number of GPUs on which the stages from ``first_stage`` on fit, or None if there is
+    none.
+
+    Only what FSDP shards shrinks with more GPUs.
+    """
+    current_gpus = train_plan.machines.gpus
 
     def count_bytes(stage: StagePlan, gpus: int) -> float:
         if stage.strategy == "fsdp":
-            return stage.memory_total - _count_state(stage) * (1 - now / gpus)
-        return stage.memory_total + (stage.memory["gradients"] if now == 1 else 0)  # the buckets of DDP
+            return stage.memory_total - _count_state_bytes(stage) * (1 - current_gpus / gpus)
+        return stage.memory_total + (stage.memory["gradients"] if current_gpus == 1 else 0)  # the buckets of DDP
 
-    for gpus in list_rank_counts(made.config, made.config.batch.size):
-        if gpus > now and all(
-            count_bytes(each, gpus) <= _USABLE * made.machines.memory for each in made.stages[first:]
+    for gpus in list_rank_counts(train_plan.config, train_plan.config.batch.size):
+        if gpus > current_gpus and all(
+            count_bytes(stage, gpus) <= _USABLE_FRACTION * train_plan.machines.memory
+            for stage in train_plan.stages[first_stage:]
         ):
             return gpus
     return None

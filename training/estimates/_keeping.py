@@ -1,4 +1,9 @@
-"""Chooses the activations that a stage keeps on the GPUs at hand, and says how to go on if they do not fit."""
+"""Choose which activations a stage keeps on the GPUs at hand, and suggest how to continue after running out of memory.
+
+A *stage* is a phase of training with its own trained parameters. With ``parallel.activation_checkpointing=auto``, it
+keeps as many activations as fit into ``parallel.memory_share`` of the free memory, and recomputes the rest in the
+backward pass.
+"""
 
 import gc
 import logging
@@ -17,71 +22,87 @@ from faceloom.training.ranks.parallel import World
 logger = logging.getLogger(__name__)
 
 _GIB = 2**30
-_STEP_BACK = 0.08
-"""Share of the memory that a stage gives up after it has run out."""
+_BACKOFF_FRACTION = 0.08
+"""The fraction of the free memory that a stage is advised to give up after it has run out."""
 
 
 @dataclass(frozen=True)
 class ActivationChoice:
-    """The plan of a stage for the ``free`` bytes of the tightest rank."""
+    """The memory plan of a stage on the actual GPUs.
+
+    Attributes:
+        planned: The stage's plan, which includes the activations to keep.
+        free: The free bytes on the rank that has the fewest.
+    """
 
     planned: StagePlan
     free: int
 
 
-def choose_activations(config: TrainConfig, number: int, world: World) -> ActivationChoice | None:
-    """Plan stage ``number`` for the memory that is free before its model is on the GPU. A collective call.
+def choose_activations(config: TrainConfig, stage_index: int, world: World) -> ActivationChoice | None:
+    """Plan a stage for the GPU memory that is free. All ranks must call this together, before the model is on the GPU.
 
-    Returns None unless the setting is ``auto`` and all ranks have GPUs with fused attention.
+    Returns:
+        The choice, or None unless activation checkpointing is ``auto`` and all ranks have GPUs with fused attention.
     """
     if config.parallel.activation_checkpointing != "auto":
         return None
     # Unfused attention would keep a matrix of tokens by tokens, which no plan counts.
     is_unfused = config.dtype == "bf16" and is_old_gpu(world.device)
-    least = torch.tensor(0 if is_unfused else _measure_free_gpu_bytes(world.device))
-    dist.all_reduce(least, dist.ReduceOp.MIN)
-    if not (free := int(least)):
+    min_free = torch.tensor(0 if is_unfused else _measure_free_gpu_bytes(world.device))
+    dist.all_reduce(min_free, dist.ReduceOp.MIN)
+    if not (free_bytes := int(min_free)):
         return None
-    so_far = config.model_copy(update={"stages": config.stages[: number + 1]})
-    planned = plan(so_far, world.world, memory=free).stages[number]
+    config_up_to_stage = config.model_copy(update={"stages": config.stages[: stage_index + 1]})
+    stage_plan = plan(config_up_to_stage, world.world, memory=free_bytes).stages[stage_index]
     if world.first:
         logger.log(
             NOTE,
             "stage %s keeps attention in %d blocks, and everything in %d; that takes a computed %.1f of %.1f free GiB",
-            planned.name,
-            *planned.kept,
-            planned.memory_total / _GIB,
-            free / _GIB,
+            stage_plan.name,
+            *stage_plan.kept,
+            stage_plan.memory_total / _GIB,
+            free_bytes / _GIB,
         )
-    return ActivationChoice(planned, free)
+    return ActivationChoice(stage_plan, free_bytes)
 
 
 def release_memory(device: torch.device) -> None:
-    """Give back what torch holds in reserve. NCCL and cuDNN cannot use it, and other sizes would fragment it."""
+    """Release the GPU memory that torch has cached. NCCL and cuDNN cannot use it, and tensors of other sizes would
+    fragment it.
+    """
     if device.type == "cuda":
-        gc.collect()  # a codec is in reference cycles
+        gc.collect()  # A discarded codec (the VAE) is held by reference cycles.
         torch.cuda.empty_cache()
 
 
-def suggest_memory_override(config: TrainConfig, number: int, choice: ActivationChoice | None) -> str | None:
-    """Suggest an override with which stage ``number`` needs less memory, and that a resume may set. None if there is none."""
+def suggest_memory_override(config: TrainConfig, stage_index: int, choice: ActivationChoice | None) -> str | None:
+    """Return a ``key=value`` setting with which a stage needs less memory, or None if there is none.
+
+    Only settings that may change when a run resumes are suggested.
+
+    Args:
+        choice: The result of :func:`choose_activations` for this stage.
+    """
     parallel = config.parallel
     if parallel.activation_checkpointing in (False, "selective"):
         return f"parallel.activation_checkpointing={'true' if parallel.activation_checkpointing else 'selective'}"
-    keeps = choice is not None and choice.planned.kept.attention > 0
-    if choice is not None and keeps and "activations" in choice.planned.memory:  # else the peak is the guider's
-        # From the planned peak, because a stage that keeps everything may be far below its share.
-        share = math.floor(100 * (choice.planned.memory_total / choice.free - _STEP_BACK)) / 100
-        return f"parallel.memory_share={max(0.0, share):g}"
+    keeps_activations = choice is not None and choice.planned.kept.attention > 0
+
+    # Without the item "activations", the peak is that of the landmark guider, which keeping less would not lower.
+    if choice is not None and keeps_activations and "activations" in choice.planned.memory:
+        # Start from the planned peak, because a stage that keeps everything may be far below its `memory_share`.
+        fraction = math.floor(100 * (choice.planned.memory_total / choice.free - _BACKOFF_FRACTION)) / 100
+        return f"parallel.memory_share={max(0.0, fraction):g}"
     if config.batch.micro > 1:
         return "batch.micro=1"
-    if config.stages[number].strategy == "fsdp" and parallel.replicas > 1:
+    if config.stages[stage_index].strategy == "fsdp" and parallel.replicas > 1:
         return "parallel.replicas=1"
-    return "parallel.memory_share=0" if keeps else None
+    return "parallel.memory_share=0" if keeps_activations else None
 
 
 def _measure_free_gpu_bytes(device: torch.device) -> int:
-    """Bytes that neither this process nor another uses; 0 without a GPU."""
+    """Return the bytes of GPU memory that no process uses, after releasing torch's cache. Return 0 without a GPU."""
     if device.type != "cuda":
         return 0
     release_memory(device)

@@ -1,4 +1,6 @@
-"""What a run needs and this machine lacks. ``train --plan`` forecasts without it, and lists it."""
+"""Handle the models that a run needs and this machine lacks. ``train --plan`` makes its estimates without them, and
+lists them.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +12,11 @@ from faceloom.weights import hub
 
 
 def replace_absent_models(config: TrainConfig) -> TrainConfig:
-    """Put CogVideoX-5B-I2V, whose sizes are built in, in place of each model of ``config`` that is not there."""
+    """Return ``config`` with each absent model replaced by its default, which is CogVideoX-5B-I2V with its built-in
+    sizes.
+
+    The configuration of a small stand-in model, with the codec ``pixels`` or with shrunk latents, is returned unchanged.
+    """
     if config.codec.codec != "vae" or config.data.shrink != 1:  # the sizes of a stand-in cannot be guessed
         return config
     model = config.model
@@ -26,14 +32,14 @@ def replace_absent_models(config: TrainConfig) -> TrainConfig:
 
 def list_missing_models(config: TrainConfig) -> Iterator[str]:
     """Yield a line for each model that the run would download, or would not find."""
-    wanted = {} if config.model.init == SCRATCH else {"model.init": (config.model.init, "transformer")}
+    models_by_key = {} if config.model.init == SCRATCH else {"model.init": (config.model.init, "transformer")}
     if config.codec.codec == "vae":
-        wanted["codec.vae_model"] = (config.codec.vae_model, "vae")
+        models_by_key["codec.vae_model"] = (config.codec.vae_model, "vae")
     if config.model.guider is not None:
-        wanted["model.guider"] = (config.model.guider, "vae")
-    for key, (model, part) in wanted.items():
-        is_fetched = hub.is_id(model) if key == "codec.vae_model" else key == "model.init" and hub.recorded(model)
-        if is_fetched:
+        models_by_key["model.guider"] = (config.model.guider, "vae")
+    for key, (model, part) in models_by_key.items():
+        is_downloadable = hub.is_id(model) if key == "codec.vae_model" else key == "model.init" and hub.recorded(model)
+        if is_downloadable:
             if hub.cached(model, part) is None:
                 yield f"{key}: {model} is not in the cache yet; the run downloads its {part}"
         elif _is_absent(model):
@@ -42,7 +48,10 @@ def list_missing_models(config: TrainConfig) -> Iterator[str]:
 
 
 def _is_absent(model: str) -> bool:
-    """Whether ``model`` is neither a folder nor in the cache. What is wrong inside one is an error of the plan."""
+    """Return whether ``model`` is neither an existing folder nor in the Hugging Face cache.
+
+    A model that exists but is damaged does not count as absent, so that planning reports the error.
+    """
     try:
         folder = Path(local_model(model))
     except UserError:

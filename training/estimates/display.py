@@ -1,4 +1,7 @@
-"""The plan of a training run, as ``faceloom train --plan`` prints it."""
+"""Format the plan of a training run for ``faceloom train --plan``.
+
+The *plan* holds the estimated memory, operations and time of each *stage*, which is a phase of training.
+"""
 
 from collections.abc import Iterator
 
@@ -13,11 +16,12 @@ _GIB = 2**30
 
 
 def plan_text(plan: TrainPlan) -> Group:
-    """A table with one column per stage. Below it, the totals of the run and how the estimates were made."""
-    return Group(_table(plan), *map(Text, _lines(plan)))
+    """Render a plan as a table with one column per stage, followed by the run's totals and notes on the estimates."""
+    return Group(_build_table(plan), *map(Text, _iter_summary_lines(plan)))
 
 
-def _table(plan: TrainPlan) -> Table:
+def _build_table(plan: TrainPlan) -> Table:
+    """Build the table of sizes, operations, times and memory, with one column per stage."""
     table = Table("", title="plan", title_justify="left", header_style="bold")
     for stage in plan.stages:
         table.add_column(stage.name, justify="right")
@@ -30,8 +34,8 @@ def _table(plan: TrainPlan) -> Table:
     row("steps", *(f"{stage.steps}" for stage in stages))
     row("precision", *[config.dtype] * len(stages))
     row("strategy", *(stage.strategy.upper() for stage in stages))
-    row("parameters", *(_count(stage.parameters) for stage in stages))
-    row("trained", *(_count(stage.trained) for stage in stages))
+    row("parameters", *(_format_count(stage.parameters) for stage in stages))
+    row("trained", *(_format_count(stage.trained) for stage in stages))
     row("tokens per sample", *(f"{stage.tokens}" for stage in stages))
     row("blocks that keep attention", *(f"{stage.kept.attention}" for stage in stages))
     row("blocks that keep everything", *(f"{stage.kept.everything}" for stage in stages))
@@ -45,38 +49,42 @@ def _table(plan: TrainPlan) -> Table:
     table.add_section()
     items = dict.fromkeys(item for stage in stages for item in stage.memory)
     for item in sorted(items, key=lambda item: item.startswith("activations")):
-        row(f"GiB: {item}", *(_gib(stage, item) for stage in stages))
+        row(f"GiB: {item}", *(_format_gib(stage, item) for stage in stages))
     row("GiB per GPU", *(f"{stage.memory_total / _GIB:.1f}" for stage in stages))
-    other = "without" if config.parallel.activation_checkpointing else "with"
-    row(f"GiB {other} checkpointing", *(f"{stage.memory_otherwise / _GIB:.1f}" for stage in stages))
+    with_or_without = "without" if config.parallel.activation_checkpointing else "with"
+    row(f"GiB {with_or_without} checkpointing", *(f"{stage.memory_otherwise / _GIB:.1f}" for stage in stages))
     return table
 
 
-def _lines(plan: TrainPlan) -> Iterator[str]:
+def _iter_summary_lines(plan: TrainPlan) -> Iterator[str]:
+    """Yield the lines below the table: the batch, the total time, the cost of validation, and what the estimates assume."""
     config = plan.config
     machines = plan.machines
-    turns = config.batch.size // (config.batch.micro * machines.gpus)
-    batches = pluralize(turns, "micro-batch", "micro-batches")
-    yield f"{config.batch.size} samples per step: {pluralize(machines.gpus, 'GPU')} × {batches} of {config.batch.micro}"
+    num_micro_batches = config.batch.size // (config.batch.micro * machines.gpus)
+    micro_batches_text = pluralize(num_micro_batches, "micro-batch", "micro-batches")
+    yield (
+        f"{config.batch.size} samples per step: {pluralize(machines.gpus, 'GPU')} × "
+        f"{micro_batches_text} of {config.batch.micro}"
+    )
     if plan.days is None:
         yield (
             f"Hours cannot be estimated for {config.dtype} on {machines.kind}, only for bf16 on GPUs whose peak is known, "
             "such as A800 or H100. --gpu names another GPU."
         )
     else:
-        source = "that of --mfu" if machines.mfu else "a guess; pass the one that a run reports as --mfu"
+        mfu_source = "that of --mfu" if machines.mfu else "a guess; pass the one that a run reports as --mfu"
         yield (
             f"{plan.days:.1f} days on {machines.gpus} × {machines.kind}, whose peak is {(machines.peak or 0) / 1e12:g} "
-            f"TFLOP/s. The MFU is {source}. Startup, validation and checkpoints are not included."
+            f"TFLOP/s. The MFU is {mfu_source}. Startup, validation and checkpoints are not included."
         )
     if config.parallel.activation_checkpointing == "auto":
-        share = config.parallel.memory_share
-        room = f"Stages keep the activations that fit {share:.0%} of {machines.memory / _GIB:.3g} GiB"
-        unknown = f"The memory of {machines.kind} is unknown, so this plan keeps no activations"
-        yield f"{room if machines.memory else unknown}. The run chooses by the memory that is free."
-    training = sum(stage.steps * stage.step_flops for stage in plan.stages)
-    share = sum(stage.validation_flops for stage in plan.stages) / training
-    yield f"With --held-out, validation adds {share:.1%} to the model's operations. The codec and the scores come on top."
+        fraction = config.parallel.memory_share
+        known_memory_text = f"Stages keep the activations that fit {fraction:.0%} of {machines.memory / _GIB:.3g} GiB"
+        unknown_memory_text = f"The memory of {machines.kind} is unknown, so this plan keeps no activations"
+        yield f"{known_memory_text if machines.memory else unknown_memory_text}. The run chooses by the memory that is free."
+    training_flops = sum(stage.steps * stage.step_flops for stage in plan.stages)
+    fraction = sum(stage.validation_flops for stage in plan.stages) / training_flops
+    yield f"With --held-out, validation adds {fraction:.1%} to the model's operations. The codec and the scores come on top."
     yield (
         "Memory: weights, gradients and optimizer state are exact. Activations are the peak of what autograd keeps for one "
         "micro-batch, computed on torch's meta device with fused attention. CUDA itself and memory fragmentation come on "
@@ -84,11 +92,13 @@ def _lines(plan: TrainPlan) -> Iterator[str]:
     )
 
 
-def _gib(stage: StagePlan, item: str) -> str:
+def _format_gib(stage: StagePlan, item: str) -> str:
+    """Format one memory item of a stage in GiB, or return an empty string if the stage lacks it."""
     return f"{stage.memory[item] / _GIB:.2f}" if item in stage.memory else ""
 
 
-def _count(number: int) -> str:
+def _format_count(number: int) -> str:
+    """Format a number of parameters in billions or millions."""
     for size, unit in ((1e9, "B"), (1e6, "M")):
         if number >= size:
             return f"{number / size:.3f} {unit}"

@@ -1,4 +1,7 @@
-"""GPU memory that training takes, item by item, computed from the model's structure alone."""
+"""Estimate the GPU memory of training, item by item, from the model's structure alone.
+
+Activations are measured by running the model on torch's meta device, where tensors have sizes but no data.
+"""
 
 import weakref
 from collections.abc import Callable, Collection
@@ -10,59 +13,65 @@ from torch import Tensor, nn
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
-_FP32 = 4
+_FP32_BYTES = 4
 
 
 @dataclass(frozen=True)
 class Activations:
-    """Bytes of the forward pass that are kept for the backward pass."""
+    """The bytes that the forward pass keeps for the backward pass."""
 
     kept: int
-    """If everything is kept."""
+    """The bytes without activation checkpointing."""
     checkpointed: int
-    """With activation checkpointing: the input of every block, and everything of the one block that is being recomputed."""
+    """The bytes with activation checkpointing, where the blocks keep only their inputs, except for the one being
+    recomputed.
+    """
 
 
 def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Callable[[], Tensor]) -> Activations:
-    """What autograd keeps of ``forward()``, which calls ``model`` on the meta device. Parameters are not counted.
+    """Measure the activations that autograd keeps in a forward pass, not counting parameters.
 
-    The result depends on what is trained, because a frozen weight does not need its input. Attention is counted as its fused
-    kernel works, which keeps queries, keys and values but no matrix of tokens by tokens. The true figure is higher
-    where DDP trains norms, which autocast computes in float32.
+    The result depends on what is trained, because a frozen weight does not need its input. Attention is counted as its
+    fused kernel works, which keeps queries, keys and values but no matrix of tokens by tokens. The true figure is
+    higher where DDP trains norms, which autocast computes in float32.
+
+    Args:
+        blocks: The model's transformer blocks, which are the units of activation checkpointing.
+        forward: Calls ``model`` on the meta device.
     """
-    saved = _Saved(model)
-    by_block: list[int] = []
-    inputs = 0
+    counter = _SavedTensorCounter(model)
+    bytes_per_block: list[int] = []
+    input_bytes = 0
 
-    def before(_block: nn.Module, _args: Any, named: dict[str, Any]) -> None:
-        nonlocal inputs
-        inputs += sum(_nbytes(named[name]) for name in ("hidden_states", "encoder_hidden_states"))
-        by_block.append(-saved.nbytes)
+    def before_block(_block: nn.Module, _args: Any, kwargs: dict[str, Any]) -> None:
+        nonlocal input_bytes
+        input_bytes += sum(_count_bytes(kwargs[name]) for name in ("hidden_states", "encoder_hidden_states"))
+        bytes_per_block.append(-counter.nbytes)
 
-    def after(_block: nn.Module, _args: Any, _output: Any) -> None:
-        by_block[-1] += saved.nbytes
+    def after_block(_block: nn.Module, _args: Any, _output: Any) -> None:
+        bytes_per_block[-1] += counter.nbytes
 
-    hooks = [block.register_forward_pre_hook(before, with_kwargs=True) for block in blocks]
-    hooks += [block.register_forward_hook(after) for block in blocks]
+    hooks = [block.register_forward_pre_hook(before_block, with_kwargs=True) for block in blocks]
+    hooks += [block.register_forward_hook(after_block) for block in blocks]
     try:
-        kept = saved.count_saved_bytes(forward)
+        total_bytes = counter.count_saved_bytes(forward)
     finally:
         for hook in hooks:
             hook.remove()
-    return Activations(kept, kept - sum(by_block) + inputs + max(by_block))
+    return Activations(total_bytes, total_bytes - sum(bytes_per_block) + input_bytes + max(bytes_per_block))
 
 
 def encoder_activations(encoder: nn.Module, pixels: Tensor) -> int:
-    """What autograd keeps of ``encoder(pixels)`` on the meta device. Parameters are not counted."""
-    return _Saved(encoder).count_saved_bytes(lambda: encoder(pixels)[0])
+    """Return the bytes that autograd keeps of ``encoder(pixels)`` on the meta device, not counting parameters."""
+    return _SavedTensorCounter(encoder).count_saved_bytes(lambda: encoder(pixels)[0])
 
 
 def _measure_forward_peak(forward: Callable[[], Tensor]) -> int:
-    """The most bytes that the tensors of ``forward()`` hold at one time, without gradients."""
-    live = _Live()
-    with torch.no_grad(), live:
+    """Return the peak bytes of the tensors that ``forward()`` computes, when it runs without gradients."""
+    tracker = _PeakMemoryTracker()
+    with torch.no_grad(), tracker:
         forward()
-    return live.peak
+    return tracker.peak
 
 
 def states(
@@ -75,42 +84,53 @@ def states(
     *,
     ema: bool,
 ) -> dict[str, int]:
-    """Bytes of the weights and of everything that is kept for each of them, by item.
+    """Return the bytes per GPU of the weights, gradients, optimizer state and moving average, by item.
 
-    ``trained`` are the parameters trained now, ``trained_before`` those trained in earlier stages. ``shards`` is None for
-    DDP: parameters that were never trained are in ``dtype``, the others in float32. Otherwise it is the number of ranks that
-    FSDP shards over. All parameters are then sharded in float32. Gathered in ``dtype`` are the parameters of the root, those
-    of the current and the next block, and the gradients of one block.
+    With DDP, parameters that were never trained are in ``dtype``, and the others in float32. With FSDP, all parameters
+    are sharded in float32. In addition, FSDP gathers in ``dtype`` the parameters outside the blocks, those of the
+    current and the next block, and the gradients of one block.
+
+    Args:
+        blocks: The model's transformer blocks.
+        trained: The names of the parameters that are trained now.
+        trained_before: The names of the parameters that earlier stages of the run trained.
+        shards: The number of ranks over which FSDP shards, or None for DDP.
+        ema: Whether the run keeps a moving average of the trained parameters.
     """
     sizes = {name: parameter.numel() for name, parameter in model.named_parameters()}
-    learned = sum(sizes[name] for name in trained)
+    num_trained = sum(sizes[name] for name in trained)
     if shards is None:
-        full = {*trained, *trained_before}
-        items = {"weights": sum(n * (_FP32 if name in full else dtype.itemsize) for name, n in sizes.items())}
-    else:
-        block = sum(parameter.numel() for parameter in blocks[0].parameters())
-        root = sum(sizes.values()) - len(blocks) * block
+        fp32_names = {*trained, *trained_before}
         items = {
-            "weights": _FP32 * sum(sizes.values()) // shards,
-            "gathered weights": (root + 3 * block) * dtype.itemsize,
+            "weights": sum(
+                size * (_FP32_BYTES if name in fp32_names else dtype.itemsize) for name, size in sizes.items()
+            )
         }
-    items["gradients"] = _FP32 * learned // (shards or 1)
-    items["optimizer"] = 2 * _FP32 * learned // (shards or 1)
+    else:
+        block_size = sum(parameter.numel() for parameter in blocks[0].parameters())
+        root_size = sum(sizes.values()) - len(blocks) * block_size
+        items = {
+            "weights": _FP32_BYTES * sum(sizes.values()) // shards,
+            "gathered weights": (root_size + 3 * block_size) * dtype.itemsize,
+        }
+    items["gradients"] = _FP32_BYTES * num_trained // (shards or 1)
+    items["optimizer"] = 2 * _FP32_BYTES * num_trained // (shards or 1)
     if ema:
-        ever = sum(sizes[name] for name in {*trained, *trained_before})
-        items["moving average"] = _FP32 * ever // (shards or 1)
+        num_ever_trained = sum(sizes[name] for name in {*trained, *trained_before})
+        items["moving average"] = _FP32_BYTES * num_ever_trained // (shards or 1)
     return items
 
 
-class _Saved:
-    """Counts the bytes that autograd saves; memory that is saved twice counts once."""
+class _SavedTensorCounter:
+    """A counter of the bytes that autograd saves. A storage counts only once, and the module's parameters do not count."""
 
     def __init__(self, module: nn.Module) -> None:
-        # Kept alive, so that no other storage can get the same address.
+        # Keep the storages alive, so that no other storage can get the same address.
         self._seen = {p.untyped_storage()._cdata: p.untyped_storage() for p in module.parameters()}
         self.nbytes = 0
 
     def count_saved_bytes(self, forward: Callable[[], Tensor]) -> int:
+        """Run ``forward()`` with fused attention, and return the bytes that autograd has saved so far."""
         with torch.autograd.graph.saved_tensors_hooks(self._pack, lambda tensor: tensor), _FusedAttention():
             # Everything that the graph saved lives as long as the graph does.
             output = forward()
@@ -118,6 +138,7 @@ class _Saved:
         return self.nbytes
 
     def _pack(self, tensor: Tensor) -> Tensor:
+        """Count the storage of a saved tensor if it is new, and return the tensor. This is autograd's pack hook."""
         storage = tensor.untyped_storage()
         if storage._cdata not in self._seen:
             self._seen[storage._cdata] = storage
@@ -125,8 +146,8 @@ class _Saved:
         return tensor
 
 
-class _Live(TorchFunctionMode):
-    """Follows the memory of every result until it is freed."""
+class _PeakMemoryTracker(TorchFunctionMode):
+    """A torch function mode that tracks each resulting tensor until it is freed, and records the peak of their bytes."""
 
     def __init__(self) -> None:
         self._sizes: weakref.WeakKeyDictionary[torch.UntypedStorage, int] = weakref.WeakKeyDictionary()
@@ -142,7 +163,10 @@ class _Live(TorchFunctionMode):
 
 
 class _FusedAttention(TorchFunctionMode):
-    """Keeps torch from splitting attention on the meta device, which would save a matrix of tokens by tokens per head."""
+    """A torch function mode that forces fused attention.
+
+    On the meta device, torch would otherwise decompose attention, and save a matrix of tokens by tokens per head.
+    """
 
     def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         if function is functional.scaled_dot_product_attention:
@@ -150,5 +174,6 @@ class _FusedAttention(TorchFunctionMode):
         return function(*args, **(kwargs or {}))
 
 
-def _nbytes(tensor: Tensor) -> int:
+def _count_bytes(tensor: Tensor) -> int:
+    """Return the size of a tensor's elements in bytes."""
     return tensor.numel() * tensor.element_size()

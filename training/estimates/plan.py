@@ -1,4 +1,11 @@
-"""What each stage of a run needs, computed before any weight is loaded: parameters, memory, operations and hours."""
+"""Estimate the parameters, memory, operations and hours of each stage of a run, before any weights are loaded.
+
+A *stage* is a phase of training with its own trained parameters and parallel strategy. The *guider* is the network that
+encodes landmark drawings; it runs only in stages whose landmarks are ``rendered``. *MFU* (model FLOPs utilisation) is
+the fraction of the GPUs' peak rate that goes into the forward and backward pass, not counting recomputation.
+
+The model is built on torch's meta device, where tensors have sizes but no data.
+"""
 
 import re
 from collections.abc import Mapping
@@ -36,60 +43,64 @@ class Machines:
 
     gpus: int
     kind: str
-    """GPU model, as torch or the vendor calls it, e.g. ``A800``."""
+    """The GPU model, as torch or the vendor calls it, such as ``A800``."""
     utilisation: float
-    """Share of the peak that the GPUs sustain, including recomputation, so it is no MFU. A guess, unused with ``mfu``."""
+    """A guess at the fraction of the peak rate that the GPUs sustain. Unlike MFU, it includes recomputation. It is
+    ignored if ``mfu`` is set.
+    """
     peak: float | None
-    """Operations per second of one GPU; None if unknown."""
+    """The peak operations per second of one GPU, or None if unknown."""
     mfu: float | None = None
-    """The ``speed/mfu`` that a run has reported: the share of the peak without recomputation."""
+    """The ``speed/mfu`` that a real run has reported: the fraction of the peak rate without recomputation."""
     memory: int = 0
-    """Bytes that each GPU is assumed to have; 0 if unknown."""
+    """The bytes that each GPU is assumed to have, or 0 if unknown."""
 
 
 @dataclass(frozen=True)
 class StagePlan:
-    """One stage. Bytes and seconds are estimates, the rest is exact."""
+    """What one stage of training needs. Bytes and seconds are estimates, and the counts are exact."""
 
     name: str
     steps: int
     strategy: Literal["ddp", "fsdp"]
     parameters: int
     trained: int
+    """The number of trained parameters."""
     tokens: int
-    """Tokens per sample in the transformer."""
+    """The number of tokens per sample in the transformer."""
     sample_flops: int
-    """Forward and backward operations per sample, which is what MFU counts."""
+    """The forward and backward operations per sample, which is what MFU counts."""
     recomputed_flops: int
-    """Operations per sample that activation checkpointing repeats."""
+    """The operations per sample that activation checkpointing repeats."""
     step_flops: int
-    """Operations per step on all GPUs, including recomputation."""
+    """The operations per optimizer step on all GPUs, including recomputation."""
     step_s: float | None
+    """The seconds per optimizer step, or None if the GPU's peak rate is unknown."""
     memory: Mapping[str, int]
-    """Peak bytes on each GPU, by item."""
+    """The peak bytes on each GPU, by item."""
     memory_otherwise: int
-    """Total bytes on each GPU if ``parallel.activation_checkpointing`` were off, or on if it is off."""
+    """The total bytes on each GPU if ``parallel.activation_checkpointing`` were off, or on if it is off."""
     mfu: float | None = None
     """The ``speed/mfu`` that a run reports if its steps take ``step_s``."""
     validation_flops: int = 0
-    """Operations of the model in all validations of the stage, on all GPUs."""
+    """The model's operations in all validations of the stage, on all GPUs."""
     kept: KeptActivations = field(default_factory=KeptActivations)
-    """The blocks that keep their activations instead of recomputing them."""
+    """How many transformer blocks keep their activations instead of recomputing them."""
 
     @property
     def memory_total(self) -> int:
-        """Bytes on each GPU, without CUDA itself and memory fragmentation."""
+        """The peak bytes on each GPU, without CUDA itself and memory fragmentation."""
         return sum(self.memory.values())
 
     @property
     def hours(self) -> float | None:
-        """Training time alone, without startup, validation and checkpoints."""
+        """The training time without startup, validation and checkpoints, or None if it is unknown."""
         return None if self.step_s is None else self.steps * self.step_s / 3600
 
 
 @dataclass(frozen=True)
 class TrainPlan:
-    """The stages of a run, and the GPUs that they are planned for."""
+    """The estimates for all stages of a run, and the GPUs that they are made for."""
 
     config: TrainConfig
     machines: Machines
@@ -97,7 +108,7 @@ class TrainPlan:
 
     @property
     def days(self) -> float | None:
-        """Training time of all stages."""
+        """The training time of all stages, or None if it is unknown."""
         hours = [stage.hours for stage in self.stages]
         return None if None in hours else sum(hour for hour in hours if hour is not None) / 24
 
@@ -110,196 +121,262 @@ def plan(
     mfu: float | None = None,
     memory: int | None = None,
 ) -> TrainPlan:
-    """What ``config`` needs on ``gpus`` GPUs of model ``kind``, computed with the model on torch's meta device.
+    """Estimate what each stage of a run needs.
 
-    ``memory`` is in bytes per GPU, and by default that of ``kind``. If it is unknown or 0, ``auto`` keeps no activations.
-    Times follow from ``mfu``, or else from ``utilisation``; see :class:`Machines`. Reads at most configuration files; those
-    of CogVideoX-5B are built in. Raises :class:`UserError` if ``mfu`` is no share, if the global batch cannot be divided into
-    micro-batches for all GPUs, or the GPUs into replicas, and whatever :func:`faceloom.training.networks.model.build_model`
-    raises.
+    This reads at most configuration files, and those of CogVideoX-5B are built in.
+
+    Args:
+        gpus: The number of GPUs.
+        kind: The GPU model.
+        utilisation: The fraction of the peak rate that the GPUs sustain, including recomputation.
+        mfu: The MFU that a real run has reported. If it is passed, times follow from it instead of ``utilisation``.
+        memory: The bytes per GPU, by default those of ``kind``. If that is unknown or 0, the activation checkpointing
+            ``auto`` keeps no activations.
+
+    Raises:
+        UserError: If ``mfu`` is not in (0, 1], if the global batch cannot be divided into micro-batches for all GPUs or
+            the GPUs into replicas, or if :func:`faceloom.training.networks.model.build_model` fails.
     """
     if mfu is not None and not 0 < mfu <= 1:
         raise UserError(f"--mfu must be above 0 and at most 1, not {mfu:g}; write 35 % as 0.35")
     check_rank_count(config, gpus)
     memory = _look_up_memory(kind) if memory is None else memory
     machines = Machines(gpus, kind, utilisation, peak_flops(kind, config.dtype), mfu, memory)
-    before: set[str] = set()
-    guided = False
+    trained_before: set[str] = set()
+    has_guider = False
     stages = []
     for stage in config.stages:
-        guided |= stage.landmarks == "rendered"
-        made, trained = _plan_stage(config, stage, machines, before, guided=guided)
-        before |= trained
-        stages.append(made)
+        has_guider |= stage.landmarks == "rendered"
+        stage_plan, trained_names = _plan_stage(config, stage, machines, trained_before, has_guider=has_guider)
+        trained_before |= trained_names
+        stages.append(stage_plan)
     return TrainPlan(config, machines, tuple(stages))
 
 
 def _look_up_memory(kind: str) -> int:
-    """The bytes of the GPU ``kind``, or 0. Some models come in two sizes, and their names tell: ``A100-SXM4-40GB``."""
-    if size := re.search(r"(\d+) ?Gi?B\b", kind, re.IGNORECASE):
-        return int(size[1]) * 2**30
-    known = find_gpu_kind(kind)
-    return known.gib * 2**30 if known else 0
+    """Return the memory of a GPU model in bytes, or 0 if it is unknown.
+
+    Some models come in two sizes, so a size in the name takes precedence, as in ``A100-SXM4-40GB``.
+    """
+    if size_match := re.search(r"(\d+) ?Gi?B\b", kind, re.IGNORECASE):
+        return int(size_match[1]) * 2**30
+    gpu_kind = find_gpu_kind(kind)
+    return gpu_kind.gib * 2**30 if gpu_kind else 0
 
 
 def _plan_stage(
-    config: TrainConfig, stage: StageConfig, machines: Machines, before: set[str], *, guided: bool
+    config: TrainConfig, stage: StageConfig, machines: Machines, trained_before: set[str], *, has_guider: bool
 ) -> tuple[StagePlan, set[str]]:
-    """The plan of a stage, and the names of the parameters that it trains. Earlier stages trained ``before``.
+    """Estimate what one stage needs.
 
-    ``guided``: whether this stage or an earlier one renders landmarks, so that the model includes a landmark guider.
+    Args:
+        trained_before: The names of the parameters that earlier stages trained.
+        has_guider: Whether the model includes the landmark guider, because this stage or an earlier one renders
+            landmarks.
+
+    Returns:
+        The stage's plan, and the names of the parameters that it trains.
     """
     grid = (LATENT_HEIGHT // config.data.shrink, LATENT_WIDTH // config.data.shrink)
     dtype = {"fp32": torch.float32, "bf16": torch.bfloat16}[config.dtype]
-    model = build_model(config.model, config.codec, grid, guider=guided, device="meta")
-    buffers = sum(buffer.nbytes for buffer in model.buffers())  # training does not cast them
+    model = build_model(config.model, config.codec, grid, guider=has_guider, device="meta")
+    buffer_bytes = sum(buffer.nbytes for buffer in model.buffers())  # training does not cast them
     model = add_adapter(model, config.lora, config.model.seed).to(dtype)
     for name, parameter in model.named_parameters():
         parameter.requires_grad_(stage.trains(name))
     sizes = {name: parameter.numel() for name, parameter in model.named_parameters()}
-    trained = {name for name, parameter in model.named_parameters() if parameter.requires_grad}
+    trained_names = {name for name, parameter in model.named_parameters() if parameter.requires_grad}
 
-    layers = len(model.transformer.transformer_blocks)
+    num_blocks = len(model.transformer.transformer_blocks)
     flops = _count_model_flops(model, config.data.shrink, stage.landmarks == "rendered")
 
-    memory = _state_bytes(config, stage, machines, model, trained, before) | {"position embedding": buffers}
-    caches, guiders = (
-        _guider_activations(model, config.batch.micro, trained) if stage.landmarks == "rendered" else (0, 0)
+    memory = _estimate_state_bytes(config, stage, machines, model, trained_names, trained_before) | {
+        "position embedding": buffer_bytes
+    }
+    guider_cache_bytes, guider_peak_bytes = (
+        _estimate_guider_activations(model, config.batch.micro, trained_names)
+        if stage.landmarks == "rendered"
+        else (0, 0)
     )
-    activations = _activations(model, config.batch.micro, dtype)
-    block = model.transformer.transformer_blocks[0]
-    per_channel = config.batch.micro * flops.tokens * dtype.itemsize
-    passing = _gradient_channels(block) * per_channel
-    least = activations.checkpointed + passing
-    most = activations.kept + passing
-    costs = _BlockBytes(layers, block.attn1.inner_dim * per_channel, most - least)
-    checkpointing = config.parallel.activation_checkpointing
-    kept = KeptActivations.from_setting(checkpointing, layers)
-    states_bytes = sum(memory.values())
-    if checkpointing == "auto" and states_bytes + guiders <= machines.memory:
-        kept = costs.choose_kept_activations(
-            int(config.parallel.memory_share * machines.memory) - states_bytes - caches - least
-        )
-    chosen = least + costs.count_kept_bytes(kept)
-    other = most if checkpointing else least
 
-    recomputed = flops._count_recomputed(trained.__contains__, kept.attention / layers, kept.everything / layers)
-    sample_flops = flops.training(trained.__contains__)
+    # Activations are smallest if all blocks are recomputed, and largest if none is.
+    activations = _measure_transformer_activations(model, config.batch.micro, dtype)
+    block = model.transformer.transformer_blocks[0]
+    bytes_per_channel = config.batch.micro * flops.tokens * dtype.itemsize
+    gradient_bytes = _count_gradient_channels(block) * bytes_per_channel
+    min_activation_bytes = activations.checkpointed + gradient_bytes
+    max_activation_bytes = activations.kept + gradient_bytes
+    block_costs = _BlockBytes(
+        num_blocks, block.attn1.inner_dim * bytes_per_channel, max_activation_bytes - min_activation_bytes
+    )
+
+    # Choose the activations to keep. `auto` fills the memory that is left over.
+    checkpointing = config.parallel.activation_checkpointing
+    kept_activations = KeptActivations.from_setting(checkpointing, num_blocks)
+    states_bytes = sum(memory.values())
+    if checkpointing == "auto" and states_bytes + guider_peak_bytes <= machines.memory:
+        kept_activations = block_costs.choose_kept_activations(
+            int(config.parallel.memory_share * machines.memory)
+            - states_bytes
+            - guider_cache_bytes
+            - min_activation_bytes
+        )
+    activation_bytes = min_activation_bytes + block_costs.count_kept_bytes(kept_activations)
+    other_activation_bytes = max_activation_bytes if checkpointing else min_activation_bytes
+
+    recomputed = flops._count_recomputed(
+        trained_names.__contains__, kept_activations.attention / num_blocks, kept_activations.everything / num_blocks
+    )
+    sample_flops = flops.training(trained_names.__contains__)
     mfu = machines.mfu or machines.utilisation * sample_flops / (sample_flops + recomputed)
-    rate = machines.peak and machines.gpus * machines.peak * mfu
+    flops_per_s = machines.peak and machines.gpus * machines.peak * mfu
     # The backward pass reaches the guider only after it has finished the blocks.
-    peak = {"activations": chosen + caches} if chosen + caches > guiders else {"activations of the guider": guiders}
-    earlier = sum(each.steps for each in config.stages[: config.stages.index(stage)])
-    validations = len(list_validation_steps(config.validation, stage, earlier))
-    made = StagePlan(
+    peak_item = (
+        {"activations": activation_bytes + guider_cache_bytes}
+        if activation_bytes + guider_cache_bytes > guider_peak_bytes
+        else {"activations of the guider": guider_peak_bytes}
+    )
+    num_earlier_steps = sum(earlier_stage.steps for earlier_stage in config.stages[: config.stages.index(stage)])
+    num_validations = len(list_validation_steps(config.validation, stage, num_earlier_steps))
+    stage_plan = StagePlan(
         name=stage.name,
         steps=stage.steps,
         strategy=stage.strategy,
         parameters=sum(sizes.values()),
-        trained=sum(sizes[name] for name in trained),
+        trained=sum(sizes[name] for name in trained_names),
         tokens=flops.tokens,
         sample_flops=sample_flops,
         recomputed_flops=recomputed,
         step_flops=config.batch.size * (sample_flops + recomputed),
-        step_s=config.batch.size * sample_flops / rate if rate else None,
-        memory=memory | peak,
-        memory_otherwise=states_bytes + max(other + caches, guiders),
-        mfu=mfu if rate else None,
-        validation_flops=validations
+        step_s=config.batch.size * sample_flops / flops_per_s if flops_per_s else None,
+        memory=memory | peak_item,
+        memory_otherwise=states_bytes + max(other_activation_bytes + guider_cache_bytes, guider_peak_bytes),
+        mfu=mfu if flops_per_s else None,
+        validation_flops=num_validations
         * machines.gpus
         * count_forward_passes(config.validation, machines.gpus)
         * flops.forward,
-        kept=kept,
+        kept=kept_activations,
     )
-    return made, trained
+    return stage_plan, trained_names
 
 
 @dataclass(frozen=True)
 class _BlockBytes:
-    """What keeping activations adds to the peak. One block is free: a block that is being recomputed holds as much."""
+    """The bytes that keeping the activations of transformer blocks adds to the peak memory.
+
+    One block is free, because a block that is being recomputed holds just as much.
+    """
 
     blocks: int
+    """The number of transformer blocks."""
     attention: int
-    """The output of one block's attention."""
+    """The bytes of the output of one block's attention."""
     everything: int
-    """All activations of all blocks."""
+    """The extra bytes if all blocks keep all their activations."""
 
     @property
-    def _rest(self) -> float:
-        """What one block keeps besides attention."""
+    def _non_attention_bytes(self) -> float:
+        """The bytes that one block keeps besides the output of its attention."""
         return max(1.0, self.everything / max(1, self.blocks - 1) - self.attention)
 
-    def count_kept_bytes(self, kept: KeptActivations) -> int:
-        return max(0, kept.attention - 1) * self.attention + round(max(0, kept.everything - 1) * self._rest)
+    def count_kept_bytes(self, kept_activations: KeptActivations) -> int:
+        """Return the bytes that these activations add to the peak of full checkpointing."""
+        return max(0, kept_activations.attention - 1) * self.attention + round(
+            max(0, kept_activations.everything - 1) * self._non_attention_bytes
+        )
 
-    def choose_kept_activations(self, room: int) -> KeptActivations:
-        """Keep as much as fits ``room`` bytes. Attention comes first: per byte, it saves ten times the operations."""
-        if room < 0:
+    def choose_kept_activations(self, available_bytes: int) -> KeptActivations:
+        """Choose as many activations as fit. Attention comes first, because per byte it saves ten times the operations."""
+        if available_bytes < 0:
             return KeptActivations()
-        attention = min(self.blocks - 1, room // self.attention)
-        everything = min(attention, int((room - attention * self.attention) / self._rest))
-        return KeptActivations(attention + 1, everything + 1)
+        num_attention = min(self.blocks - 1, available_bytes // self.attention)
+        num_everything = min(
+            num_attention, int((available_bytes - num_attention * self.attention) / self._non_attention_bytes)
+        )
+        return KeptActivations(num_attention + 1, num_everything + 1)
 
 
-def _state_bytes(
+def _estimate_state_bytes(
     config: TrainConfig,
     stage: StageConfig,
     machines: Machines,
     model: PortraitModel,
-    trained: set[str],
-    before: set[str],
+    trained_names: set[str],
+    trained_before: set[str],
 ) -> dict[str, int]:
-    """Everything on a GPU except activations, by item."""
-    shards = machines.gpus // config.parallel.replicas if stage.strategy == "fsdp" else None
+    """Return the bytes per GPU, by item, of the weights and their training state, DDP's buckets and the reference
+    encoder.
+    """
+    num_shards = machines.gpus // config.parallel.replicas if stage.strategy == "fsdp" else None
     dtype = next(model.parameters()).dtype
     blocks = model.transformer.transformer_blocks
-    memory = states(model, blocks, trained, before, dtype, shards, ema=config.ema.decay > 0)
-    if shards is None and machines.gpus > 1:  # gradients move there only with the last micro-batch
+    memory = states(model, blocks, trained_names, trained_before, dtype, num_shards, ema=config.ema.decay > 0)
+    if num_shards is None and machines.gpus > 1:  # Gradients move into the buckets only with the last micro-batch.
         memory["buckets of DDP"] = memory["gradients"]
+
+    # References that are encoded during training need a VAE encoder, which is taken to be as large as the guider.
     if config.codec.codec == "vae" and (config.reference.noise or config.reference.frame != "stored"):
-        guided = build_model(config.model, config.codec, model.latent_shape[2:], guider=True, device="meta").guider
-        assert guided is not None
+        vae_encoder = build_model(config.model, config.codec, model.latent_shape[2:], guider=True, device="meta").guider
+        assert vae_encoder is not None
         itemsize = {"fp32": 4, "bf16": 2}[config.codec.dtype]
-        memory["reference encoder"] = itemsize * sum(parameter.numel() for parameter in guided.parameters())
+        memory["reference encoder"] = itemsize * sum(parameter.numel() for parameter in vae_encoder.parameters())
     return memory
 
 
-def _activations(model: PortraitModel, batch: int, dtype: torch.dtype) -> Activations:
-    latents = torch.empty(batch, *model.latent_shape, dtype=dtype, device="meta")
-    timestep = torch.empty(batch, dtype=torch.int64, device="meta")
-    tokens = torch.empty(batch, FACE_TOKENS, FACE_DIM, dtype=dtype, device="meta")
+def _measure_transformer_activations(model: PortraitModel, micro_batch_size: int, dtype: torch.dtype) -> Activations:
+    """Measure the activations that one micro-batch keeps for the backward pass, without the guider's."""
+    latents = torch.empty(micro_batch_size, *model.latent_shape, dtype=dtype, device="meta")
+    timestep = torch.empty(micro_batch_size, dtype=torch.int64, device="meta")
+    face_tokens = torch.empty(micro_batch_size, FACE_TOKENS, FACE_DIM, dtype=dtype, device="meta")
     return transformer_activations(
         model,
         model.transformer.transformer_blocks,
-        lambda: model(latents, timestep, latents, tokens, landmarks=latents),
+        lambda: model(latents, timestep, latents, face_tokens, landmarks=latents),
     )
 
 
-def _gradient_channels(block: Any) -> int:
-    """Channels per token that the backward pass adds at its peak: the gradients on both sides of the feed-forward GELU."""
-    last = block.ff.net[2]
+def _count_gradient_channels(block: Any) -> int:
+    """Return the channels per token that a block's backward pass adds at its peak.
+
+    These are the gradients on both sides of the feed-forward GELU.
+    """
+    output_layer = block.ff.net[2]
     # A trained layer has kept its input, and one gradient takes its place.
-    return int(last.in_features) * (1 if any(each.requires_grad for each in last.parameters()) else 2)
+    return int(output_layer.in_features) * (
+        1 if any(parameter.requires_grad for parameter in output_layer.parameters()) else 2
+    )
 
 
-def _guider_activations(model: PortraitModel, batch: int, trained: set[str]) -> tuple[int, int]:
-    """What the guider keeps while the transformer runs, and its peak: if trained, when it recomputes a group of frames."""
+def _estimate_guider_activations(
+    model: PortraitModel, micro_batch_size: int, trained_names: set[str]
+) -> tuple[int, int]:
+    """Estimate the activation memory of the VAE guider for one micro-batch. The small stand-in guiders count as zero.
+
+    Returns:
+        The bytes that the guider keeps while the transformer runs, and its own peak. A trained guider reaches that peak
+        when it recomputes a group of frames.
+    """
     if not isinstance(model.guider, LandmarkGuider):
         return 0, 0
-    if not any(name.startswith("guider.") for name in trained):
-        renders = torch.empty(batch, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
+    if not any(name.startswith("guider.") for name in trained_names):
+        renders = torch.empty(micro_batch_size, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
         return 0, _measure_forward_peak(lambda: model.landmark_latents(renders))
     encoder = model.guider.encoder
-    group = _drawings(batch, _GUIDER_FRAMES, model.transformer.dtype)
-    cache = _cache_bytes(encoder(group)[1])
-    kept = (FRAMES // (_GUIDER_FRAMES - 1) - 1) * cache  # each group but the first starts from a cache
-    # In a trace, the recomputed cache and the gradients on their way take about three more.
-    return kept, kept + encoder_activations(encoder, group) + 3 * cache
+    group = _make_meta_drawings(micro_batch_size, _GUIDER_FRAMES, model.transformer.dtype)
+    cache_bytes = _count_cache_bytes(encoder(group)[1])
+    kept_bytes = (FRAMES // (_GUIDER_FRAMES - 1) - 1) * cache_bytes  # each group but the first starts from a cache
+    # A memory trace shows that the recomputed cache and the gradients in flight take about three more caches.
+    return kept_bytes, kept_bytes + encoder_activations(encoder, group) + 3 * cache_bytes
 
 
-def _cache_bytes(cache: torch.Tensor | Mapping[str, Any]) -> int:
-    return cache.nbytes if isinstance(cache, torch.Tensor) else sum(map(_cache_bytes, cache.values()))
+def _count_cache_bytes(cache: torch.Tensor | Mapping[str, Any]) -> int:
+    """Return the bytes of the nested convolution caches that the VAE's encoder passes from one group of frames to the
+    next.
+    """
+    return cache.nbytes if isinstance(cache, torch.Tensor) else sum(map(_count_cache_bytes, cache.values()))
 
 
-def _drawings(batch: int, frames: int, dtype: torch.dtype) -> torch.Tensor:
-    return torch.empty(batch, 3, frames, HEIGHT, WIDTH, dtype=dtype, device="meta")
+def _make_meta_drawings(batch_size: int, num_frames: int, dtype: torch.dtype) -> torch.Tensor:
+    """Create full-size landmark drawings ``[B, 3, T, H, W]`` on the meta device."""
+    return torch.empty(batch_size, 3, num_frames, HEIGHT, WIDTH, dtype=dtype, device="meta")
