@@ -1,1 +1,1 @@
-"""What ``faceloom encode`` will cost, and how much of it training would never read."""
+"""Estimate how long ``faceloom encode`` will take, and how many of the encoded samples training would never read."""

@@ -1,4 +1,4 @@
-"""Samples that would be encoded, but that training would never read."""
+"""Warn when ``faceloom encode`` would encode many samples that training never reads."""
 
 from faceloom.config import load
 from faceloom.errors import UserError
@@ -6,21 +6,26 @@ from faceloom.host._commands import quote_path
 from faceloom.training.config import TrainConfig
 from faceloom.training.encoding.plan import EncodePlan
 
-_LEAST_SHARE = 0.1
-"""A smaller saving is not worth a copy of the dataset."""
+_MIN_SAVED_FRACTION = 0.1
+"""The smallest saving, as a fraction of the samples left to encode, that is worth a copy of the dataset."""
 
 
 def describe_surplus(plan: EncodePlan, source: str | None) -> str | None:
-    """Say how to encode less, if the run that the configuration ``source`` describes reads only a part of the samples."""
+    """Return advice on encoding only a selection if training would read notably fewer samples than are left to encode,
+    or else None.
+
+    Args:
+        source: The ``--config`` of the command, which may also describe the training run.
+    """
     try:
-        train = load(TrainConfig, source)
-    except UserError:  # it describes no run
+        train_config = load(TrainConfig, source)
+    except UserError:  # The configuration describes no training run.
         return None
-    read = train.batch.size * sum(stage.steps for stage in train.stages)
-    if read > (1 - _LEAST_SHARE) * (plan.samples - plan.samples_done):
+    num_samples_read = train_config.batch.size * sum(stage.steps for stage in train_config.stages)
+    if num_samples_read > (1 - _MIN_SAVED_FRACTION) * (plan.samples - plan.samples_done):
         return None
     return (
-        f"training with --config {source} reads only {read:,} of these {plan.samples:,} samples; to save the rest, encode "
-        f"a selection: faceloom shards repack {quote_path(plan.dataset)} --out training --shuffle 0 "
-        f"--scope training --take {read}samples"
+        f"training with --config {source} reads only {num_samples_read:,} of these {plan.samples:,} samples; "
+        f"to save the rest, encode a selection: faceloom shards repack {quote_path(plan.dataset)} --out training --shuffle 0 "
+        f"--scope training --take {num_samples_read}samples"
     )
