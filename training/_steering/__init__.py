@@ -1,1 +1,1 @@
-"""The course of a run: its split, its status, other settings for the steps to come, or a new run from a checkpoint."""
+"""Steer a training run: its validation split, its status, changes to its remaining steps, and starting from a checkpoint."""

@@ -1,4 +1,9 @@
-"""Which settings of a run may still change. Settings are trees like ``deciding`` in ``run.json``."""
+"""Decide which settings of a training run may still change when it resumes.
+
+Settings are nested dictionaries like ``deciding`` in ``run.json``, which holds everything that determines the trained
+weights. A *stage* is a phase of training. Only changes to stages that do not affect the steps already taken are
+allowed.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -9,37 +14,51 @@ from faceloom.training.position import Position
 SettingsTree = Mapping[str, Any]
 
 _FIXED_ONCE_BEGUN = ("trainable", "landmarks")
-"""They decide which tensors the checkpoints of a stage hold."""
+"""The settings that cannot change once a stage has begun, because they decide which tensors its checkpoints hold."""
 
 
-def find_conflicts(before: SettingsTree, now: SettingsTree, position: Position) -> list[str]:
-    """A line for each difference, except for those in ``stages`` that affect only steps after ``position``."""
-    others = differences({**before, "stages": None}, {**now, "stages": None})
-    return [*others, *_find_stage_conflicts(before.get("stages", []), now.get("stages", []), position)]
+def find_conflicts(old_settings: SettingsTree, new_settings: SettingsTree, position: Position) -> list[str]:
+    """Return a line for each changed setting, except for changes to ``stages`` that affect only steps after ``position``."""
+    other_conflicts = differences({**old_settings, "stages": None}, {**new_settings, "stages": None})
+    return [
+        *other_conflicts,
+        *_find_stage_conflicts(old_settings.get("stages", []), new_settings.get("stages", []), position),
+    ]
 
 
-def list_stage_changes(before: Sequence[SettingsTree], now: Sequence[SettingsTree]) -> list[str]:
-    """A line for each difference between two lists of stages, with its key as ``--set`` takes it."""
-    old, new = ({stage["name"]: stage for stage in stages} for stages in (before, now))
-    lines = differences(", ".join(old), ", ".join(new), "stages")
-    return lines + [line for name in old if name in new for line in differences(old[name], new[name], f"stages.{name}")]
+def list_stage_changes(old_stages: Sequence[SettingsTree], new_stages: Sequence[SettingsTree]) -> list[str]:
+    """Return a line for each difference between two lists of stages, with its key in the form that ``--set`` takes."""
+    old_by_name, new_by_name = ({stage["name"]: stage for stage in stages} for stages in (old_stages, new_stages))
+    lines = differences(", ".join(old_by_name), ", ".join(new_by_name), "stages")
+    return lines + [
+        line
+        for name in old_by_name
+        if name in new_by_name
+        for line in differences(old_by_name[name], new_by_name[name], f"stages.{name}")
+    ]
 
 
 def _find_stage_conflicts(
-    before: Sequence[SettingsTree], now: Sequence[SettingsTree], position: Position
+    old_stages: Sequence[SettingsTree], new_stages: Sequence[SettingsTree], position: Position
 ) -> Iterator[str]:
-    begun = before[: position.stage + 1] if position.step else []
-    names = [stage["name"] for stage in begun]
-    if names != [stage["name"] for stage in now[: len(begun)]]:
-        yield f"{list_stage_changes(before, now)[0]}, but the run began with {', '.join(names)}"
+    """Yield a line for each change to the stages that contradicts the steps taken up to ``position``.
+
+    The stages that have begun must keep their names and order, and those before the current one cannot change. The
+    current stage must keep :data:`_FIXED_ONCE_BEGUN` and at least the steps already taken. After its last step, it can
+    change only if it is also extended.
+    """
+    begun_stages = old_stages[: position.stage + 1] if position.step else []
+    begun_names = [stage["name"] for stage in begun_stages]
+    if begun_names != [stage["name"] for stage in new_stages[: len(begun_stages)]]:
+        yield f"{list_stage_changes(old_stages, new_stages)[0]}, but the run began with {', '.join(begun_names)}"
         return
-    for number, (old, new) in enumerate(zip(begun, now, strict=False)):
-        key = f"stages.{old['name']}"
-        if number < position.stage or old["steps"] == new["steps"] == position.stage_step:
-            yield from (f"{line}, but this stage is over" for line in differences(old, new, key))
+    for stage_index, (old_stage, new_stage) in enumerate(zip(begun_stages, new_stages, strict=False)):
+        key = f"stages.{old_stage['name']}"
+        if stage_index < position.stage or old_stage["steps"] == new_stage["steps"] == position.stage_step:
+            yield from (f"{line}, but this stage is over" for line in differences(old_stage, new_stage, key))
             continue
-        if new["steps"] < position.stage_step:
-            yield f"{key}.steps: {old['steps']} → {new['steps']}, but {position.stage_step} are done"
+        if new_stage["steps"] < position.stage_step:
+            yield f"{key}.steps: {old_stage['steps']} → {new_stage['steps']}, but {position.stage_step} are done"
         for name in _FIXED_ONCE_BEGUN:
-            for line in differences(old[name], new[name], f"{key}.{name}"):
+            for line in differences(old_stage[name], new_stage[name], f"{key}.{name}"):
                 yield f"{line}, but this stage has begun"

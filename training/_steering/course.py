@@ -1,4 +1,9 @@
-"""Where a run started, and how its stages were changed on the way. ``run.json`` keeps both."""
+"""Track where a training run started and how its stages were changed, and keep its earlier choices when it resumes.
+
+The run's *record*, ``run.json``, stores both. Its key ``deciding`` holds the settings that determine the trained
+weights. A *stage* is a phase of training, and the *origin* is the checkpoint of another run that ``--from`` named. The
+data *plan* is the order in which a run reads its samples.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -20,75 +25,101 @@ from faceloom.training.position import Position
 from faceloom.training.run_folder import BASE, CHECKPOINTS, RECORD, claim, read_record, refuse_second_start
 
 STARTED_FROM_KEY = "started_from"
-_CHANGES = "changes"
-_OF_THE_MODEL = ("model.", "lora.", "codec.", "data.shrink", "data.face_tokens", BASE)
-"""A checkpoint's tensors mean something else if a key changes that begins like one of these."""
+"""The key of the origin in a run's record."""
+_CHANGES_KEY = "changes"
+"""The key in a run's record that lists the changes to its stages, each with the step at which it was made."""
+_MODEL_KEY_PREFIXES = ("model.", "lora.", "codec.", "data.shrink", "data.face_tokens", BASE)
+"""The prefixes of the settings that must match an origin, because its tensors would otherwise mean something else."""
 
 
 @dataclass(frozen=True)
 class Course:
-    """``start`` is a checkpoint of another run, as long as this one has saved none. ``notes`` are for the user."""
+    """How a run begins, as :func:`claim_run_folder` has determined.
+
+    Attributes:
+        start: The checkpoint of another run to load. It is None if there is none, or once this run has saved its own.
+        notes: Messages for the user.
+    """
 
     start: Checkpoint | None
     notes: tuple[str, ...]
 
 
 def resolve_loss_weight(job: Job) -> WeightConfig:
-    """Choose the loss weight of ``job``. A run that began before its packaged configuration took ``face`` keeps ``norm``."""
+    """Return the job's loss weighting.
+
+    A resumed run that began with the variant ``norm`` keeps it, if ``face`` comes only from a packaged configuration.
+    """
     weight = job.config.weight
-    is_packaged = weight.variant == "face" and "variant" not in weight.model_fields_set
-    is_resumed = is_packaged and job.resume and RECORD in file_names(job.out)
+    is_packaged_default = weight.variant == "face" and "variant" not in weight.model_fields_set
+    is_resumed = is_packaged_default and job.resume and RECORD in file_names(job.out)
     if is_resumed and leaves(read_record(job.out)["deciding"]).get("weight.variant") == "norm":
         return weight.model_copy(update={"variant": "norm"})
     return weight
 
 
 def restore_activation_settings(parallel: ParallelConfig, record: SettingsTree) -> ParallelConfig:
-    """Give ``parallel`` the choice of activations in the ``record`` of a begun run, unless the user has made another."""
+    """Return ``parallel`` with the activation checkpointing and memory share that a resumed run had.
+
+    This applies only while activation checkpointing is ``auto``, and not to values that the user has set.
+
+    Args:
+        record: The run's record, which is empty for a new run.
+    """
     if not record or parallel.activation_checkpointing != "auto":
         return parallel
-    stored = record["config"].get("parallel", {})
-    keys = ({"activation_checkpointing", "memory_share"} & stored.keys()) - parallel.model_fields_set
-    return parallel.model_copy(update={key: stored[key] for key in keys})
+    stored_parallel = record["config"].get("parallel", {})
+    keys = ({"activation_checkpointing", "memory_share"} & stored_parallel.keys()) - parallel.model_fields_set
+    return parallel.model_copy(update={key: stored_parallel[key] for key in keys})
 
 
 def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
-    """Claim ``job.out`` for the run of ``record``, which reads in the order of ``plan``. For one rank only.
+    """Write the run's record to ``job.out``, with its origin and stage changes. Only one rank may call this.
 
-    Raises :class:`UserError` as :func:`claim` does, and if the run does not fit the checkpoint that it starts from.
+    Args:
+        plan: The order in which the run reads its samples.
+
+    Raises:
+        UserError: If :func:`claim` refuses the folder, or if the run does not fit the checkpoint that it starts from.
     """
     if not job.resume:
         refuse_second_start(job.out)
-    before = read_record(job.out) if RECORD in file_names(job.out) else {}
-    origin = _find_origin(job, before)
-    # Not latest_checkpoint, because its warnings follow when the run resumes.
-    newest = (
+    earlier_record = read_record(job.out) if RECORD in file_names(job.out) else {}
+    origin = _find_origin(job, earlier_record)
+    # Do not use `latest_checkpoint` here, because its warnings are logged later, when the run resumes.
+    latest = (
         next(filter(None, map(_read_if_complete, _list_checkpoint_folders(job.out / CHECKPOINTS))), None)
-        if before
+        if earlier_record
         else None
     )
     start = None
     notes = []
-    if newest is None and origin is not None:
-        newest = start = _place_in(plan, _read_start(location(origin), record["deciding"]))
-        order = "with its next samples" if start.facts["consumed"] else "with a new order of samples"
-        notes.append(f"the run starts from {origin}, {order}")
-    position = Position() if newest is None else Position.of(newest.facts)
-    changes = list(before.get(_CHANGES, []))
-    if before and (lines := list_stage_changes(before["deciding"]["stages"], record["deciding"]["stages"])):
-        changes.append({"step": position.step, "changed": lines})
-        notes.append(f"changed for the steps to come: {'; '.join(lines)}")
-    history = {key: value for key, value in {STARTED_FROM_KEY: origin, _CHANGES: changes}.items() if value}
+    if latest is None and origin is not None:
+        latest = start = _align_with_data_plan(plan, _read_start_checkpoint(location(origin), record["deciding"]))
+        order_text = "with its next samples" if start.facts["consumed"] else "with a new order of samples"
+        notes.append(f"the run starts from {origin}, {order_text}")
+    position = Position() if latest is None else Position.of(latest.facts)
+    changes = list(earlier_record.get(_CHANGES_KEY, []))
+    if earlier_record and (
+        changed_lines := list_stage_changes(earlier_record["deciding"]["stages"], record["deciding"]["stages"])
+    ):
+        changes.append({"step": position.step, "changed": changed_lines})
+        notes.append(f"changed for the steps to come: {'; '.join(changed_lines)}")
+    history = {key: value for key, value in {STARTED_FROM_KEY: origin, _CHANGES_KEY: changes}.items() if value}
     claim(job.out, {**record, **history}, job.resume, position)
     return Course(start, tuple(notes))
 
 
 def find_start_checkpoint(job: Job) -> Path | None:
-    """The checkpoint of another run that the ranks will load, because this run has saved none."""
+    """Return the checkpoint of another run that the ranks will load.
+
+    The result is None if the run has no origin, has already saved a checkpoint of its own, or is only a rehearsal (a
+    trial of a few steps).
+    """
     if job.rehearsal:
         return None
-    before = read_record(job.out) if job.resume and RECORD in file_names(job.out) else {}
-    origin = _find_origin(job, before)
+    earlier_record = read_record(job.out) if job.resume and RECORD in file_names(job.out) else {}
+    origin = _find_origin(job, earlier_record)
     return (
         None
         if origin is None or any(map(_read_if_complete, _list_checkpoint_folders(job.out / CHECKPOINTS)))
@@ -97,7 +128,7 @@ def find_start_checkpoint(job: Job) -> Path | None:
 
 
 def count_done_steps(job: Job) -> int:
-    """Count the steps of the checkpoint that ``job`` goes on from; 0 if it has none."""
+    """Return the step count of the checkpoint from which the job continues, or 0 if there is none."""
     if job.rehearsal:
         return 0
     start = find_start_checkpoint(job)
@@ -105,42 +136,54 @@ def count_done_steps(job: Job) -> int:
     return next((checkpoint.step for checkpoint in map(_read_if_complete, folders) if checkpoint), 0)
 
 
-def _find_origin(job: Job, before: SettingsTree) -> str | None:
-    """The checkpoint that the run starts or once started from. A run that has begun needs no ``--from``."""
-    given = None if job.start is None else str(resolve(job.start))
-    if not before:
-        return given
-    if given not in (None, before.get(STARTED_FROM_KEY)):
+def _find_origin(job: Job, earlier_record: SettingsTree) -> str | None:
+    """Return the checkpoint from which the run starts or once started, or None. A resumed run needs no ``--from``.
+
+    Raises:
+        UserError: If ``--from`` contradicts the run's earlier record.
+    """
+    requested_origin = None if job.start is None else str(resolve(job.start))
+    if not earlier_record:
+        return requested_origin
+    if requested_origin not in (None, earlier_record.get(STARTED_FROM_KEY)):
         raise UserError(
             f"{job.out} holds a run that did not start from {job.start}; leave out --from, or choose another --out"
         )
-    return before.get(STARTED_FROM_KEY)
+    return earlier_record.get(STARTED_FROM_KEY)
 
 
-def _read_start(path: Path, deciding: SettingsTree) -> Checkpoint:
+def _read_start_checkpoint(path: Path, deciding: SettingsTree) -> Checkpoint:
+    """Read the checkpoint that ``--from`` names, and check it against the new run's ``deciding`` settings.
+
+    Raises:
+        UserError: If the path is not a checkpoint of a run, the settings do not fit it, or no step is left after it.
+    """
     if path.parent.name != CHECKPOINTS:
         raise UserError(f"--from: {path} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
     start = read_checkpoint(path)
-    theirs = read_record(path.parent.parent)["deciding"]
-    conflicts = find_conflicts(_select_model(theirs), _select_model(deciding), Position.of(start.facts))
-    if deciding["ema"]["decay"] and not theirs["ema"]["decay"]:
+    origin_settings = read_record(path.parent.parent)["deciding"]
+    conflicts = find_conflicts(
+        _select_model_settings(origin_settings), _select_model_settings(deciding), Position.of(start.facts)
+    )
+    if deciding["ema"]["decay"] and not origin_settings["ema"]["decay"]:
         conflicts.append(f"ema.decay: 0 → {deciding['ema']['decay']}, but the checkpoint holds no average")
     if conflicts:
-        listed = "".join(f"  {line}\n" for line in conflicts)
-        raise UserError(f"--from: {path} does not fit these settings:\n{listed}use the values of its run")
+        conflict_list = "".join(f"  {line}\n" for line in conflicts)
+        raise UserError(f"--from: {path} does not fit these settings:\n{conflict_list}use the values of its run")
     if start.step == sum(stage["steps"] for stage in deciding["stages"]):
-        last = deciding["stages"][-1]["name"]
-        raise UserError(f"--from: no step is left after {path}; raise stages.{last}.steps, or add a stage")
+        last_stage_name = deciding["stages"][-1]["name"]
+        raise UserError(f"--from: no step is left after {path}; raise stages.{last_stage_name}.steps, or add a stage")
     return start
 
 
-def _select_model(deciding: SettingsTree) -> SettingsTree:
-    fixed = {key: value for key, value in leaves(deciding).items() if key.startswith(_OF_THE_MODEL)}
-    return fixed | {"stages": deciding["stages"]}
+def _select_model_settings(deciding: SettingsTree) -> SettingsTree:
+    """Return the settings that are compared with those of an origin: the model's, by dotted key, and the stages."""
+    model_settings = {key: value for key, value in leaves(deciding).items() if key.startswith(_MODEL_KEY_PREFIXES)}
+    return model_settings | {"stages": deciding["stages"]}
 
 
-def _place_in(plan: Plan, start: Checkpoint) -> Checkpoint:
-    """``start`` as it is if its run followed ``plan``, and otherwise at the beginning of ``plan``."""
+def _align_with_data_plan(plan: Plan, start: Checkpoint) -> Checkpoint:
+    """Return the checkpoint unchanged if its run followed the same data plan, and otherwise with no samples consumed."""
     with suppress(UserError):
         resume(start.facts["data"], plan)
         return start

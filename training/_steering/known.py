@@ -1,4 +1,8 @@
-"""What a run or its data already say, so that no command has to repeat it. This needs no torch."""
+"""Read what a training run or its data already specify, so that the user need not repeat it. This does not import torch.
+
+A run's *record* is its ``run.json``. *Held-out* data is what it validates on: a separate dataset, or a part that
+``--hold-out-people`` split off its training data. *Face tokens* are the embedding of a face that conditions the model.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -16,39 +20,52 @@ from faceloom.storage.location import location
 from faceloom.training.run_folder import CHECKPOINTS, RECORD, read_record
 
 SPLIT_KEY = "hold_out_people"
-"""In the record of a run that validates on a part of its own data."""
+"""The key of the split in the record of a run that validates on a part of its own data."""
 
 
 def find_run_record(folder: Path) -> dict[str, Any]:
-    """Read the record of the run in ``folder``; empty if there is none. Raises :class:`UserError` if it is damaged."""
+    """Return the record of the run in ``folder``, or an empty dictionary if there is none. Raise :class:`UserError` if
+    it is damaged.
+    """
     return {} if _lacks_file(folder, RECORD) else read_record(folder)
 
 
 def find_run_unless_dataset(folder: Path) -> dict[str, Any]:
-    """Like :func:`find_run_record`, where a dataset may be meant. That wins, and its reader reports a failing storage."""
+    """Return the record of the run in a folder that may instead be a dataset, or an empty dictionary if there is no run.
+
+    A dataset takes precedence, and gives an empty dictionary too. A folder whose storage is failing may count as a
+    dataset, whose reader then reports the error.
+    """
     return find_run_record(folder) if _lacks_file(folder, RECORD_NAME) else {}
 
 
 def find_start_record(start: Path | None) -> dict[str, Any]:
-    """Read the record of the run that has the checkpoint ``start``; empty if there is none."""
+    """Return the record of the run to which the checkpoint ``start`` belongs, or an empty dictionary if there is none."""
     folder = start and start.absolute().parent
     return find_run_record(folder.parent) if folder and folder.name == CHECKPOINTS else {}
 
 
 def choose_face_tokens(data: Sequence[Path], preferred: str) -> str:
-    """Choose a kind of face tokens that all of ``data`` have. Without one, the run says what is wrong."""
+    """Return the kind of face tokens, ``siglip`` or ``patches``, that all datasets have.
+
+    If both kinds are possible, or neither, return ``preferred``. The run itself then reports any mismatch.
+    """
     kinds = {"siglip", "patches"}
     for root in data:
         with suppress(UserError):
-            stored = load_records(str(root))[0].config.get("face", {}).get("encoder")
-            kinds &= {stored, "siglip"} if layer_record_path(root, TOKENS_LAYER).exists() else {stored}
+            stored_kind = load_records(str(root))[0].config.get("face", {}).get("encoder")
+            kinds &= {stored_kind, "siglip"} if layer_record_path(root, TOKENS_LAYER).exists() else {stored_kind}
     return kinds.pop() if len(kinds) == 1 else preferred
 
 
 def find_held_out(run: Path, record: Mapping[str, Any]) -> tuple[Path, SkippedSamples | None]:
-    """Find the dataset that ``run`` validates on and, if it has split that, the samples that are not held out.
+    """Find the data on which a run validates.
 
-    Raises :class:`UserError` if there is none, or if it is gone.
+    Returns:
+        The dataset, and the samples in it that are not held out. The latter is None unless the run has split the dataset.
+
+    Raises:
+        UserError: If the run has no held-out data, or if the dataset is unreadable or no longer the one that was split.
     """
     if not record.get("held_out"):
         raise UserError(f"{run} holds nothing out; name a dataset, or start a run with --hold-out-people")
@@ -56,9 +73,9 @@ def find_held_out(run: Path, record: Mapping[str, Any]) -> tuple[Path, SkippedSa
     skipped = record[LEFT_OUT_KEY]["held_out"] if SPLIT_KEY in record else None
     remedy = "if it has moved, resume the run once with its new place"
     try:
-        now = load_records(str(root))[0]
+        dataset_record = load_records(str(root))[0]
     except UserError as error:
         raise UserError(f"cannot read the held-out data of {run} ({error}); {remedy}") from None
-    if skipped is not None and now.checksum not in skipped and not find_earlier(now, skipped):
+    if skipped is not None and dataset_record.checksum not in skipped and not find_earlier(dataset_record, skipped):
         raise UserError(f"{root} is no longer the dataset that {run} has split; {remedy}")
     return root, skipped

@@ -1,6 +1,7 @@
-"""Chooses the precision of a run.
+"""Choose the precision of a training run.
 
-Old GPUs get float32. Float16 would be faster, but needs loss scaling, and CogVideoX-5B's makers advise against it.
+Old GPUs, below compute capability 8.0, get float32. Float16 would be faster, but it needs loss scaling, and the makers
+of CogVideoX-5B advise against it.
 """
 
 from collections.abc import Mapping
@@ -14,14 +15,21 @@ _Settings = TypeVar("_Settings", TrainConfig, CodecConfig)
 
 
 def choose_precision(job: Job, on_old_gpu: bool) -> TrainConfig:
-    """Choose ``dtype`` and ``codec.dtype`` of ``job``, unless the user has. A begun run keeps both, on any GPU."""
+    """Return the job's configuration with ``dtype`` and ``codec.dtype`` set to ``fp32`` where that is needed.
 
-    def choose(settings: _Settings, stored: Mapping[str, Any]) -> _Settings:
-        is_full = stored.get("dtype") == "fp32" if stored else on_old_gpu
-        is_open = "dtype" not in settings.model_fields_set
-        return settings.model_copy(update={"dtype": "fp32"}) if is_full and is_open else settings
+    A new run needs it on an old GPU. A resumed run needs it if it began with it, on any GPU. Values that the user has
+    set stay.
+    """
 
-    begun = find_run_record(job.out).get("config", {}) if job.resume else {}
-    # --from refuses another codec.
-    codec = choose(job.config.codec, (begun or find_start_record(job.start).get("config", {})).get("codec", {}))
-    return choose(job.config, begun).model_copy(update={"codec": codec})
+    def choose(settings: _Settings, stored_settings: Mapping[str, Any]) -> _Settings:
+        needs_fp32 = stored_settings.get("dtype") == "fp32" if stored_settings else on_old_gpu
+        is_unset = "dtype" not in settings.model_fields_set
+        return settings.model_copy(update={"dtype": "fp32"}) if needs_fp32 and is_unset else settings
+
+    resumed_config = find_run_record(job.out).get("config", {}) if job.resume else {}
+    # A run that starts from a checkpoint takes the precision of that run's codec, because `--from` refuses another
+    # codec.
+    codec = choose(
+        job.config.codec, (resumed_config or find_start_record(job.start).get("config", {})).get("codec", {})
+    )
+    return choose(job.config, resumed_config).model_copy(update={"codec": codec})

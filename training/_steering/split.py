@@ -1,6 +1,8 @@
-"""The split of ``--hold-out-people``. It is settled when a run begins, and its branches continue it.
+"""Resolve ``--hold-out-people``, which splits validation samples off a training dataset without copying it.
 
-In ``run.json``, ``held_out`` is then one of ``data``, and ``left_out`` lists for each side all samples that it lacks.
+The split is fixed when a run begins, and runs that start from its checkpoints continue it. In the run's *record*,
+``run.json``, ``held_out`` is then one of ``data``, and ``left_out`` lists the samples that training and validation each
+skip.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +20,14 @@ from faceloom.training.job import Job
 
 @dataclass(frozen=True)
 class RunSplit:
-    """About ``share`` of ``data[dataset]`` is held out, ``by`` people, sources or stretches. A new run has ``drawn`` it."""
+    """How a run divides one of its datasets into training and validation samples.
+
+    Attributes:
+        share: The approximate fraction that is held out.
+        by: What is kept together on one side: people, sources or stretches (time spans of footage).
+        dataset: The index of the split dataset among the run's training data.
+        drawn: The samples on each side, if the split was just made for a new run.
+    """
 
     share: float
     by: str
@@ -26,29 +35,41 @@ class RunSplit:
     drawn: InPlaceSplit | None = None
 
     def to_record(self) -> dict[str, Any]:
-        """Its part of ``run.json``."""
+        """Return the split's entry in ``run.json``."""
         return {SPLIT_KEY: {"share": self.share, "by": self.by, "dataset": self.dataset}}
 
 
 def resolve_run_split(job: Job) -> RunSplit | None:
-    """Find the split that the run has, or draw the one that it asks for. Raises :class:`UserError` if they differ."""
+    """Return the split of a resumed run, or make the one that a new run requests or inherits. Return None if there is
+    none.
+
+    Raises:
+        UserError: If the options contradict each other or the resumed run, or if the dataset cannot be split.
+    """
     if job.hold_out_people and job.held_out is not None:
         raise UserError("--hold-out-people and --held-out both say what to validate on; leave one out")
-    if job.resume and (begun := find_run_record(job.out)):
-        return _keep_begun(job, begun)
-    parent = find_start_record(job.start)
-    number = _find_split_dataset(job.data, parent)
-    share = job.hold_out_people
-    if share is None and job.held_out is None and number is not None:
-        share = parent[SPLIT_KEY]["share"]
-    if not share:
+    if job.resume and (resumed_record := find_run_record(job.out)):
+        return _restore_split(job, resumed_record)
+    parent_record = find_start_record(job.start)
+    dataset_index = _find_split_dataset(job.data, parent_record)
+    fraction = job.hold_out_people
+    if fraction is None and job.held_out is None and dataset_index is not None:
+        fraction = parent_record[SPLIT_KEY]["share"]
+    if not fraction:
         return None
-    before = ({}, {}) if number is None else (parent[LEFT_OUT_KEY]["data"], parent[LEFT_OUT_KEY]["held_out"])
-    drawn = split_in_place(job.data[number or 0], job.data, job.out.parent if job.rehearsal else job.out, share, before)
-    return RunSplit(share, drawn.split.by, number or 0, drawn)
+    parent_skipped = (
+        ({}, {})
+        if dataset_index is None
+        else (parent_record[LEFT_OUT_KEY]["data"], parent_record[LEFT_OUT_KEY]["held_out"])
+    )
+    new_split = split_in_place(
+        job.data[dataset_index or 0], job.data, job.out.parent if job.rehearsal else job.out, fraction, parent_skipped
+    )
+    return RunSplit(fraction, new_split.split.by, dataset_index or 0, new_split)
 
 
-def _keep_begun(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
+def _restore_split(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
+    """Return the split in a resumed run's record, if any. Raise :class:`UserError` if the job's options contradict it."""
     split = RunSplit(**record[SPLIT_KEY]) if SPLIT_KEY in record else None
     if split is None:
         if job.hold_out_people:
@@ -61,9 +82,9 @@ def _keep_begun(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
     return split
 
 
-def _find_split_dataset(data: Sequence[Path], run: Mapping[str, Any]) -> int | None:
-    """The number of the dataset that ``run`` has split, if it is among ``data``."""
-    for number, record in enumerate(map(DatasetRecord.load, data if SPLIT_KEY in run else ())):
-        if run[LEFT_OUT_KEY]["held_out"].keys() & {record.checksum, *record.continues}:
-            return number
+def _find_split_dataset(data: Sequence[Path], run_record: Mapping[str, Any]) -> int | None:
+    """Return the index in ``data`` of the dataset that an earlier run has split, or None if it is not among them."""
+    for dataset_index, dataset_record in enumerate(map(DatasetRecord.load, data if SPLIT_KEY in run_record else ())):
+        if run_record[LEFT_OUT_KEY]["held_out"].keys() & {dataset_record.checksum, *dataset_record.continues}:
+            return dataset_index
     return None

@@ -1,7 +1,11 @@
-"""Whether a run is running, has stopped or has failed, for any machine that sees its folder. This needs no torch.
+"""Record and read whether a training run is running, has stopped or has failed. This does not import torch.
 
-Rank 0, or the driver of ``--ray``, renews ``heartbeats/driver.json`` and marks it when it ends. The file has the form of a
-lease, but keeps nobody out. The first process that fails writes ``heartbeats/failure.json``; the others only lose that one.
+The state is kept in files, so any machine that sees the run's folder can read it. The *leader*, which is rank 0 or the
+process that launched ``--ray``, regularly renews ``heartbeats/driver.json`` and marks it when it ends. The file has the
+format of a *lease*, Faceloom's lock file with a heartbeat, but it keeps nobody out.
+
+The first process that fails writes ``heartbeats/failure.json``. Later errors are not recorded, because the other
+processes fail only as a result of losing that one.
 """
 
 import json
@@ -29,34 +33,49 @@ from faceloom.training.run_folder import HEARTBEATS, RECORD
 
 logger = logging.getLogger(__name__)
 
-_DRIVER = "driver.json"
-_FAILURE = "failure.json"
-_LAST_WRITE_S = 30.0
+_DRIVER_FILE = "driver.json"
+_FAILURE_FILE = "failure.json"
+_WRITE_LOCK_TIMEOUT_S = 30.0
+"""How long a renewal waits for an earlier write to finish before it is skipped."""
 _WATCH_S = 10.0
+"""How long to watch a local heartbeat of an earlier Faceloom version, whose ranks write every 5 s."""
 _WATCH_REMOTE_S = 90.0
-"""The ranks of earlier releases write every 5 s, or every minute behind a URL."""
+"""How long to watch a remote heartbeat of an earlier Faceloom version, whose ranks write there every minute."""
 _S3_SKEW_S = 3600.0
-"""S3 refuses a machine whose clock is off by 15 minutes, so a file that seems this old is old."""
-_status = partial(JobStatus, "train", "train")
+"""The age above which a heartbeat on S3 is certainly stale. S3 refuses a machine whose clock is off by 15 minutes, so
+clock skew cannot explain it.
+"""
+_make_status = partial(JobStatus, "train", "train")
 
 
 class RunStateWriter:
-    """Records the state of the run in ``out`` for one process. Trouble with the storage never ends the run.
+    """Records the state of a run on behalf of one process. Storage errors never end the run.
 
-    Only the process that ``leads`` says that the run is running. Nothing is written until the folder holds a run.
+    Nothing is written until the folder holds a run.
+
+    Args:
+        out: The run's folder.
+        leads: Whether this process writes the heartbeat. The others only record failures.
     """
 
     def __init__(self, out: Path, leads: bool) -> None:
         self._out = out
         self._leads = leads
         self._me = Holder.this_process("train")
+        """The content of the heartbeat file, which identifies this process."""
         self._is_active = self._has_run = False
         self._ended = threading.Event()
-        self._writing = threading.Lock()
+        self._write_lock = threading.Lock()
 
     @contextmanager
     def recording(self, resume: bool) -> Iterator[None]:
-        """The run is running during the block, and an error in it is its failure."""
+        """Mark the run as running during the block, and record an exception as its failure, unless an interruption
+        caused it.
+
+        Args:
+            resume: Whether the folder may already hold this run. If it holds a run without this flag, nothing is
+                recorded.
+        """
         with suppress(Exception):  # the run's own checks explain a folder that cannot be read
             # A second start is refused, which says nothing about the run that is there.
             self._is_active = resume or RECORD not in file_names(self._out)
@@ -66,103 +85,119 @@ class RunStateWriter:
         try:
             yield
         except Exception as error:
-            if not _follows_signal(error):
-                is_ours = isinstance(error, UserError | CheckFailed)
-                self.record_failure(str(error) if is_ours else f"{type(error).__name__}: {error}")
+            if not _is_caused_by_interrupt(error):
+                is_expected = isinstance(error, UserError | CheckFailed)
+                self.record_failure(str(error) if is_expected else f"{type(error).__name__}: {error}")
             raise
         finally:
             self._ended.set()
             self.renew()
 
     def renew(self) -> None:
-        """Say now whether the run is running."""
-        if not self._leads or not self._writing.acquire(timeout=_LAST_WRITE_S):
+        """Write the heartbeat now, marked as stopped if the run has ended. This does nothing except in the leader."""
+        if not self._leads or not self._write_lock.acquire(timeout=_WRITE_LOCK_TIMEOUT_S):
             return
         try:
             with suppress(Exception), suspend_guard():  # every fsspec backend has exceptions of its own
                 if self._prepare():
-                    self._forget_other_failure()
+                    self._remove_stale_failure()
                     self._me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
                     if self._ended.is_set():
                         self._me = replace(self._me, ended="stopped")
-                    lease_file.write(self._out / HEARTBEATS / _DRIVER, self._me)
+                    lease_file.write(self._out / HEARTBEATS / _DRIVER_FILE, self._me)
         finally:
-            self._writing.release()
+            self._write_lock.release()
 
     def record_failure(self, message: str) -> None:
-        """Record why the run fails, unless another rank has done so."""
+        """Record why the run failed, unless another process has already done so."""
         with suppress(Exception), suspend_guard():
-            if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE) is None:
+            if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE_FILE) is None:
                 lease_file.create(
                     path, replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
                 )
 
-    def _forget_other_failure(self) -> None:
-        """Remove the failure of another command: of the one before, or of one that was refused meanwhile."""
+    def _remove_stale_failure(self) -> None:
+        """Remove a failure that another command recorded: the previous one, or one that was refused in the meantime."""
         folder = self._out / HEARTBEATS
-        last = lease_file.read_holder(folder / _DRIVER)
-        if last and last.token != self._me.token and lease_file.read(folder / _FAILURE) is not None:
-            lease_file.remove(folder / _FAILURE)
+        last_holder = lease_file.read_holder(folder / _DRIVER_FILE)
+        if last_holder and last_holder.token != self._me.token and lease_file.read(folder / _FAILURE_FILE) is not None:
+            lease_file.remove(folder / _FAILURE_FILE)
 
     def _prepare(self) -> bool:
-        """Make the folder of the files. Returns whether they may be written."""
+        """Create the folder of the state files once the run's record exists, and return whether they may be written."""
         if self._is_active and not self._has_run and find_run_record(self._out):
             make_folder(self._out / HEARTBEATS)
             self._has_run = True
         return self._has_run
 
     def _renew_loop(self) -> None:
+        """Renew the heartbeat until the run ends. Until the folder holds a run, retry every second."""
         while not self._ended.wait(lease_file.RENEW_S if self._has_run else 1.0):
             self.renew()
 
 
-def _follows_signal(error: BaseException | None) -> bool:
-    """Libraries turn an interruption into errors of their own."""
-    return error is not None and (isinstance(error, KeyboardInterrupt) or _follows_signal(error.__context__))
+def _is_caused_by_interrupt(error: BaseException | None) -> bool:
+    """Return whether ``error`` is a ``KeyboardInterrupt`` or was raised while handling one.
+
+    Libraries turn an interruption into errors of their own.
+    """
+    return error is not None and (isinstance(error, KeyboardInterrupt) or _is_caused_by_interrupt(error.__context__))
 
 
 def read_run_state(run: Path) -> JobStatus:
-    """The state of a run that is not complete. If it was killed on another machine, this watches it for 10 s."""
+    """Return whether an incomplete run is running, stopped or failed.
+
+    If it was killed on another machine, this watches its heartbeat for 10 s.
+    """
     folder = run / HEARTBEATS
-    driver = lease_file.sighting(folder / _DRIVER)
+    driver = lease_file.sighting(folder / _DRIVER_FILE)
     if driver and driver.at_work:
-        return _status("running", driver.holder.taken_at)
-    if failure := lease_file.read_holder(folder / _FAILURE):
-        return _status("failed", failure.renewed_at, failure.error)
-    return _status("stopped", driver.holder.renewed_at) if driver else _judge_heartbeats(folder)
+        return _make_status("running", driver.holder.taken_at)
+    if failure := lease_file.read_holder(folder / _FAILURE_FILE):
+        return _make_status("failed", failure.renewed_at, failure.error)
+    return _make_status("stopped", driver.holder.renewed_at) if driver else _infer_state_from_ranks(folder)
 
 
-def _judge_heartbeats(folder: Path) -> JobStatus:
-    """The state of a run of an earlier release, whose ranks have recorded only their phases."""
+def _infer_state_from_ranks(folder: Path) -> JobStatus:
+    """Infer the state of a run of an earlier Faceloom version, from the files in which its ranks recorded their phases."""
     paths = [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
     if not paths:
-        return _status("stopped")
-    first = paths[0]
+        return _make_status("stopped")
+    first_path = paths[0]
     try:
-        beat = read_bytes(first)
-        written_at = first.stat().st_mtime
-        if not re.search(rb'"phase": "(done"|[^"]*\(ended by )', beat) and _changes(first, beat, written_at):
-            return _status("running")
+        heartbeat = read_bytes(first_path)
+        written_at = first_path.stat().st_mtime
+        if not re.search(rb'"phase": "(done"|[^"]*\(ended by )', heartbeat) and _wait_for_change(
+            first_path, heartbeat, written_at
+        ):
+            return _make_status("running")
     except FileNotFoundError:  # only a starting run removes them
-        return _status("running")
+        return _make_status("running")
     for path in paths:
         with suppress(OSError, ValueError, KeyError):
-            rank = json.loads(read_bytes(path))
-            if re.search(r"\(ended by (?!KeyboardInterrupt|SystemExit)", rank["phase"]):
-                error = f"{rank['host']} (rank {rank['rank']}), {rank['phase']}; its output has the message"
-                return _status("failed", written_at, error)
-    return _status("stopped", written_at)
+            rank_record = json.loads(read_bytes(path))
+            if re.search(r"\(ended by (?!KeyboardInterrupt|SystemExit)", rank_record["phase"]):
+                error = (
+                    f"{rank_record['host']} (rank {rank_record['rank']}), {rank_record['phase']}; "
+                    "its output has the message"
+                )
+                return _make_status("failed", written_at, error)
+    return _make_status("stopped", written_at)
 
 
-def _changes(path: Path, content: bytes, written_at: float) -> bool:
-    """Watch whether a rank writes ``path`` again."""
+def _wait_for_change(path: Path, content: bytes, written_at: float) -> bool:
+    """Watch a rank's heartbeat file for a while, and return whether it stops having the given content.
+
+    Args:
+        written_at: The file's modification time. A file on S3 that is very old is not watched.
+    """
     watch_s = _WATCH_REMOTE_S if is_remote(path) else _WATCH_S
     if str(path).startswith("s3://") and time.time() - written_at > _S3_SKEW_S:
         return False
     if is_remote(path):
         logger.log(NOTE, "an earlier release started this run; watching it for up to %.0f s", watch_s)
-    end = time.monotonic() + watch_s
-    while time.monotonic() < end:
+    deadline = time.monotonic() + watch_s
+    while time.monotonic() < deadline:
         time.sleep(watch_s / 30)
         if lease_file.read(path) != content:
             return True

@@ -1,4 +1,9 @@
-"""Checks that the data of a run, and the model that it starts from, all have the face tokens of one SigLIP."""
+"""Check that a run's datasets and its initial model all use face tokens from the same SigLIP model.
+
+*Face tokens* are the embedding of a face that conditions the video model, and a *tower* is the vision half of a SigLIP
+model, which computes them. A *record* is the JSON file that describes a run or an *export*, which is a finished model.
+The *release* is SkyReels-A1's published weights.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -33,51 +38,73 @@ from faceloom.training.run_folder import EXPORT_RECORD, RECORD, read_record
 
 @dataclass(frozen=True)
 class TokenProvenance:
-    """The ``towers`` that made a run's training tokens, and ``notes`` on differences that do not stop it."""
+    """Where a run's face tokens come from.
+
+    Attributes:
+        towers: The SigLIP models that made the tokens of the training data.
+        notes: Messages about mismatches that do not stop the run.
+    """
 
     towers: tuple[TowerIdentity, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
-    """Compare the towers of all inputs of ``job``. Raises :class:`UserError` if they differ, unless the run has begun.
+    """Compare the SigLIP models behind the job's datasets, its ``--from`` checkpoint and its initial model.
 
-    Without ``weights``, it compares only what takes no download of a model.
+    A mismatch with the initial model is only a conflict when an adapter is trained on it and its SigLIP is known for
+    certain.
+
+    Args:
+        weights: Whether models may be downloaded. Without it, the comparisons that need a download are skipped.
+
+    Raises:
+        UserError: If there is a conflict. A run that has already begun only gets a note.
     """
     if job.config.data.face_tokens != "siglip":
         return TokenProvenance()
-    made = {root: tower for root in job.data if (tower := read_dataset_tower(root))}
-    if not made:
+    towers_by_dataset = {root: tower for root in job.data if (tower := read_dataset_tower(root))}
+    if not towers_by_dataset:
         return TokenProvenance()
-    before = read_record(job.out) if job.resume and RECORD in file_names(job.out) else {}
-    root, tower = next(iter(made.items()))
-    ours = f"the face tokens of {root} come from {tower}"
-    conflicts = [(f"{ours}, but those of {other} from {its}", other) for other, its in _find_others(job, made, tower)]
-    start = location(before[STARTED_FROM_KEY]) if before.get(STARTED_FROM_KEY) else job.start
-    if start and (known := _find_start_towers(start, weights)) and not is_tower_among(tower, known):
-        conflicts.append((f"{ours}, but --from {start} was trained with {describe_towers(known)}", root))
+    earlier_record = read_record(job.out) if job.resume and RECORD in file_names(job.out) else {}
+    root, tower = next(iter(towers_by_dataset.items()))
+    data_text = f"the face tokens of {root} come from {tower}"
+    conflicts = [
+        (f"{data_text}, but those of {other_root} from {other_tower}", other_root)
+        for other_root, other_tower in _find_mismatched_datasets(job, towers_by_dataset, tower)
+    ]
+
+    # Each conflict is a message, and the dataset whose tokens the user should make again.
+    start = location(earlier_record[STARTED_FROM_KEY]) if earlier_record.get(STARTED_FROM_KEY) else job.start
+    if start and (known_towers := _find_start_towers(start, weights)) and not is_tower_among(tower, known_towers):
+        conflicts.append((f"{data_text}, but --from {start} was trained with {describe_towers(known_towers)}", root))
     notes = []
     init = job.config.model.init
-    known, is_certain = _find_model_towers(init, tower) if weights or "://" not in init else ((), False)
-    if known and not is_tower_among(tower, known):
-        learned = "was trained" if is_certain else "does not record its SigLIP, and is animated"
-        told = f"{ours}, but model.init {init} {learned} with {describe_towers(known)}"
+    known_towers, is_certain = _find_model_towers(init, tower) if weights or "://" not in init else ((), False)
+    if known_towers and not is_tower_among(tower, known_towers):
+        relation_text = "was trained" if is_certain else "does not record its SigLIP, and is animated"
+        message = f"{data_text}, but model.init {init} {relation_text} with {describe_towers(known_towers)}"
         if job.config.lora.rank and is_certain:
-            conflicts.append((f"{told}, which its adapter needs too", root))
-        elif not before and start is None:
-            notes.append(f"{told}; the model may have to learn faces anew")
-    if conflicts and not before:
-        told, odd = conflicts[0]
-        raise UserError(f"{told}; {_advise(odd)}")
-    notes += [f"{told}; the run goes on, because it has begun" for told, _ in conflicts]
-    return TokenProvenance(read_towers(before, job.out / RECORD) or tuple(dict.fromkeys(made.values())), tuple(notes))
+            conflicts.append((f"{message}, which its adapter needs too", root))
+        elif not earlier_record and start is None:
+            notes.append(f"{message}; the model may have to learn faces anew")
+    if conflicts and not earlier_record:
+        message, dataset_to_fix = conflicts[0]
+        raise UserError(f"{message}; {_suggest_new_tokens(dataset_to_fix)}")
+    notes += [f"{message}; the run goes on, because it has begun" for message, _ in conflicts]
+    return TokenProvenance(
+        read_towers(earlier_record, job.out / RECORD) or tuple(dict.fromkeys(towers_by_dataset.values())), tuple(notes)
+    )
 
 
 def find_run_towers(run: Path, *, weights: bool = True) -> tuple[TowerIdentity, ...]:
-    """Find the towers that made the tokens of ``run``; none if that is unknown.
+    """Return the SigLIP models that made a run's face tokens, or an empty tuple if they are unknown.
 
-    For a run of an earlier version, its datasets tell, if they are still as it read them. That may fetch its VAE's
-    ``weights``.
+    Runs of earlier versions did not record them. They are then read from the run's datasets, if these still have the
+    samples that it trained on.
+
+    Args:
+        weights: Whether to try the datasets, which may download the weights of the run's VAE.
     """
     record = find_run_record(run)
     if towers := read_towers(record, run / RECORD):
@@ -94,26 +121,41 @@ def find_run_towers(run: Path, *, weights: bool = True) -> tuple[TowerIdentity, 
     return ()
 
 
-def _find_others(
-    job: Job, made: Mapping[Path, TowerIdentity], tower: TowerIdentity
+def _find_mismatched_datasets(
+    job: Job, towers_by_dataset: Mapping[Path, TowerIdentity], tower: TowerIdentity
 ) -> list[tuple[Path, TowerIdentity]]:
-    """Find the datasets, also the held-out one, whose tokens were not ``made`` by ``tower``."""
-    found = dict(made)
-    with suppress(UserError):  # validation says what is wrong with it, and a begun run goes on without
-        if job.held_out is not None and (its := read_dataset_tower(job.held_out)):
-            found[job.held_out] = its
-    return [(root, its) for root, its in found.items() if not is_tower_among(its, [tower])]
+    """Return each dataset, including the held-out one, whose tokens come from another model than ``tower``, with that
+    model.
+    """
+    all_towers = dict(towers_by_dataset)
+    with suppress(UserError):  # Validation reports the error, and a begun run continues without this data.
+        if job.held_out is not None and (dataset_tower := read_dataset_tower(job.held_out)):
+            all_towers[job.held_out] = dataset_tower
+    return [
+        (root, dataset_tower)
+        for root, dataset_tower in all_towers.items()
+        if not is_tower_among(dataset_tower, [tower])
+    ]
 
 
 def _find_start_towers(start: Path, weights: bool) -> Sequence[TowerIdentity]:
-    with suppress(UserError):  # whoever reads the checkpoint says what is wrong, and a begun run may not need it
+    """Return the SigLIP models of the run to which the checkpoint ``start`` belongs, or nothing if they are unknown.
+
+    Args:
+        weights: Whether finding them may download a model.
+    """
+    with suppress(UserError):  # The checkpoint's reader reports the error, and a begun run may not need it.
         if find_start_record(start):
             return find_run_towers(start.absolute().parent.parent, weights=weights)
     return ()
 
 
-def _find_model_towers(init: str, wanted: TowerIdentity) -> tuple[Sequence[TowerIdentity], bool]:
-    """Find the towers that the model ``init`` knows, and whether that is certain. A plain CogVideoX knows none."""
+def _find_model_towers(init: str, data_tower: TowerIdentity) -> tuple[Sequence[TowerIdentity], bool]:
+    """Return the SigLIP models with which the model ``init`` was trained, and whether that is certain.
+
+    A plain CogVideoX has none. If the model does not record them, the paper's SigLIP is assumed, or those in its folder
+    if the paper's differs from ``data_tower``. That counts as certain only for the release.
+    """
     transformer = None if init == "scratch" else find_part(init, "transformer")
     if transformer is None:
         return (), False
@@ -124,15 +166,18 @@ def _find_model_towers(init: str, wanted: TowerIdentity) -> tuple[Sequence[Tower
     is_release = not record and (folder / "pose_guider").is_dir()
     if not is_release and record.get("config", {}).get("data", {}).get("face_tokens") != "siglip":
         return (), False
-    assumed = list(filter(None, [probe_tower(PAPER_SIGLIP_MODEL)]))
-    if not is_tower_among(wanted, assumed):  # spares reading the usual one
-        assumed = list(filter(None, map(probe_tower, sorted(folder.glob("siglip*"))))) or assumed
-    return assumed, is_release
+    assumed_towers = list(filter(None, [probe_tower(PAPER_SIGLIP_MODEL)]))
+    if not is_tower_among(data_tower, assumed_towers):  # This avoids hashing the usual SigLIP.
+        assumed_towers = list(filter(None, map(probe_tower, sorted(folder.glob("siglip*"))))) or assumed_towers
+    return assumed_towers, is_release
 
 
-def _advise(root: Path) -> str:
-    """The user fills in the model, because a dataset from elsewhere must not choose a download."""
-    add = f"{format_command('add', root, TOKENS_LAYER)} --set face.siglip_model=FOLDER"
+def _suggest_new_tokens(root: Path) -> str:
+    """Return advice on how to recompute a dataset's face tokens with another SigLIP model.
+
+    The user must fill in the model, because a dataset from elsewhere must not choose what is downloaded.
+    """
+    commands = f"{format_command('add', root, TOKENS_LAYER)} --set face.siglip_model=FOLDER"
     if layer_record_path(root, TOKENS_LAYER).exists():
-        add = f"{format_command('verify', root, '--forget', f'layers/{TOKENS_LAYER}')}, and then: {add}"
-    return f"to make the tokens of {root} with the other SigLIP, run: {add}"
+        commands = f"{format_command('verify', root, '--forget', f'layers/{TOKENS_LAYER}')}, and then: {commands}"
+    return f"to make the tokens of {root} with the other SigLIP, run: {commands}"
