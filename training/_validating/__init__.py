@@ -1,1 +1,1 @@
-"""Whether a model uses each of its inputs, and how good its validation videos are."""
+"""Helpers for validation: measure whether the model uses each of its inputs, and score the videos that it generates."""

@@ -1,33 +1,48 @@
-"""When a run validates, and how often that calls the model."""
+"""Decide at which steps a run validates, and count the forward passes that a validation takes.
+
+A *stage* is a phase of training. Its *verdict* is the check whether the model uses the inputs that the stage trains, by
+comparing the loss with and without each of them.
+"""
 
 import math
 
 from faceloom.training.config import StageConfig, ValidationConfig
 
-_EARLY_SHARE = 0.2
+_FIRST_VERDICT_FRACTION = 0.2
+"""The fraction of a stage's steps after which its first verdict is due."""
 _EARLIEST_STEP = 100
-_NOISY = 500
+"""The earliest step of a first verdict, unless the stage is shorter."""
+_MIN_NOISY_TIMESTEP = 500
 
 
 def find_first_verdict_step(stage: StageConfig) -> int:
-    """The step of the stage from which its input should have an effect."""
-    return min(stage.steps, max(_EARLIEST_STEP, round(_EARLY_SHARE * stage.steps)))
+    """Return the step within a stage from which the inputs that it trains should have an effect."""
+    return min(stage.steps, max(_EARLIEST_STEP, round(_FIRST_VERDICT_FRACTION * stage.steps)))
 
 
-def list_validation_steps(config: ValidationConfig, stage: StageConfig, before: int) -> set[int]:
-    """The steps of a stage after which the run validates, if it has taken ``before`` steps in earlier stages."""
-    first = config.every - before % config.every if before else 0
-    return {*range(first, stage.steps, config.every), find_first_verdict_step(stage), stage.steps}
+def list_validation_steps(config: ValidationConfig, stage: StageConfig, num_earlier_steps: int) -> set[int]:
+    """Return the step counts within a stage at which the run validates.
+
+    These are the regular intervals, counted from the start of the run, the step of the first verdict, and the stage's
+    end.
+    """
+    first_step = config.every - num_earlier_steps % config.every if num_earlier_steps else 0
+    return {*range(first_step, stage.steps, config.every), find_first_verdict_step(stage), stage.steps}
 
 
 def list_noisy_timesteps(config: ValidationConfig) -> list[int]:
-    """Where ratios are measured. With less noise, the model sees the clip, and needs no other input."""
-    return [each for each in config.timesteps if each >= _NOISY] or [max(config.timesteps)]
+    """Return the timesteps at which the use of inputs is measured: the configured ones from 500 on, or else the highest.
+
+    With less noise, the model can see the clip itself, and needs no other input.
+    """
+    return [timestep for timestep in config.timesteps if timestep >= _MIN_NOISY_TIMESTEP] or [max(config.timesteps)]
 
 
 def count_forward_passes(config: ValidationConfig, ranks: int) -> int:
-    """The most samples that each rank sends through the model in one validation."""
-    per_clip = 3 * len(config.timesteps) + 5 * len(list_noisy_timesteps(config))
-    per_video = config.video_steps * (1 if config.guidance == 1 else 2)
-    videos = config.videos + bool(config.videos)
-    return math.ceil(config.samples / ranks) * per_clip + math.ceil(videos / ranks) * per_video
+    """Return the largest number of samples that each rank sends through the model in one validation."""
+    passes_per_clip = 3 * len(config.timesteps) + 5 * len(list_noisy_timesteps(config))
+    passes_per_video = config.video_steps * (1 if config.guidance == 1 else 2)
+
+    # One extra video is driven by another person.
+    num_videos = config.videos + bool(config.videos)
+    return math.ceil(config.samples / ranks) * passes_per_clip + math.ceil(num_videos / ranks) * passes_per_video

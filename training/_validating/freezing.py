@@ -1,6 +1,7 @@
-"""Takes one kind of motion out of a clip's landmarks.
+"""Remove either the lip motion or the head motion from a clip's landmarks, to test whether the model follows it.
 
-``points_px`` are [T, 478, 2], NaN where a backend lacks a point. ``depth`` [T, 478] is their z, in any unit.
+``points_px`` holds MediaPipe's landmarks in pixels, ``[T, 478, 2]``, with NaN where the landmark backend lacks a point.
+``depth`` holds their z coordinates, ``[T, 478]``, in any unit.
 """
 
 import numpy as np
@@ -8,27 +9,33 @@ import numpy as np
 from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
 
 _NOSE_TIP = 4
-_INNER_CORNERS = (78, 308)
-MOUTH_LANDMARKS = [*MOUTH_CORNERS, *_INNER_CORNERS, *np.ravel(LIPS)]
+_INNER_MOUTH_CORNERS = (78, 308)
+MOUTH_LANDMARKS = [*MOUTH_CORNERS, *_INNER_MOUTH_CORNERS, *np.ravel(LIPS)]
+"""The indices of the landmarks of the lips and the corners of the mouth."""
 _ANCHORS = [*(corner for eye in EYES for corner in eye.corners), _NOSE_TIP, *MOUTH_CORNERS]
-"""Eyes and nose alone would misplace the mouth. A model that only follows its place would then seem to read lips."""
+"""The landmarks to which the head's motion is fitted. Eyes and nose alone would misplace the mouth, and a model that
+only follows its position would then seem to read lips.
+"""
 
 
 def freeze_lips(points_px: np.ndarray, depth: np.ndarray) -> np.ndarray:
-    """The lips of the most closed frame, on the moving head."""
+    """Return the landmarks with the lips fixed in the shape of their most closed frame, while the head still moves."""
     upper, lower = (column[-1] for column in LIPS[0])
-    closed = int(np.linalg.norm(points_px[:, upper] - points_px[:, lower], axis=1).argmin())
-    frozen = points_px.copy()
-    frozen[:, MOUTH_LANDMARKS] = _carry(points_px, depth, closed)[:, MOUTH_LANDMARKS]
-    return frozen
+    closed_frame = int(np.linalg.norm(points_px[:, upper] - points_px[:, lower], axis=1).argmin())
+    frozen_points = points_px.copy()
+    frozen_points[:, MOUTH_LANDMARKS] = _move_rigidly(points_px, depth, closed_frame)[:, MOUTH_LANDMARKS]
+    return frozen_points
 
 
 def freeze_head(points_px: np.ndarray, depth: np.ndarray, frame: int) -> np.ndarray:
-    """The changing expression, on the head of ``frame``."""
-    return np.asarray(points_px[frame] + points_px - _carry(points_px, depth, frame))
+    """Return the landmarks with the head fixed in the pose of ``frame``, while the expression still changes."""
+    return np.asarray(points_px[frame] + points_px - _move_rigidly(points_px, depth, frame))
 
 
-def _carry(points_px: np.ndarray, depth: np.ndarray, frame: int) -> np.ndarray:
-    """The face of ``frame`` as a rigid body in all frames, by an affine camera that is fitted to the anchors."""
-    solid = np.column_stack([points_px[frame], depth[frame], np.ones(depth.shape[1])])
-    return np.asarray(solid @ (np.linalg.pinv(solid[_ANCHORS]) @ points_px[:, _ANCHORS]))
+def _move_rigidly(points_px: np.ndarray, depth: np.ndarray, frame: int) -> np.ndarray:
+    """Move the face of ``frame`` through all frames as a rigid body, and return its landmarks ``[T, 478, 2]``.
+
+    Each frame gets an affine camera that is fitted to :data:`_ANCHORS` by least squares.
+    """
+    homogeneous_points = np.column_stack([points_px[frame], depth[frame], np.ones(depth.shape[1])])
+    return np.asarray(homogeneous_points @ (np.linalg.pinv(homogeneous_points[_ANCHORS]) @ points_px[:, _ANCHORS]))

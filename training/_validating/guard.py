@@ -1,4 +1,4 @@
-"""Lets all ranks give up a part of a validation together, if one of them has trouble with it."""
+"""Let all ranks abandon a part of a validation together if one of them fails, so that training can continue."""
 
 import logging
 import socket
@@ -20,9 +20,13 @@ T = TypeVar("T")
 
 
 class ValidationGuard:
-    """The ranks :meth:`sync_failures` before each collective call. One that has failed comes to the next meeting, and tells them.
+    """Turns an error on one rank during validation into a warning, without leaving the other ranks waiting.
 
-    A ``strict`` guard lets errors pass.
+    Within :meth:`attempt`, the ranks must call :meth:`sync_failures` before each collective operation. A rank that has
+    failed joins the next of these calls and reports its error, and all ranks then leave the action.
+
+    Args:
+        strict: Let errors propagate instead, and do not synchronise.
     """
 
     def __init__(self, world: World, strict: bool = False) -> None:
@@ -32,7 +36,14 @@ class ValidationGuard:
         self._is_in_model = False
 
     def attempt(self, part: str, action: Callable[[], T]) -> T | None:
-        """The result of ``action``. If any rank fails, all return None, and a warning names ``part``. A collective call."""
+        """Run ``action`` and return its result, or return None on all ranks if any of them fails. All ranks must call
+        this.
+
+        An error inside a sharded model is raised nevertheless, because the other ranks cannot be reached there.
+
+        Args:
+            part: What the warning calls this part of the validation.
+        """
         if self._strict:
             return action()
         self._part = part
@@ -43,22 +54,26 @@ class ValidationGuard:
         except _GivenUpError:
             return None
         except Exception as error:
-            if self._is_in_model:  # the others wait for this rank's shards, and will come to no meeting
+            if self._is_in_model:  # The others wait for this rank's shards, and will never reach `sync_failures`.
                 raise
-            why = str(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
-            fault = f"{socket.gethostname()} (rank {self._world.rank}): {why}" if self._world.world > 1 else why
+            reason = str(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
+            fault = f"{socket.gethostname()} (rank {self._world.rank}): {reason}" if self._world.world > 1 else reason
         with suppress(_GivenUpError):
             self.sync_failures(fault)
             return result
         return None
 
     def sync_failures(self, fault: str | None = None) -> None:
-        """Leave the action of :meth:`attempt` if any rank has a ``fault``."""
+        """Wait for all ranks, and leave the action of :meth:`attempt` with a warning if any of them has failed.
+
+        Args:
+            fault: This rank's error message, if it has failed.
+        """
         if self._strict:
             return
-        failed = torch.tensor(float(fault is not None), device=self._world.device)
-        dist.all_reduce(failed)
-        if failed:
+        num_failed = torch.tensor(float(fault is not None), device=self._world.device)
+        dist.all_reduce(num_failed)
+        if num_failed:
             faults: list[Any] = [None] * self._world.world
             dist.all_gather_object(faults, fault)
             if self._world.first:
@@ -67,7 +82,9 @@ class ValidationGuard:
 
     @contextmanager
     def watch_model(self, model: nn.Module) -> Iterator[None]:
-        """Meet before each call of ``model`` if it is sharded, because it then makes collective calls."""
+        """Call :meth:`sync_failures` before each forward pass in the block if the model is sharded, because FSDP then
+        communicates.
+        """
 
         def enter(*_: object) -> None:
             self.sync_failures()
@@ -84,4 +101,4 @@ class ValidationGuard:
 
 
 class _GivenUpError(Exception):
-    """A rank has failed, and all know it."""
+    """The signal that unwinds an action once all ranks know that one of them has failed."""

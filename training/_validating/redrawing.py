@@ -1,4 +1,8 @@
-"""Other landmarks for held-out clips, drawn and encoded as the clips' own were."""
+"""Make altered landmarks for held-out (validation) clips, and masks of their faces and mouths.
+
+The altered landmarks are drawn and encoded exactly as the clips' own were. The *codec* is what encodes drawings into
+latents, and a *cell* is one spatial position of a latent frame.
+"""
 
 from collections.abc import Mapping
 from functools import cached_property
@@ -24,13 +28,16 @@ from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.networks.guider import latent_scale
 
 Fields = Mapping[str, Any]
+"""The decoded fields of one sample, by file name."""
 
 
 class LandmarkRedrawer:
-    """Returns drawings uint8 [1, 49, H, W, 3], or scaled latents [1, F, 16, h, w] for a stage with cached landmarks.
+    """Makes altered landmarks in the form that the current training stage takes.
 
-    It holds the codec on the GPU, so let it go after a validation. Methods raise :class:`UserError` if the files of the
-    landmark backend are missing.
+    That is uint8 drawings ``[1, 49, H, W, 3]``, or scaled latents ``[1, F, 16, h, w]`` for a stage with cached landmarks.
+
+    The object may hold the codec on the GPU, so discard it after a validation. Its methods raise :class:`UserError` if
+    the files of the landmark backend are missing.
     """
 
     def __init__(self, held_out: HeldOut) -> None:
@@ -38,49 +45,68 @@ class LandmarkRedrawer:
         self._origin = held_out._origin
 
     def draw_frozen_landmarks(self, fields: Fields) -> tuple[Tensor, Tensor]:
-        """The landmarks of a sample with a still head, and with still lips."""
-        render = self._origin.landmarks
-        points_px = _place_points(fields, self._backend, render)
+        """Return a sample's landmarks with a motionless head, and with motionless lips."""
+        render_config = self._origin.landmarks
+        points_px = _place_points(fields, self._backend, render_config)
         depth = record_of(fields).points[..., 2]
-        head = freeze_head(points_px, depth, _get_reference_frame(fields["meta.json"], render))
-        return self._draw(head, fields), self._draw(freeze_lips(points_px, depth), fields)
+        frozen_head_points = freeze_head(points_px, depth, _get_reference_frame(fields["meta.json"], render_config))
+        return self._draw(frozen_head_points, fields), self._draw(freeze_lips(points_px, depth), fields)
 
     def retarget(self, fields: Fields, driver: Fields) -> Tensor:
-        """The motion of the sample ``driver`` on the reference of another sample."""
+        """Return landmarks that apply the motion of the sample ``driver`` to the reference face of the sample ``fields``."""
         return self._draw(_place_points(fields, self._backend, self._origin.landmarks, record_of(driver)), fields)
 
     def _draw(self, points_px: np.ndarray, fields: Fields) -> Tensor:
-        data = self._recipe.data
-        drawn = _draw_points(points_px, fields, self._origin.landmarks, data.layout)
+        """Draw landmarks ``[T, 478, 2]``, and encode the drawings if the stage takes cached landmarks."""
+        data_config = self._recipe.data
+        drawings = _draw_points(points_px, fields, self._origin.landmarks, data_config.layout)
         if self._recipe.landmarks == "rendered":
-            return shrink_drawings(torch.from_numpy(drawn)[None], data.shrink if data.keep_shrunk else 1)
-        stored = torch.from_numpy(bfloat16_values(self._codec.encode_landmarks(drawn))).bfloat16()
-        return latent_scale(self._recipe.codec) * shrunk(stored[None], data.shrink).float().transpose(1, 2)
+            return shrink_drawings(
+                torch.from_numpy(drawings)[None], data_config.shrink if data_config.keep_shrunk else 1
+            )
+        latents = torch.from_numpy(bfloat16_values(self._codec.encode_landmarks(drawings))).bfloat16()
+        return latent_scale(self._recipe.codec) * shrunk(latents[None], data_config.shrink).float().transpose(1, 2)
 
     @cached_property
     def _backend(self) -> Backend:
+        """The landmark backend for which the held-out dataset was recorded."""
         return load_backend(self._origin.backend, "validation")
 
     @cached_property
     def _codec(self) -> Codec:
-        # Other tiles or another precision would change all latents, and seem like an effect.
-        made = {name: self._origin.codec[name] for name in self._origin.codec.keys() & {"dtype", "tiling"}}
-        return load_codec(self._recipe.codec.model_copy(update=made))
+        """The codec, with the precision and tiling with which the held-out dataset was encoded."""
+        # Another tiling or precision would change all latents, which would look like an effect of the altered
+        # landmarks.
+        encoding_settings = {name: self._origin.codec[name] for name in self._origin.codec.keys() & {"dtype", "tiling"}}
+        return load_codec(self._recipe.codec.model_copy(update=encoding_settings))
 
 
 def mask_boxes(fields: Fields, cell_px: int) -> np.ndarray:
-    """The cells that the box of the face touches, and the box of the mouth: bool [2, 49, h, w]. Padding has none."""
+    """Return masks of the cells that the bounding boxes of the face and of the mouth touch, bool ``[2, 49, h, w]``.
+
+    Padding frames and frames without landmarks have empty masks.
+
+    Args:
+        cell_px: The side length of a cell in pixels.
+    """
     masks = np.zeros((2, FRAMES, HEIGHT // cell_px, WIDTH // cell_px), bool)
     for frame, points in enumerate(_read_points_px(fields)[: fields["meta.json"]["n_valid"]]):
         if np.isfinite(points).all():
             cells = points.clip(0).astype(int) // cell_px
-            for mask, part in zip(masks, (cells, cells[MOUTH_LANDMARKS]), strict=True):
-                (x0, y0), (x1, y1) = part.min(axis=0), part.max(axis=0) + 1
+            for mask, region_cells in zip(masks, (cells, cells[MOUTH_LANDMARKS]), strict=True):
+                x0, y0 = region_cells.min(axis=0)
+                x1, y1 = region_cells.max(axis=0) + 1
                 mask[frame, y0:y1, x0:x1] = True
     return masks
 
 
 def mask_face_and_mouth(fields: Fields, shrink: int) -> Tensor:
-    """Share of each cell [2, F, h, w] that the box of the face covers, and the box of the mouth. Padding has none."""
+    """Return soft masks of the bounding boxes of the face and of the mouth on the latent grid, ``[2, F, h, w]``.
+
+    A value is the fraction of the cell's frames and area that the box covers. Padding frames count as uncovered.
+
+    Args:
+        shrink: The factor by which the latents are downsampled.
+    """
     masks = mask_boxes(fields, CELL).astype(np.float32)
     return functional.avg_pool2d(torch.from_numpy(np.stack([by_latent(mask) for mask in masks])), shrink)

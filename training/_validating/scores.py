@@ -1,4 +1,4 @@
-"""Scores validation videos as ``faceloom evaluate`` scores results."""
+"""Score validation videos with the metrics of ``faceloom evaluate``."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -21,33 +21,47 @@ logger = logging.getLogger(__name__)
 _METRICS = ("lip_gap_correlation", "expression", "relative_pose_deg", "identity_distance")
 
 
-def score_video(made: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> dict[str, float]:
-    """``face_share``, and the metrics that have a value. Videos are uint8 [T, H, W, 3], and ``reference`` is one frame.
+def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> dict[str, float]:
+    """Compare a generated video with its driving video and its reference portrait.
 
-    Warns of metrics with too few frames. Raises :class:`UserError` if the landmarker's file is missing.
+    A warning is logged for metrics that have too few frames.
+
+    Args:
+        generated: The generated video, uint8 ``[T, H, W, 3]``.
+        driver: The video whose motion it should follow, uint8 ``[T, H, W, 3]``.
+        reference: One frame with the face that it should show.
+
+    Returns:
+        ``face_share``, the fraction of generated frames in which a face was found, and the metrics that have a value.
+
+    Raises:
+        UserError: If the landmarker's model file is missing.
     """
     with FaceTracker(landmarker_file("validation")) as tracker:
-        result = of_frames(made, FPS)
-        face = tracker.track(result)
-        if not face.found.any():
+        footage = of_frames(generated, FPS)
+        face_track = tracker.track(footage)
+        if not face_track.found.any():
             return {"face_share": 0.0}
-        # No offset is allowed, because a lag would be a fault of training.
-        measures = against_driver(face, tracker.track(of_frames(driver, FPS)), 0).measures
+        # Allow no time offset, because a lag would be a fault of training.
+        measures = against_driver(face_track, tracker.track(of_frames(driver, FPS)), 0).measures
         measurer = Measurer(tracker, _load_recogniser(), ["v2"], EvaluateConfig())
-        measures |= measurer._measure_similarities(result, face, reference)
-    if few := [name for name in _METRICS if name in measures and measures[name].frames < LEAST_FRAMES]:
-        reasons = dict.fromkeys(measures[name].reason for name in few)
-        logger.warning("a validation video has no %s: %s", ", ".join(few), "; ".join(reasons))
-    scores = {name: each.value for name, each in measures.items() if name in _METRICS and each.value is not None}
-    return {"face_share": float(face.found.mean()), **scores}
+        measures |= measurer._measure_similarities(footage, face_track, reference)
+    if unreliable_metrics := [name for name in _METRICS if name in measures and measures[name].frames < LEAST_FRAMES]:
+        reasons = dict.fromkeys(measures[name].reason for name in unreliable_metrics)
+        logger.warning("a validation video has no %s: %s", ", ".join(unreliable_metrics), "; ".join(reasons))
+    scores = {
+        name: measure.value for name, measure in measures.items() if name in _METRICS and measure.value is not None
+    }
+    return {"face_share": float(face_track.found.mean()), **scores}
 
 
 @cache  # a node without a network tries the download only once
 def _load_recogniser() -> Networks:
+    """Load dlib's face recognition models on the CPU, and download them first if necessary."""
     return load_networks(_fetch_dlib(), "cpu")
 
 
 def average_scores(videos: Sequence[Mapping[str, float]]) -> dict[str, float]:
-    """The mean of each score, over the videos that have it."""
+    """Return the mean of each score over the videos that have it."""
     names = sorted({name for video in videos for name in video})
     return {name: float(np.mean([video[name] for video in videos if name in video])) for name in names}

@@ -1,4 +1,4 @@
-"""Pairs held-out clips with clips of other people."""
+"""Pair held-out (validation) clips with clips of other people, to test the model with another person's face or motion."""
 
 from functools import cache
 from pathlib import Path
@@ -6,25 +6,32 @@ from pathlib import Path
 from faceloom.managing._people.sources import list_people_by_source
 from faceloom.training.batches.datasets import HeldOut
 
-_FURTHER = 64
-"""Clips that are tried across the dataset, in case its first clips all show one person."""
+_MAX_EXTRA_CANDIDATES = 64
+"""The most clips that are tried from across the dataset, in case its first clips all show one person."""
 
 
 def pair_with_other_people(root: Path, held_out: HeldOut, count: int) -> dict[int, int]:
-    """For each of the first ``count`` clips, a clip whose source shares no known person with it, if there is one."""
+    """Map the index of each of the first ``count`` held-out clips to that of a clip of somebody else.
+
+    The partner comes from another source video that shares no known person with the clip's own. A clip for which none
+    is found is left out.
+
+    Args:
+        root: The held-out dataset.
+    """
     people = list_people_by_source(root)
 
     @cache
-    def name_people(number: int) -> set[str]:
-        source = "{dataset}/{source_key}".format_map(held_out._read_landmarks(number)["meta.json"])
+    def name_people(clip_index: int) -> set[str]:
+        source = "{dataset}/{source_key}".format_map(held_out._read_landmarks(clip_index)["meta.json"])
         return {source, *people[source]}
 
     count = min(count, len(held_out))
-    strangers = {}
-    further = range(count, len(held_out), 1 + len(held_out) // _FURTHER)
-    for number in range(count):
-        for other in (*range(number + 1, count), *range(number), *further):
-            if name_people(number).isdisjoint(name_people(other)):
-                strangers[number] = other
+    partners = {}
+    extra_candidates = range(count, len(held_out), 1 + len(held_out) // _MAX_EXTRA_CANDIDATES)
+    for clip_index in range(count):
+        for other_index in (*range(clip_index + 1, count), *range(clip_index), *extra_candidates):
+            if name_people(clip_index).isdisjoint(name_people(other_index)):
+                partners[clip_index] = other_index
                 break
-    return strangers
+    return partners

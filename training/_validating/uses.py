@@ -1,4 +1,8 @@
-"""By what factor the loss rises without an input. A model that ignores the input has a ratio of 1."""
+"""Measure whether the model uses each of its inputs, by the factor by which the loss rises without that input.
+
+A model that ignores an input has a ratio of 1. The inputs are the head motion and the lip motion in the landmarks, and
+the *face tokens*, which are an embedding of the face. The *reference* is the portrait to be animated.
+"""
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
@@ -12,8 +16,10 @@ from faceloom.training.diffusion.conditioning import Inputs
 from faceloom.training.diffusion.objective import velocity_loss
 
 INPUTS = {"head": "the motion of the head", "lips": "the drawn lips", "face": "the face tokens"}
-_LEAST_RATIO = 1.02
-_RESAMPLES = 2000
+"""The inputs that are tested, each with the phrase that messages use for it."""
+_MIN_LOSS_RATIO = 1.02
+"""The smallest loss ratio that counts as an effect."""
+_NUM_BOOTSTRAP_RESAMPLES = 2000
 _REMEDIES = {
     "head": "look at the landmarks in the validation videos",
     "lips": "check that the drawn lips move with the true ones in the validation videos",
@@ -24,61 +30,90 @@ _REMEDIES = {
 def compute_ablation_losses(
     model: nn.Module, inputs: Inputs, frozen: tuple[Tensor, Tensor] | None, stranger: Tensor | None, masks: Tensor
 ) -> Tensor:
-    """The losses [3, 2] of one clip, with and without each of :data:`INPUTS`. NaN if the replacement is None.
+    """Compute the loss of one clip with each of :data:`INPUTS`, and with that input replaced.
 
-    ``frozen`` are landmarks with a still head, and with still lips. ``stranger`` are another person's face tokens. ``masks``
-    [2, F, h, w] show the face and the mouth. It always calls the model five times, as FSDP requires.
+    This always calls the model five times, because FSDP needs the same calls on all ranks.
+
+    Args:
+        frozen: The clip's landmarks with a motionless head, and with motionless lips.
+        stranger: The face tokens of another person.
+        masks: The masks of the face and of the mouth, ``[2, F, h, w]``. The loss of the lips is measured on the mouth,
+            and the others on the face.
+
+    Returns:
+        The losses ``[3, 2]``, with the true input first. The second loss is NaN if the replacement is None.
     """
-    own = inputs.arguments
-    (face, mouth) = masks.to(inputs.target.device)[:, None]
-    drawn = "renders" if "renders" in own else "landmarks"
-    # The reference shows the face too, so a model could do without the tokens.
-    faceless = own | {"reference": torch.zeros_like(own["reference"])}
+    arguments = inputs.arguments
+    (face_mask, mouth_mask) = masks.to(inputs.target.device)[:, None]
+    landmark_key = "renders" if "renders" in arguments else "landmarks"
+    # Test the face tokens without the reference. It shows the face too, so the model could otherwise do without them.
+    no_reference_arguments = arguments | {"reference": torch.zeros_like(arguments["reference"])}
 
-    def predict(given: dict[str, Tensor], name: str, other: Tensor | None) -> Tensor:
-        velocity: Tensor = model(**given if other is None else given | {name: other.to(given[name])})
-        return velocity * math.nan if other is None else velocity
+    def predict(base_arguments: dict[str, Tensor], name: str, replacement: Tensor | None) -> Tensor:
+        velocity: Tensor = model(
+            **base_arguments if replacement is None else base_arguments | {name: replacement.to(base_arguments[name])}
+        )
+        return velocity * math.nan if replacement is None else velocity
 
-    usual = model(**own)
-    (head, lips) = frozen or (None, None)
+    true_velocity = model(**arguments)
+    (frozen_head, frozen_lips) = frozen or (None, None)
     rows = (
-        (face, usual, predict(own, drawn, head)),
-        (mouth, usual, predict(own, drawn, lips)),
-        (face, model(**faceless), predict(faceless, "face_tokens", stranger)),
+        (face_mask, true_velocity, predict(arguments, landmark_key, frozen_head)),
+        (mouth_mask, true_velocity, predict(arguments, landmark_key, frozen_lips)),
+        (face_mask, model(**no_reference_arguments), predict(no_reference_arguments, "face_tokens", stranger)),
     )
-    return torch.stack([torch.cat([velocity_loss(each, inputs.target, mask) for each in pair]) for mask, *pair in rows])
+    return torch.stack(
+        [
+            torch.cat([velocity_loss(velocity, inputs.target, mask) for velocity in velocities])
+            for mask, *velocities in rows
+        ]
+    )
 
 
 def summarise_ratios(ratios: np.ndarray) -> dict[str, float]:
-    """``ratios`` [clips, 3] → geometric means ``uses_head`` …, with ``/low`` and ``/high`` of a 95 % bootstrap interval.
+    """Summarise the loss ratios ``[clips, 3]`` of each input as ``uses_head``, ``uses_lips`` and ``uses_face``.
 
-    An input is left out if no clip has a ratio, and its interval if only one has.
+    Each is a geometric mean, and the keys with ``/low`` and ``/high`` appended give its 95 % bootstrap interval. An
+    input is left out if no clip has a valid ratio, and its interval is left out if only one has.
     """
     values: dict[str, float] = {}
     for name, column in zip(INPUTS, ratios.T, strict=True):
-        if len(logs := np.log(column[np.isfinite(column) & (column > 0)])):
-            values[f"uses_{name}"] = float(np.exp(logs.mean()))
-        if len(logs) > 1:
-            means = np.random.default_rng(0).choice(logs, (_RESAMPLES, len(logs))).mean(axis=1)
+        if len(log_ratios := np.log(column[np.isfinite(column) & (column > 0)])):
+            values[f"uses_{name}"] = float(np.exp(log_ratios.mean()))
+        if len(log_ratios) > 1:
+            means = (
+                np.random.default_rng(0).choice(log_ratios, (_NUM_BOOTSTRAP_RESAMPLES, len(log_ratios))).mean(axis=1)
+            )
             low, high = np.exp(np.percentile(means, [2.5, 97.5])).tolist()
             values |= {f"uses_{name}/low": low, f"uses_{name}/high": high}
     return values
 
 
 def list_trained_inputs(stage: StageConfig, parameters: Iterable[str]) -> list[str]:
-    """The inputs that ``stage`` teaches a model with these ``parameters``."""
-    parts = {name.partition(".")[0] for name in parameters if stage.trains(name)}
-    landmarks = ["head", "lips"] if parts - {"face"} and stage.landmark_dropout < 1 else []
-    return landmarks + (["face"] if "face" in parts and stage.face_dropout < 1 else [])
+    """Return the keys of :data:`INPUTS` that a training stage teaches the model to use.
 
-
-def describe_unused_inputs(values: Mapping[str, float], taught: Iterable[str], is_final: bool = True) -> Iterator[str]:
-    """A sentence for each of the ``taught`` inputs that was measured, and has no effect.
-
-    At a stage's end, the ratio must show an effect. Before, it is enough that the interval allows one, or is unknown.
+    Args:
+        parameters: The names of the model's parameters.
     """
-    for name in taught:
-        mean, low, high = (values.get(f"uses_{name}{part}", math.nan) for part in ("", "/low", "/high"))
-        if (mean if is_final else high) < _LEAST_RATIO:
-            ratio = f"uses_{name} is {mean:.3f} " + ("on one clip" if math.isnan(low) else f"({low:.3f} to {high:.3f})")
-            yield f"the model shows no use of {INPUTS[name]}: {ratio}; {_REMEDIES[name]}"
+    trained_modules = {name.partition(".")[0] for name in parameters if stage.trains(name)}
+    landmark_inputs = ["head", "lips"] if trained_modules - {"face"} and stage.landmark_dropout < 1 else []
+    return landmark_inputs + (["face"] if "face" in trained_modules and stage.face_dropout < 1 else [])
+
+
+def describe_unused_inputs(
+    values: Mapping[str, float], trained_inputs: Iterable[str], is_final: bool = True
+) -> Iterator[str]:
+    """Yield a sentence for each trained input that was measured and has no effect.
+
+    Args:
+        values: The result of :func:`summarise_ratios`.
+        is_final: Whether the stage has ended, in which case the mean ratio must show an effect. Before that, it is
+            enough that the interval allows one or is unknown.
+    """
+    for name in trained_inputs:
+        mean, low, high = (values.get(f"uses_{name}{suffix}", math.nan) for suffix in ("", "/low", "/high"))
+        if (mean if is_final else high) < _MIN_LOSS_RATIO:
+            ratio_text = f"uses_{name} is {mean:.3f} " + (
+                "on one clip" if math.isnan(low) else f"({low:.3f} to {high:.3f})"
+            )
+            yield f"the model shows no use of {INPUTS[name]}: {ratio_text}; {_REMEDIES[name]}"
