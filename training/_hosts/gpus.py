@@ -1,4 +1,4 @@
-"""The GPUs that a command would train on, and those that it would leave idle. This needs no torch."""
+"""Find the GPUs on which a command would train, and report those that it would leave idle. This does not import torch."""
 
 import logging
 import os
@@ -17,17 +17,24 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class GpuSpec:
-    """One GPU."""
+    """The model name (``kind``), memory and generation of one GPU."""
 
     kind: str
     memory: int | None
-    """Bytes; None if the driver does not tell."""
+    """The memory in bytes, or None if it is unknown."""
     is_old: bool
+    """Whether it is below compute capability 8.0, and so lacks fused attention in bfloat16."""
 
 
 @dataclass
 class HardwareSurvey:
-    """What a run would get, and why it could not start there."""
+    """The hardware that a run would get.
+
+    Attributes:
+        ranks: The number of training processes.
+        card: The GPU that limits the run, if one was found.
+        fault: Why the run could not start there, if there is a reason.
+    """
 
     ranks: int
     card: GpuSpec | None = None
@@ -36,56 +43,75 @@ class HardwareSurvey:
 
 def list_gpu_specs() -> list[GpuSpec]:
     """List this machine's GPUs, also for a Ray task that has reserved none."""
-    old = list_old_gpu_names()
-    return [GpuSpec(gpu.name, gpu.memory_mib and gpu.memory_mib << 20, gpu.name in old) for gpu in machine.gpus()]
+    old_names = list_old_gpu_names()
+    return [GpuSpec(gpu.name, gpu.memory_mib and gpu.memory_mib << 20, gpu.name in old_names) for gpu in machine.gpus()]
 
 
 def list_visible_gpu_specs() -> list[GpuSpec]:
-    """List the GPUs that torch may use in this process."""
+    """List as many of this machine's GPUs as ``CUDA_VISIBLE_DEVICES`` lets torch use.
+
+    These are the first ones, and not necessarily the named ones, because the variable may name GPUs by UUID.
+    """
     visible = os.environ.get("CUDA_VISIBLE_DEVICES")
     if visible in ("", "-1"):
         return []
-    return list_gpu_specs()[: None if visible is None else len(visible.split(","))]  # they may be chosen by UUID
+    return list_gpu_specs()[: None if visible is None else len(visible.split(","))]
 
 
 def find_limiting_gpu(cards: Iterable[GpuSpec | None]) -> GpuSpec | None:
-    """Find the GPU that limits a run: an old one, which decides the precision, or else the smallest."""
+    """Return the GPU that limits a run: an old one, which decides the precision, or else the smallest. Return None
+    without any.
+    """
     return min(filter(None, cards), key=lambda card: (not card.is_old, card.memory or float("inf")), default=None)
 
 
 def read_world_sizes() -> tuple[int, int | None]:
-    """Read what the launcher has started: all ranks, and those on this machine if it tells them."""
+    """Return the total number of ranks and the number on this machine, from the launcher's environment variables.
+
+    Both are 1 without a launcher, and the second is None if the launcher does not set it.
+    """
     if "RANK" not in os.environ:
         return 1, 1
-    local = os.environ.get("LOCAL_WORLD_SIZE")
-    return int(os.environ.get("WORLD_SIZE", "1")), int(local) if local else None
+    local_size = os.environ.get("LOCAL_WORLD_SIZE")
+    return int(os.environ.get("WORLD_SIZE", "1")), int(local_size) if local_size else None
 
 
 def count_ranks(config: TrainConfig, workers: int | None, resources: Mapping[str, float]) -> int:
-    """Count the ranks on a cluster with ``resources``, and note idle GPUs. Raises :class:`UserError` if it is too small."""
-    gpus = int(resources.get("GPU", 0))
-    ranks = workers or gpus or 1
-    kind = "GPU" if gpus else "CPU"
-    if ranks > (there := int(resources.get(kind, 0))):
+    """Return the number of ranks on a Ray cluster, and log a note if GPUs would stay idle.
+
+    Args:
+        workers: The value of ``--workers``. The default is one rank per GPU, or a single rank without GPUs.
+
+    Raises:
+        UserError: If the cluster has too few GPUs or, without any, too few CPUs.
+    """
+    num_gpus = int(resources.get("GPU", 0))
+    num_ranks = workers or num_gpus or 1
+    kind = "GPU" if num_gpus else "CPU"
+    if num_ranks > (num_available := int(resources.get(kind, 0))):
         raise UserError(
-            f"--workers is {ranks}, but the cluster has {there} {kind}s; add nodes{advise_workers(config, there)}"
+            f"--workers is {num_ranks}, but the cluster has {num_available} {kind}s; "
+            f"add nodes{advise_workers(config, num_available)}"
         )
-    if note := describe_idle_gpus(config, ranks, gpus, "set --workers {}".format):
+    if note := describe_idle_gpus(config, num_ranks, num_gpus, "set --workers {}".format):
         logger.log(NOTE, "%s", note)
-    return ranks
+    return num_ranks
 
 
 def describe_idle_gpus(
     config: TrainConfig, ranks: int, gpus: int, advise: Callable[[int], str], nodes: int = 1
 ) -> str | None:
-    """A note if ``ranks`` leave some of the ``gpus`` idle. ``advise`` says how to start a number of ranks.
+    """Return a note if a run has fewer ranks than GPUs, and otherwise None.
 
-    Only numbers are advised that the run accepts, and that give each of the ``nodes`` as many.
+    The note suggests only a number of ranks that the run accepts and that divides evenly among the nodes.
+
+    Args:
+        advise: Returns the advice on how to start a given number of ranks.
     """
     if ranks >= gpus:
         return None
-    idle = f"this run uses {ranks} of {gpus} GPUs"
-    best = max((count for count in list_rank_counts(config, gpus) if not count % nodes), default=0)
-    if best <= ranks:
-        return f"{idle}; more cannot share batch.size {config.batch.size} evenly"
-    return f"{idle}; to use {'all' if best == gpus else best}, {advise(best)}"
+    usage_text = f"this run uses {ranks} of {gpus} GPUs"
+    best_count = max((count for count in list_rank_counts(config, gpus) if not count % nodes), default=0)
+    if best_count <= ranks:
+        return f"{usage_text}; more cannot share batch.size {config.batch.size} evenly"
+    return f"{usage_text}; to use {'all' if best_count == gpus else best_count}, {advise(best_count)}"

@@ -1,4 +1,8 @@
-"""Keeps the ranks of ``train --ray`` on nodes that see what the driver sees. Rank 0 need not be on the driver's node."""
+"""Keep the ranks of ``train --ray`` on nodes that have the same code and see the same files as the driver.
+
+The *driver* is the process that runs the command, and rank 0 need not be on its node. A node that fails the check is
+*barred*. This module also inspects a cluster for ``train --plan``.
+"""
 
 from contextlib import suppress
 from pathlib import Path
@@ -22,60 +26,84 @@ from faceloom.training._hosts.ranks import list_required_records
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 
-_ASKING_S = 30.0
-_KIND = "accelerator_type:"
+_GPU_QUERY_TIMEOUT_S = 30.0
+_RAY_GPU_PREFIX = "accelerator_type:"
+"""The prefix of the Ray resources that name GPU models."""
 
 
 def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]:
-    """Check new nodes, and return Ray's label selector for the nodes that are not barred; it is empty if none is.
+    """Check new nodes, and return a Ray label selector that excludes the barred ones.
 
-    Raises :class:`UserError` if the others have fewer than ``ranks`` of the resource ``device``.
+    The selector is empty if no barred node has the resource ``device``, which is ``GPU`` or ``CPU``.
+
+    Raises:
+        UserError: If the other nodes have too little of that resource for the ranks, or if this version of Ray cannot
+            exclude nodes.
     """
     check_nodes({device: 1.0}, wait=True)
-    barred = list_barred_nodes()
-    nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get(device)] if barred else []
-    hosts = ", ".join(sorted({node["NodeManagerHostname"] for node in nodes if node["NodeID"] in barred}))
-    if not hosts:
+    barred_ids = list_barred_nodes()
+    nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get(device)] if barred_ids else []
+    barred_hosts = ", ".join(sorted({node["NodeManagerHostname"] for node in nodes if node["NodeID"] in barred_ids}))
+    if not barred_hosts:
         return {}
     if not hasattr(ScalingConfig, "label_selector"):
-        raise UserError(f"Ray {ray.__version__} cannot keep ranks off {hosts}; fix what is named above, or upgrade Ray")
-    left = sum(int(node["Resources"][device]) for node in nodes if node["NodeID"] not in barred)
-    if left < ranks:
         raise UserError(
-            f"without {hosts}, the cluster has {pluralize(left, device)} for {pluralize(ranks, 'rank')}; fix what is named "
-            f"above{advise_workers(config, left)}"
+            f"Ray {ray.__version__} cannot keep ranks off {barred_hosts}; fix what is named above, or upgrade Ray"
         )
-    return make_exclusion_selector(barred)
+    num_usable = sum(int(node["Resources"][device]) for node in nodes if node["NodeID"] not in barred_ids)
+    if num_usable < ranks:
+        raise UserError(
+            f"without {barred_hosts}, the cluster has {pluralize(num_usable, device)} for {pluralize(ranks, 'rank')}; "
+            f"fix what is named above{advise_workers(config, num_usable)}"
+        )
+    return make_exclusion_selector(barred_ids)
 
 
 def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None) -> HardwareSurvey:
-    """For ``--plan``: find the ranks and the GPU that ``job`` would get at ``address``. Writes nothing."""
+    """Find the ranks and the GPU that a job would get on the Ray cluster at ``address``, for ``--plan``.
+
+    This writes nothing, and disconnects from Ray afterwards. A :class:`UserError` is returned as the survey's ``fault``.
+
+    Args:
+        workers: The value of ``--workers``, if any.
+        out: The run's folder, if the nodes should be checked for access to it.
+    """
     survey = HardwareSurvey(workers or 1)
     try:
         resources = connect(address)
-        gpus = int(resources.get("GPU", 0))
-        survey.ranks = workers or gpus or 1
-        sources = list_required_records([*job.data, job.held_out], job.start)
-        survey.card = _ask_for_card()
+        num_gpus = int(resources.get("GPU", 0))
+        survey.ranks = workers or num_gpus or 1
+        required_records = list_required_records([*job.data, job.held_out], job.start)
+        survey.card = _query_limiting_gpu()
         count_ranks(job.config, workers, resources)
-        with requirement_scope(*([NodeRequirement.from_path("folder", out)] if out else []), *sources.values()):
-            select_nodes(job.config, "GPU" if gpus else "CPU", survey.ranks)
-    except UserError as error:  # people plan a run before they start its cluster
+        with requirement_scope(
+            *([NodeRequirement.from_path("folder", out)] if out else []), *required_records.values()
+        ):
+            select_nodes(job.config, "GPU" if num_gpus else "CPU", survey.ranks)
+    except UserError as error:  # Users may plan a run before they start its cluster.
         survey.fault = str(error)
     finally:
         ray.shutdown()
     return survey
 
 
-def _ask_for_card() -> GpuSpec | None:
-    """Ask the nodes for their tightest GPU. Ray knows no memory, and its name for a kind serves only if none answers."""
+def _query_limiting_gpu() -> GpuSpec | None:
+    """Ask the cluster's nodes for their GPUs, and return the one that limits a run, or None if there is none.
+
+    Ray does not know the memory of GPUs, so its names of their models are used only if no node answers.
+    """
     nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("GPU")]
-    ask: Any = ray.remote(num_cpus=0, max_retries=0)(list_gpu_specs)
-    places = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
-    calls = [ask.options(scheduling_strategy=place).remote() for place in places]
+    list_task: Any = ray.remote(num_cpus=0, max_retries=0)(list_gpu_specs)
+    strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
+    calls = [list_task.options(scheduling_strategy=strategy).remote() for strategy in strategies]
     cards: list[GpuSpec] = []
-    for call in ray.wait(calls, num_returns=len(calls), timeout=_ASKING_S)[0] if calls else ():
-        with suppress(RayError):  # the check of the nodes names one that has other code
+    for call in ray.wait(calls, num_returns=len(calls), timeout=_GPU_QUERY_TIMEOUT_S)[0] if calls else ():
+        with suppress(RayError):  # A node with other code is reported by the check of the nodes.
             cards += ray.get(call)
-    kinds = [name.removeprefix(_KIND) for node in nodes for name in node["Resources"] if name.startswith(_KIND)]
+    kinds = [
+        name.removeprefix(_RAY_GPU_PREFIX)
+        for node in nodes
+        for name in node["Resources"]
+        if name.startswith(_RAY_GPU_PREFIX)
+    ]
     return find_limiting_gpu(cards or [GpuSpec(kind, None, is_old_gpu_name(kind)) for kind in kinds])

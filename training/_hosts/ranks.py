@@ -1,4 +1,9 @@
-"""Checks, before a model loads, that every rank has the code of rank 0 and sees its folders."""
+"""Check, before a model is loaded, that every rank has the same code as rank 0 and sees the same folders.
+
+Rank 0 takes a *snapshot* of each required path, and the other ranks compare it with what they see. For an input, that
+is a hash of its *record*, the JSON file that describes a dataset or a checkpoint. For an output folder, rank 0 writes a
+temporary *marker* file.
+"""
 
 import os
 import time
@@ -24,28 +29,37 @@ from faceloom.training.ranks._together import raise_on_all_ranks, run_on_rank_ze
 from faceloom.training.ranks.parallel import World
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS
 
-_PAUSES_S = (1.0, 3.0)
-"""Before a bucket is asked again. One lost request must not end all ranks."""
+_RETRY_PAUSES_S = (1.0, 3.0)
+"""The pauses before a failed check of a remote path is repeated. One lost request must not end all ranks."""
 
 
 def list_required_records(datasets: Iterable[Path | None], start: Path | None) -> dict[str, NodeRequirement]:
-    """The records of ``datasets`` and of the checkpoint ``start``, by role. A host may have copies of these."""
-    needs = {
-        f"dataset {number}": NodeRequirement.from_path("source", root / RECORD_NAME)
-        for number, root in enumerate(datasets)
+    """Return the requirements that a host can read the records of the datasets and of the checkpoint ``start``.
+
+    They are keyed by role, such as ``dataset 0`` or ``start``. A host may have its own copies of these inputs.
+    """
+    requirements = {
+        f"dataset {dataset_index}": NodeRequirement.from_path("source", root / RECORD_NAME)
+        for dataset_index, root in enumerate(datasets)
         if root
     }
     if start is not None:
-        needs["start"] = NodeRequirement.from_path("source", start / CHECKPOINT_RECORD)
-    return needs
+        requirements["start"] = NodeRequirement.from_path("source", start / CHECKPOINT_RECORD)
+    return requirements
 
 
 @contextmanager
 def provisional_folder(folder: Path) -> Iterator[None]:
-    """Create ``folder`` for the check's marker. What was created and is still empty after the block is removed."""
+    """Create ``folder`` for the duration of the block, so that a marker can be written to it.
+
+    Afterwards, the local folders that were created are removed if they are still empty.
+
+    Raises:
+        UserError: If the folder cannot be created.
+    """
     folder = folder.absolute()
-    local = () if is_remote(folder) else (folder, *folder.parents)
-    missing = [path for path in local if not os.path.lexists(path)]
+    local_paths = () if is_remote(folder) else (folder, *folder.parents)
+    missing_paths = [path for path in local_paths if not os.path.lexists(path)]
     try:
         make_folder(folder)
     except OSError as error:
@@ -53,51 +67,73 @@ def provisional_folder(folder: Path) -> Iterator[None]:
     try:
         yield
     finally:
-        for path in missing:
+        for path in missing_paths:
             with suppress(OSError):
                 path.rmdir()
 
 
 def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
-    """Raise the same :class:`UserError` on all ranks if one cannot take part. ``cleanup`` removes unused folders."""
+    """Raise the same :class:`UserError` on all ranks if one has other code or cannot use the run's folders.
+
+    All ranks must call this together.
+
+    Args:
+        cleanup: When this stack closes, it removes the folders that were created for the check and are still empty.
+    """
     if world.world == 1:
         return
-    # First and alone, because another version may not understand what follows.
-    code = run_on_rank_zero(world, get_code_versions)
-    raise_on_all_ranks(world, _compare(code, []))
+    # Compare the code first and separately, because another version may not understand what follows.
+    code_versions = run_on_rank_zero(world, get_code_versions)
+    raise_on_all_ranks(world, _find_mismatch(code_versions, []))
     start = run_on_rank_zero(world, lambda: find_start_checkpoint(job))
-    needs = {
+    requirements = {
         "out": NodeRequirement.from_path("output", job.out),
         **list_required_records([*job.data, job.held_out], start),
     }
-    if not is_remote(job.out):  # another user may be allowed to write to the run, but not to what rank 0 makes in it
-        needs[CHECKPOINTS] = NodeRequirement.from_path("output", job.out / CHECKPOINTS)
+
+    # Another user may be allowed to write to the run's folder, but not to the folders that rank 0 creates in it.
+    if not is_remote(job.out):
+        requirements[CHECKPOINTS] = NodeRequirement.from_path("output", job.out / CHECKPOINTS)
     run_on_rank_zero(world, lambda: cleanup.enter_context(provisional_folder(job.out / CHECKPOINTS)))
-    sights = run_on_rank_zero(world, lambda: {role: take_path_snapshot(need) for role, need in needs.items()})
+    snapshots = run_on_rank_zero(
+        world, lambda: {role: take_path_snapshot(requirement) for role, requirement in requirements.items()}
+    )
     try:
-        if sights.keys() != needs.keys():
+        if snapshots.keys() != requirements.keys():
             raise_on_all_ranks(world, "has other --data, --held-out or --out than rank 0; run one command on all nodes")
-        own = [_move_sight(sights[role], need) for role, need in needs.items()]
-        raise_on_all_ranks(world, None if world.first else _compare(code, own))
+        local_snapshots = [
+            _localise_snapshot(snapshots[role], requirement) for role, requirement in requirements.items()
+        ]
+        raise_on_all_ranks(world, None if world.first else _find_mismatch(code_versions, local_snapshots))
     finally:
-        for sight in sights.values() if world.first else ():
-            remove_marker(sight)
+        for snapshot in snapshots.values() if world.first else ():
+            remove_marker(snapshot)
 
 
-def _move_sight(sight: PathSnapshot, need: NodeRequirement) -> PathSnapshot:
-    """What this rank should see at its own path. Under torchrun, each node has its own arguments and working folder."""
-    path = location(need.path)
-    if sight.file is None or is_remote(path) != is_remote(location(sight.file)):
-        return PathSnapshot(need)
-    if need.kind == "source":  # the message names the folder that the user gave
-        return PathSnapshot(NodeRequirement.from_path("source", path.parent), need.path, sight.digest)
-    return sight._replace(need=need, file=str(path / location(sight.file).name), folder=sight.folder and need.path)
+def _localise_snapshot(snapshot: PathSnapshot, requirement: NodeRequirement) -> PathSnapshot:
+    """Translate a snapshot of rank 0 into what this rank should see at its own path.
+
+    The paths may differ because under torchrun, each node has its own arguments and working folder.
+    """
+    path = location(requirement.path)
+    if snapshot.file is None or is_remote(path) != is_remote(location(snapshot.file)):
+        return PathSnapshot(requirement)
+    if requirement.kind == "source":  # the message names the folder that the user gave
+        return PathSnapshot(NodeRequirement.from_path("source", path.parent), requirement.path, snapshot.digest)
+    return snapshot._replace(
+        need=requirement, file=str(path / location(snapshot.file).name), folder=snapshot.folder and requirement.path
+    )
 
 
-def _compare(code: Mapping[str, str], sights: list[PathSnapshot]) -> str | None:
-    fault = find_node_fault(code, sights)
-    for pause_s in _PAUSES_S:
+def _find_mismatch(code_versions: Mapping[str, str], snapshots: list[PathSnapshot]) -> str | None:
+    """Compare this rank with rank 0's code versions and snapshots, and return a message about the first difference, or
+    None.
+
+    A failure on a remote path is retried.
+    """
+    fault = find_node_fault(code_versions, snapshots)
+    for pause_s in _RETRY_PAUSES_S:
         if fault and fault.sight and is_remote(location(fault.sight.need.path)):
             time.sleep(pause_s)
-            fault = find_node_fault(code, sights)
+            fault = find_node_fault(code_versions, snapshots)
     return fault.told.replace("the driver", "rank 0") if fault else None
