@@ -1,1 +1,4 @@
-"""``faceloom build``: ingest, curate, audit and export in one go. The interface is :func:`faceloom.build`."""
+"""The implementation of ``faceloom build``, which lists, curates, audits and exports footage in one run.
+
+The public interface is :func:`faceloom.build`. The order of the steps is in ``_run.py``.
+"""

@@ -1,4 +1,4 @@
-"""``faceloom.build``: the command as a function."""
+"""The Python form of the command ``faceloom build``, which is published as :func:`faceloom.build`."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -59,54 +59,71 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     repair: bool = False,
     restore: str | Sequence[str] = (),
 ) -> "BuildResult | Budget":
-    """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
+    """Turn footage into a dataset with an audit page, and optionally export its clips for another trainer.
 
-    ``footage`` is a video, folder, archive, list of clips or manifest, local or remote, or a list of several manifests.
-    Without ``target``, the samples have landmarks, RAFT flow and SigLIP face tokens. With one, such as ``"musubi"``, clips
-    of ``frames`` frames are exported for that trainer instead, by ``size`` and ``framing`` as in the command; Wan-Animate 2
-    also needs ``pairs``. With several ``frames``, such as ``[49, 81]``, or with ``"auto"``, each shot is filled with the
-    longest clips that fit.
+    Repeating the call resumes an interrupted build and adds new footage. The work runs on the Ray cluster that this
+    process is connected to, else on the one at ``address``, else on a new one on this machine. A connection that this
+    call makes ends with it.
 
-    ``config`` is a YAML file or a packaged config, and ``settings`` override it: ``{"motion.max_yaw_deg": 35}``. ``columns``
-    says what the columns of a list mean, as ``--column`` does: ``{"cue": "start", "take_time": "label"}``. ``measures`` are
-    filters of your own (:class:`Measure`), or what ``--measure`` takes. Progress goes to standard error, unless ``quiet``.
+    A clip without a caption of your own is described by ``captioner``, else gets ``caption``, else is described from
+    what was measured. The values of ``captioner``, ``caption`` and ``trigger`` are saved for later calls; pass ``""``
+    to clear one.
 
-    ``person`` keeps only these people in exports and training. Each is a photo, a folder of photos of one person, a name from
-    the list of clips, or a person's id. The choice stays until another is made; ``"all"`` takes it back.
+    Args:
+        footage: A video, folder, archive, list of clips or manifest, local or remote, or a list of several manifests.
+        out: The output folder.
+        target: The trainer to export clips for, such as ``"musubi"``. Without one, the samples have landmarks, RAFT
+            flow and SigLIP face tokens instead.
+        person: Keep only these people in exports and training. Each is a photo, a folder of photos of one person, a
+            name from the list of clips, or a person's id. The choice is saved until another is made; ``"all"`` clears
+            it.
+        caption: The fallback caption.
+        trigger: Text that is put before every caption.
+        captioner: A vision-language model's folder, its id on the Hugging Face hub, or the address of a server.
+        config: A YAML file, or the name of a packaged config.
+        settings: Overrides of ``config``, such as ``{"motion.max_yaw_deg": 35}``.
+        measures: Filters of your own (:class:`Measure`), or values that ``--measure`` accepts.
+        frames: The length of the exported clips. With several lengths, such as ``[49, 81]``, or with ``"auto"``, each
+            shot is filled with the longest clips that fit.
+        size: The size of the exported clips, as for ``--size``.
+        framing: The framing of the exported clips, as for ``--framing``.
+        fps: The frame rate of the targets ``"webdataset"`` and ``"folder"``.
+        control: With ``"landmarks"``, each exported clip comes with a video of its drawn landmarks.
+        stills: Add up to this many images of each person to the export: the photos in ``footage`` first, then frames of
+            its videos. The number is saved until another is passed.
+        pairs: The file from ``faceloom pairs``, which Wan-Animate 2 needs.
+        columns: What the columns of a list of clips mean, as for ``--column``:
+            ``{"cue": "start", "take_time": "label"}``.
+        address: The address of a Ray cluster.
+        max_per_person: Limit the export to this amount of each person, such as ``"10min"`` or ``"200samples"``.
+        max_per_source: Limit the export to this amount of each source.
+        take: Limit the export to this amount in total.
+        seed: Determines which samples are chosen within these three limits.
+        other_voices: For a model that trains on audio, also export listeners and people who speak at once.
+        voice_references: For ``"ltx2"`` and ``"musubi:h3"``, add to each clip its person's voice from another clip.
+        silent_share: For targets with audio, the largest fraction of clips in which the person is silent or listens.
+        limit: Build only this many clips, from the start of ``footage``. A later call without it continues with the rest.
+        sample: Build nothing. Instead, process this many randomly drawn clips (or pieces of long videos), and estimate
+            the cost of all that are left.
+        reuse: The ``out`` of an earlier build, or a list of them. Only what they lack is analysed, and their review
+            decisions and takedowns also apply to this build.
+        retry_failed: Process the clips that have failed again. A file that has changed is processed again even without
+            this.
+        quiet: Do not print progress to standard error.
+        repair: Read all blocks of the dataset, and the export, to find damage. A block with a missing or shortened file
+            is remade even without this.
+        restore: The keys of sources whose files were overwritten. The samples that they had before are brought back.
 
-    ``stills`` adds up to so many pictures of each person to the export: the photos in ``footage`` first, then frames of its
-    videos. The number stays until another is given.
+    Returns:
+        The paths and counts of the build. With ``sample``, an estimate that has ``samples``, ``cpu_hours``,
+        ``gpu_hours`` and ``storage_gb``.
 
-    A clip without a caption of your own is described by ``captioner``, else gets ``caption``, else is described from what was
-    measured. ``captioner`` is a vision-language model's folder, its id on the Hugging Face hub, or the address of a server.
-    ``trigger`` is put before every caption. These three stay until they are given again; ``""`` takes one back.
-
-    ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
-    chosen by ``seed``. With ``other_voices``, a model that trains on audio also gets listeners, and people who speak at once.
-    With ``voice_references``, each clip for ``"ltx2"`` or ``"musubi:h3"`` comes with its person's voice from another clip.
-    ``silent_share`` is the largest share of clips in which the person is silent or listens, for targets with audio.
-
-    ``fps`` is the rate of the targets ``"webdataset"`` and ``"folder"``. With ``control="landmarks"``, each clip comes with
-    a video of its drawn landmarks.
-
-    ``limit`` builds only the first so many clips of ``footage``; a later call without it goes on with the rest. ``sample``
-    builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
-    ``samples``, ``cpu_hours``, ``gpu_hours`` and ``storage_gb``.
-
-    ``reuse`` is the ``out`` of an earlier build, or a list of them. Only what they lack is analysed, and their decisions
-    and takedowns hold.
-
-    A file that has changed is decided again; with ``retry_failed``, so are the clips that have failed. A block with a
-    missing or shortened file is made again; ``repair`` reads all blocks and the export to find other damage.
-    ``restore`` brings back the samples that these sources, by key, had before their files were overwritten.
-
-    The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
-    this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
-    the remedy.
+    Raises:
+        faceloom.errors.UserError: If the build cannot proceed. The message names the cause and the remedy.
     """
-    for name, given, least in (("limit", limit, 1), ("sample", sample, 2)):
-        if given is not None and (type(given) is not int or given < least):
-            raise UserError(f"{name}={given!r}: give a number of clips, at least {least}")
+    for name, value, minimum in (("limit", limit, 1), ("sample", sample, 2)):
+        if value is not None and (type(value) is not int or value < minimum):
+            raise UserError(f"{name}={value!r}: give a number of clips, at least {minimum}")
     if fps is not None and (type(fps) is not int or not 1 <= fps <= 120):
         raise UserError(f"fps={fps!r}: give a whole number from 1 to 120")
     if not (paths := list(map(expand_path, list_paths(footage)))):
@@ -143,5 +160,5 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         columns=[f"{heading}={meaning}" for heading, meaning in (columns or {}).items()],
     )
     with api_call_context(quiet) as console:
-        job = BuildRunner(request, console)
-        return job.run() if sample is None else job.estimate(sample)
+        runner = BuildRunner(request, console)
+        return runner.run() if sample is None else runner.estimate(sample)

@@ -1,4 +1,8 @@
-"""The step of a build that adds its new blocks to the catalogue."""
+"""The step of a build that adds its new blocks to the catalogue.
+
+A *block* is a group of consecutive clips that are committed together. The *catalogue* caches the small tables of all
+blocks in a few files, so that readers need not open every block.
+"""
 
 from pathlib import Path
 
@@ -10,7 +14,14 @@ from faceloom.shards._side_tables.stored_checksums import FILES_CATALOGUE_TABLE
 
 
 def update_catalogue(dataset: Path, with_checksums: bool = False) -> None:
-    """Bring the catalogue of the complete ``dataset`` up to date. Raises :class:`UserError` if the dataset is in use."""
+    """Bring the catalogue of a complete dataset up to date. Do nothing for a small local dataset that has none.
+
+    Args:
+        with_checksums: Also cache the source checksums from the stored analysis.
+
+    Raises:
+        UserError: If the dataset is in use.
+    """
     if Catalogue(dataset).is_worthwhile:
         with lease_for_writing(dataset, "build", "build"):
             Catalogue(dataset).update([*READER_CATALOGUE_TABLES, *[FILES_CATALOGUE_TABLE] * with_checksums], map_tasks)

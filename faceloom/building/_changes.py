@@ -1,4 +1,10 @@
-"""A build that differs from an existing one: its settings, and the command that makes it."""
+"""Derive the settings of a build that differs from an existing one, and format the command that makes it.
+
+Such a *rebuild* runs in a new folder with ``--reuse``, so that it can use the existing build's stored analysis (its
+shots, faces and landmarks). A *recipe* (:class:`BuildRecipe`) holds the options that determine a build's settings, and
+an *override* is one ``key=value`` argument of ``--set``. A *measure* is a plug-in that scores windows of frames; it
+either comes with Faceloom or is the user's own code.
+"""
 
 import json
 import os
@@ -36,65 +42,91 @@ from faceloom.inputs.settings_yaml import load_yaml
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.storage.location import is_remote
 
-_NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
-_OF_LENGTHS = ("export.frames", "export.fps", "window.min_frames")
-_OF_TRAINERS = ("acoustics", "speaker", "transcript")
-"""Measures that a second cut gets if its trainer needs them, also where the first build had none."""
-_NO_SIGNS = "measures.transcript.keep_signs=false"
-_HINT = "FILE.py:CLASS"
+_UNRECOVERED_PREFIXES = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
+"""The prefixes of the settings for which :func:`recover_recipe` makes no override."""
+_LENGTH_SETTINGS = ("export.frames", "export.fps", "window.min_frames")
+"""Settings that follow from the lengths of the exported clips."""
+_TRAINER_MEASURES = ("acoustics", "speaker", "transcript")
+"""Measures that a rebuild gets if its trainer needs them, even if the first build did not have them."""
+_NO_SIGNS_OVERRIDE = "measures.transcript.keep_signs=false"
+"""The override that keeps the transcripts of a build that was begun without the setting ``keep_signs``."""
+_MEASURE_PLACEHOLDER = "FILE.py:CLASS"
+"""Stands in a command for a user's own measure, whose file is not known."""
 
 
-def recover_recipe(dataset: Path, was: CurationConfig) -> BuildRecipe:
-    """The options that give the settings ``was`` of a build, but for the hardware.
+def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
+    """Return the recipe that reproduces the settings of an existing build, except those that the hardware chose.
 
-    A user's own measure is only hinted at. Raises :class:`UserError` if the build is for a trainer, and has no export yet.
+    Each of the user's own measures is represented only by a placeholder.
+
+    Args:
+        config: The settings of ``dataset``.
+
+    Raises:
+        UserError: If the build is for a trainer, and has no export yet.
     """
     recipe = BuildRecipe()
-    if was.export.seconds:
-        if (folder := BuildOutputs.from_dataset(dataset).export) is None:
+    if config.export.seconds:
+        if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
             raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
-        record = read_record(folder)
+        record = read_record(export_folder)
         target = target_of(record.trainer, record.fps)
-        usual = BuildRecipe(record.trainer).make_config()
-        limits = was.measures.get("speaker", {})
+        default_config = BuildRecipe(record.trainer).make_config()
+        speaker_limits = config.measures.get("speaker", {})
         recipe = BuildRecipe(
             record.trainer,
-            _as_asked(record.lengths, target),
-            None if was.export.sizes == usual.export.sizes else format_sizes(was.export.sizes),
-            None if was.export.framing == usual.export.framing else was.export.framing,
-            other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_LIMITS),
+            _abbreviate_lengths(record.lengths, target),
+            None if config.export.sizes == default_config.export.sizes else format_sizes(config.export.sizes),
+            None if config.export.framing == default_config.export.framing else config.export.framing,
+            other_voices=target.hears and all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS),
             fps=record.fps,
             control=record.control or None,
             silent_share=record.silent_share,
         )
-    usual = recipe.make_config()
-    theirs = tuple(own.declaration.setting_key("") for own in _foreign(was))
-    usual_values = {key: value for key, value in leaves(values(usual)).items() if not key.startswith(theirs)}
-    # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
-    unchosen = CurationConfig().flow  # in settings that were made before the hardware was known
-    on_cpus = load(CurationConfig, "build").flow
-    formerly = on_cpus.model_copy(update={"model": unchosen.model, "coarse": False})
-    paced = on_cpus.model_copy(update={"every": was.flow.every})
-    flows = unchosen, paced, formerly, unchosen.model_copy(update=GPU_FLOW_SETTINGS)
-    inherited = {name: getattr(was.flow, name) for name in ("device", "quick", "subtract_camera")}
-    of_hardware = was.flow in [flow.model_copy(update=inherited) for flow in flows]
-    own_pace = paced != on_cpus and was.flow == paced.model_copy(update=inherited)
-    whole_flow = not of_hardware and was.flow.model != "none"
-    # A build that an earlier version began has the windows of its day, which would undo --frames.
-    not_asked = _NOT_ASKED + _OF_LENGTHS * bool(was.export.seconds and not was.export.frames)
+    default_config = recipe.make_config()
+    custom_prefixes = tuple(measure.declaration.setting_key("") for measure in _list_custom_measures(config))
+    default_values = {
+        key: value for key, value in leaves(values(default_config)).items() if not key.startswith(custom_prefixes)
+    }
+    # The hardware chooses between a CPU and a GPU variant of the flow settings. Any other variant is the user's, and
+    # needs all its settings to come out the same.
+    unfitted_flow = CurationConfig().flow  # The flow before the hardware is known.
+    cpu_flow = load(CurationConfig, "build").flow
+    former_cpu_flow = cpu_flow.model_copy(update={"model": unfitted_flow.model, "coarse": False})
+    strided_cpu_flow = cpu_flow.model_copy(update={"every": config.flow.every})
+    hardware_flows = (
+        unfitted_flow,
+        strided_cpu_flow,
+        former_cpu_flow,
+        unfitted_flow.model_copy(update=GPU_FLOW_SETTINGS),
+    )
+    ignored_fields = {name: getattr(config.flow, name) for name in ("device", "quick", "subtract_camera")}
+    is_hardware_flow = config.flow in [flow.model_copy(update=ignored_fields) for flow in hardware_flows]
+    has_custom_stride = strided_cpu_flow != cpu_flow and config.flow == strided_cpu_flow.model_copy(
+        update=ignored_fields
+    )
+    has_custom_flow = not is_hardware_flow and config.flow.model != "none"
+    # A build that an earlier version began has that version's window lengths. As overrides, they would undo --frames.
+    skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * bool(
+        config.export.seconds and not config.export.frames
+    )
     overrides = [
-        f"{key}={_as_typed(value)}"
-        for key, value in leaves(values(was)).items()
-        if not key.startswith(not_asked)
-        if (value != usual_values.get(key) and not (key.startswith("flow.") and of_hardware))
-        or (whole_flow and key in ("flow.scale", "flow.iterations"))
-        or (own_pace and key == "flow.every")
-        or (key == "sample_video.constant_qp" and value and was.sample_video != usual.sample_video)
+        f"{key}={_format_override_value(value)}"
+        for key, value in leaves(values(config)).items()
+        if not key.startswith(skipped_prefixes)
+        if (value != default_values.get(key) and not (key.startswith("flow.") and is_hardware_flow))
+        or (has_custom_flow and key in ("flow.scale", "flow.iterations"))
+        or (has_custom_stride and key == "flow.every")
+        or (key == "sample_video.constant_qp" and value and config.sample_video != default_config.sample_video)
     ]
-    overrides += [f"measures.{name}=false" for name in usual.measures if name not in (*was.measures, *_OF_TRAINERS)]
-    if "transcript" in _list_packaged_measures(was) and "keep_signs" not in was.measures["transcript"]:
-        overrides.append(_NO_SIGNS)
-    return replace(recipe, overrides=overrides, measures=[_HINT] * len(_foreign(was)))
+    overrides += [
+        f"measures.{name}=false"
+        for name in default_config.measures
+        if name not in (*config.measures, *_TRAINER_MEASURES)
+    ]
+    if "transcript" in _list_packaged_measures(config) and "keep_signs" not in config.measures["transcript"]:
+        overrides.append(_NO_SIGNS_OVERRIDE)
+    return replace(recipe, overrides=overrides, measures=[_MEASURE_PLACEHOLDER] * len(_list_custom_measures(config)))
 
 
 def override_recipe(
@@ -105,150 +137,225 @@ def override_recipe(
     framing: str | None = None,
     overrides: Sequence[str] = (),
 ) -> BuildRecipe:
-    """``recipe`` with what is given. Another ``target`` has its own usual length and size."""
+    """Return a copy of ``recipe`` in which the passed options replace its own.
+
+    A different ``target`` resets the export options except the framing, so that it gets its own default length and
+    size. It also drops the overrides of flow and face tokens, which no trainer reads.
+    """
     if target not in (None, recipe.target):
-        unread = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"  # by any trainer
-        needed = [each for each in recipe.overrides if not each.startswith(unread)]
-        of_words = [each for each in needed if each.startswith("measures.transcript.")]
-        if target and of_words == [_NO_SIGNS] and not target_of(target, None)._has_transcripts:
-            needed.remove(_NO_SIGNS)  # it would turn transcripts on
+        unused_prefixes = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"
+        kept_overrides = [override for override in recipe.overrides if not override.startswith(unused_prefixes)]
+        transcript_overrides = [override for override in kept_overrides if override.startswith("measures.transcript.")]
+        if target and transcript_overrides == [_NO_SIGNS_OVERRIDE] and not target_of(target, None)._has_transcripts:
+            kept_overrides.remove(_NO_SIGNS_OVERRIDE)  # Any setting of the measure would turn transcripts on.
         recipe = BuildRecipe(
-            target, framing=recipe.framing, config=recipe.config, overrides=needed, measures=recipe.measures
+            target, framing=recipe.framing, config=recipe.config, overrides=kept_overrides, measures=recipe.measures
         )
-    keys = {each.partition("=")[0].strip() for each in overrides}
-    keys |= {key.rpartition(".")[0] for key in keys}  # a setting of a measure that was left out brings it back
-    earlier = [each for each in recipe.overrides if each.partition("=")[0].strip() not in keys]
+    replaced_keys = {override.partition("=")[0].strip() for override in overrides}
+    # A new setting of a measure also replaces `measures.NAME=false`, which turns the measure on again.
+    replaced_keys |= {key.rpartition(".")[0] for key in replaced_keys}
+    earlier_overrides = [
+        override for override in recipe.overrides if override.partition("=")[0].strip() not in replaced_keys
+    ]
     recipe = replace(
         recipe, frames=frames or recipe.frames, size=size or recipe.size, framing=framing or recipe.framing
     )
-    return replace(recipe, overrides=[*earlier, *overrides])
+    return replace(recipe, overrides=[*earlier_overrides, *overrides])
 
 
 def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
-    """``recipe`` with ``config`` in place of its overrides. An older analysis still serves, unless that asks for more."""
-    loaded = load(CurationConfig, config)
-    asked = leaves(values(loaded))
-    kept = [row.override for row in FORMER_SETTINGS if row.is_search and asked.get(row.key, row.value) == row.value]
-    kept += [f"weights.{name}=" for name, _ in loaded.weights if name not in loaded.weights.model_fields_set]
-    return replace(recipe, config=config, overrides=[each for each in recipe.overrides if each.startswith(tuple(kept))])
+    """Return a copy of ``recipe`` with the file or packaged config ``config`` in place of its overrides.
+
+    The overrides that keep an older analysis usable stay, unless the config asks for other values. They are the former
+    values of analysis settings, and the versions of weights.
+    """
+    new_config = load(CurationConfig, config)
+    new_values = leaves(values(new_config))
+    kept_prefixes = [
+        former.override
+        for former in FORMER_SETTINGS
+        if former.is_search and new_values.get(former.key, former.value) == former.value
+    ]
+    kept_prefixes += [
+        f"weights.{name}=" for name, _ in new_config.weights if name not in new_config.weights.model_fields_set
+    ]
+    return replace(
+        recipe,
+        config=config,
+        overrides=[override for override in recipe.overrides if override.startswith(tuple(kept_prefixes))],
+    )
 
 
-def resolve_recipe_config(recipe: BuildRecipe, was: CurationConfig) -> CurationConfig:
-    """The settings of ``recipe``, with the user's own measures of ``was``, whose code is not needed."""
+def resolve_recipe_config(recipe: BuildRecipe, existing_config: CurationConfig) -> CurationConfig:
+    """Return the settings of ``recipe``, with the user's own measures taken from an existing build.
+
+    The code of those measures is not needed.
+
+    Args:
+        existing_config: The settings of the existing build.
+    """
     recipe.refuse_export_options()
-    foreign = _foreign(was)
-    names = [own.declaration.name for own in foreign]
-    theirs = [each for each in recipe.overrides if each.startswith(tuple(f"measures.{name}." for name in names))]
+    custom_measures = _list_custom_measures(existing_config)
+    custom_names = [measure.declaration.name for measure in custom_measures]
+    custom_overrides = [
+        override
+        for override in recipe.overrides
+        if override.startswith(tuple(f"measures.{name}." for name in custom_names))
+    ]
     config = replace(
-        recipe, overrides=[each for each in recipe.overrides if each not in theirs], measures=()
+        recipe, overrides=[override for override in recipe.overrides if override not in custom_overrides], measures=()
     ).make_config()
-    settings = config.measures | {name: reconfigured(was, None, theirs).measures[name] for name in names}
-    by_name = {each.declaration.name: each for each in (*own_measures(config), *foreign)}
-    own = [by_name[name] for name in sorted(settings)]
-    return _attach_measures(config, settings, own)
+    settings = config.measures | {
+        name: reconfigured(existing_config, None, custom_overrides).measures[name] for name in custom_names
+    }
+    measures_by_name = {measure.declaration.name: measure for measure in (*own_measures(config), *custom_measures)}
+    measures = [measures_by_name[name] for name in sorted(settings)]
+    return _attach_measures(config, settings, measures)
 
 
 def format_rebuild_command(
-    footage: object, build: Path, recipe: BuildRecipe, more: Sequence[str] = (), number: int = 0
+    footage: object, build: Path, recipe: BuildRecipe, extra_arguments: Sequence[str] = (), number: int = 0
 ) -> str:
-    """The command that builds ``footage`` by ``recipe`` in a new folder, with the analysis of ``build``.
+    """Return the command that builds ``footage`` with ``recipe`` in a new folder, reusing an existing build's analysis.
 
-    ``more`` begins with the further manifests, if there are any. Commands that are shown together need a ``number`` each,
-    so that their folders differ.
+    Args:
+        build: The folder of the existing build.
+        extra_arguments: Further arguments of the command. Any additional manifests must come first.
+        number: Which of the free folder names to use, from 0. Commands that are shown together need different numbers.
     """
     out = _choose_folder(build, number)
-    manifests = list(takewhile(lambda word: not word.startswith("-"), more))
-    more = more[len(manifests) :]
-    words = ["build", footage, *manifests, "--out", out, "--reuse", build]
+    manifests = list(takewhile(lambda word: not word.startswith("-"), extra_arguments))
+    extra_arguments = extra_arguments[len(manifests) :]
+    arguments = ["build", footage, *manifests, "--out", out, "--reuse", build]
     frames = format_frames_option(recipe.frames) if recipe.frames else None
     options = {"--for": recipe.target, "--frames": frames, "--size": recipe.size, "--framing": recipe.framing}
     control = ",".join(parse_control(recipe.control)) or None
-    extras = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
-    for option, value in {**options, **extras, "--config": recipe.config}.items():
-        words += [] if value is None else [option, str(value)]
-    if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in more:
-        words += ["--pairs", "FILE"]
-    words += ["--other-voices"] * recipe.other_voices
-    words += [word for each in recipe.measures for word in ("--measure", each if isinstance(each, str) else _HINT)]
-    overrides = [each for each in recipe.overrides if not each.startswith("people.photos=")]
-    if len(overrides) < len(recipe.overrides) and "--person" not in more:
-        words += ["--person", "PHOTO"]
-    inherited = _list_inherited(EarlierBuild(build / DATASET_FOLDER, out / DATASET_FOLDER), recipe)
-    # A measure's setting may be of any type, so 2.0 stays there.
-    overrides = [re.sub(r"^(?!measures)([\w.]+=\d+)\.0$", r"\1", each) for each in overrides if each not in inherited]
-    return format_command(*words, *more, *(word for each in overrides for word in ("--set", each)))
+    export_options = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
+    for option, value in {**options, **export_options, "--config": recipe.config}.items():
+        arguments += [] if value is None else [option, str(value)]
+    if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in extra_arguments:
+        arguments += ["--pairs", "FILE"]
+    arguments += ["--other-voices"] * recipe.other_voices
+    arguments += [
+        word
+        for measure in recipe.measures
+        for word in ("--measure", measure if isinstance(measure, str) else _MEASURE_PLACEHOLDER)
+    ]
+    overrides = [override for override in recipe.overrides if not override.startswith("people.photos=")]
+    if len(overrides) < len(recipe.overrides) and "--person" not in extra_arguments:
+        arguments += ["--person", "PHOTO"]
+    inherited_overrides = _list_inherited_overrides(EarlierBuild(build / DATASET_FOLDER, out / DATASET_FOLDER), recipe)
+    # Shorten values such as 2.0 to 2, except for a measure, whose settings may be of any type.
+    overrides = [
+        re.sub(r"^(?!measures)([\w.]+=\d+)\.0$", r"\1", override)
+        for override in overrides
+        if override not in inherited_overrides
+    ]
+    return format_command(
+        *arguments, *extra_arguments, *(word for override in overrides for word in ("--set", override))
+    )
 
 
 def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str]:
-    """The further manifests of ``request``, and its options that a second cut by ``recipe`` neither has nor inherits."""
-    more = [f"./{path}" if str(path).startswith("-") else str(path) for path in request.more_footage]
-    more += [word for each in request.columns for word in ("--column", each)]
+    """Return the command-line arguments of ``request`` that a rebuild neither gets from ``recipe`` nor inherits.
+
+    Any additional manifests come first.
+    """
+    arguments = [f"./{path}" if str(path).startswith("-") else str(path) for path in request.more_footage]
+    arguments += [word for column in request.columns for word in ("--column", column)]
     options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
     options["--captioner"] = request.captioner
-    more += [word for option, value in options.items() if value for word in (option, str(value))]
-    more += [word for who in request.person for word in ("--person", str(who))]
-    more += str(request.selection).split() if recipe.target and request.selection else []
-    return more + ["--voice-references"] * request.voice_references
+    arguments += [word for option, value in options.items() if value for word in (option, str(value))]
+    arguments += [word for person in request.person for word in ("--person", str(person))]
+    arguments += str(request.selection).split() if recipe.target and request.selection else []
+    return arguments + ["--voice-references"] * request.voice_references
 
 
 def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> str:
-    """The second cut for a ``request`` whose folder was begun with other settings than its ``config``."""
-    recipe = asked = request.recipe
-    with suppress(UserError):  # there is no export yet that tells the trainer
-        begun = recover_recipe(request.dataset, config)  # the request need not repeat what the build was begun with
-        if asked.config:
-            given = leaves(values(asked.make_config()))
-            wanted = leaves(values(config))
-            same = tuple(f"{key}=" for key in wanted if given.get(key) == wanted[key])
-            # A config with a scale of its own would get the large RAFT.
-            flow = [
-                f"{key}={_as_typed(wanted[key])}" for key in ("flow.model", "flow.coarse") if given["flow.scale"] < 1
+    """Return the command that carries out ``request`` in a new folder, because its own was begun with other settings.
+
+    Args:
+        config: The settings of the existing build, with the requested ones applied on top.
+    """
+    recipe = requested_recipe = request.recipe
+    with suppress(UserError):  # This fails if there is no export yet that names the trainer.
+        # The request need not repeat the options that the build was begun with, so recover them.
+        stored_recipe = recover_recipe(request.dataset, config)
+        if requested_recipe.config:
+            requested_values = leaves(values(requested_recipe.make_config()))
+            config_values = leaves(values(config))
+            implied_prefixes = tuple(
+                f"{key}=" for key in config_values if requested_values.get(key) == config_values[key]
+            )
+            # A config with its own flow scale would otherwise get the large RAFT model.
+            flow_overrides = [
+                f"{key}={_format_override_value(config_values[key])}"
+                for key in ("flow.model", "flow.coarse")
+                if requested_values["flow.scale"] < 1
             ]
-            needed = dict.fromkeys(each for each in (*begun.overrides, *flow) if not each.startswith(same))
-            begun = replace(begun, overrides=list(needed))
-        begun = override_recipe(begun, asked.target, overrides=asked.overrides)
-        options = {name: value for name, value in vars(asked).items() if value != getattr(BuildRecipe, name)}
-        recipe = replace(begun, **options | {"overrides": begun.overrides})
-    staying = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
-    more = [word for option, value in staying.items() if value is not None for word in (option, str(value))]
-    return format_rebuild_command(request.footage, request.out, recipe, [*list_rebuild_options(request, recipe), *more])
+            needed_overrides = dict.fromkeys(
+                override
+                for override in (*stored_recipe.overrides, *flow_overrides)
+                if not override.startswith(implied_prefixes)
+            )
+            stored_recipe = replace(stored_recipe, overrides=list(needed_overrides))
+        stored_recipe = override_recipe(stored_recipe, requested_recipe.target, overrides=requested_recipe.overrides)
+        options = {name: value for name, value in vars(requested_recipe).items() if value != getattr(BuildRecipe, name)}
+        recipe = replace(stored_recipe, **options | {"overrides": stored_recipe.overrides})
+    saved_options = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
+    saved_arguments = [
+        word for option, value in saved_options.items() if value is not None for word in (option, str(value))
+    ]
+    return format_rebuild_command(
+        request.footage, request.out, recipe, [*list_rebuild_options(request, recipe), *saved_arguments]
+    )
 
 
 def _choose_folder(build: Path, number: int) -> Path:
-    """The free name with this ``number`` among ``BUILD-2``, ``BUILD-3`` …"""
+    """Return an unused folder among ``BUILD-2``, ``BUILD-3``, ..., after skipping ``number`` unused ones."""
 
     def is_taken(folder: Path) -> bool:
-        with suppress(OSError):  # a bucket that may not be listed
+        with suppress(OSError):  # The user may not be allowed to list the bucket.
             return folder.exists() if is_remote(folder) else os.path.lexists(folder)
         return False
 
-    named = build.resolve() if build.name in ("", "..") and not is_remote(build) else build
-    folders = (named.parent / f"{named.name or 'build'}-{suffix}" for suffix in count(2))
+    named_build = build.resolve() if build.name in ("", "..") and not is_remote(build) else build
+    folders = (named_build.parent / f"{named_build.name or 'build'}-{suffix}" for suffix in count(2))
     return next(islice(filterfalse(is_taken, folders), number, None))
 
 
-def _list_inherited(earlier: EarlierBuild, recipe: BuildRecipe) -> set[str]:
-    """Overrides that a second cut by ``recipe`` gets from the ``earlier`` build without being told."""
-    kept = set() if recipe.config else set(earlier.inherit_settings(BuildRecipe(recipe.target)))
-    encoder = {each for each in recipe.overrides if each.startswith("sample_video.")}
-    former = {row.override for row in FORMER_SETTINGS if row.key.startswith("sample_video.")}
-    kept = kept | encoder if encoder == former and kept & encoder else kept - encoder
-    # The first comes with the reused --stills. The others need not be told either: a new build takes every fix.
-    return kept | {"people.short_shots=true", *(f"history.fixes={number}" for number in range(CURRENT_FIX_LEVEL))}
+def _list_inherited_overrides(earlier: EarlierBuild, recipe: BuildRecipe) -> set[str]:
+    """Return the overrides that a rebuild command can omit, mostly because ``--reuse`` takes them from ``earlier``."""
+    inherited = set() if recipe.config else set(earlier.inherit_settings(BuildRecipe(recipe.target)))
+
+    # The video encoder's overrides are inherited only together, and only if they are exactly the former defaults.
+    encoder_overrides = {override for override in recipe.overrides if override.startswith("sample_video.")}
+    former_encoder_overrides = {
+        setting.override for setting in FORMER_SETTINGS if setting.key.startswith("sample_video.")
+    }
+    inherited = (
+        inherited | encoder_overrides
+        if encoder_overrides == former_encoder_overrides and inherited & encoder_overrides
+        else inherited - encoder_overrides
+    )
+    # `people.short_shots` comes with the inherited --stills. `history.fixes` is omitted because a new build takes every
+    # fix.
+    return inherited | {"people.short_shots=true", *(f"history.fixes={number}" for number in range(CURRENT_FIX_LEVEL))}
 
 
-def _as_asked(lengths: Lengths, target: Target) -> Frames | None:
-    """The shortest way to ask for ``lengths``."""
+def _abbreviate_lengths(lengths: Lengths, target: Target) -> Frames | None:
+    """Return the shortest value of ``--frames`` that gives ``lengths``, or None if they are the target's default."""
     if len(lengths) > 1:
         return AUTO if lengths == resolve_lengths(target, AUTO) else lengths
     return None if lengths[0] == target.usual_frames else lengths[0]
 
 
-def _as_typed(value: object) -> str:
-    """As ``--set`` takes it. Text has quotes only if it needs them, as the language ``no`` does."""
-    plain = isinstance(value, str) and re.fullmatch(r"[\w/][\w./-]*", value) and load_yaml(value, value) == value
-    return str(value) if plain else json.dumps(value, ensure_ascii=False)
+def _format_override_value(value: object) -> str:
+    """Format a value for ``--set``. Simple text is quoted only if YAML would misread it, as it does the language ``no``."""
+    is_plain = isinstance(value, str) and re.fullmatch(r"[\w/][\w./-]*", value) and load_yaml(value, value) == value
+    return str(value) if is_plain else json.dumps(value, ensure_ascii=False)
 
 
-def _foreign(config: CurationConfig) -> list[DeclaredMeasure]:
-    return [own for own in own_measures(config) if own.declaration.code]
+def _list_custom_measures(config: CurationConfig) -> list[DeclaredMeasure]:
+    """Return the measures of ``config`` that are the user's own code, and do not come with Faceloom."""
+    return [measure for measure in own_measures(config) if measure.declaration.code]

@@ -1,4 +1,8 @@
-"""What a build does about the inventory and the card of its dataset."""
+"""Check and update the inventory and the card of a build's dataset.
+
+The *inventory* lists the files that the dataset must have, so that a loss is noticed. The *card* describes the dataset
+for its users.
+"""
 
 from pathlib import Path
 
@@ -14,7 +18,13 @@ from faceloom.shards._side_tables.worse_copies import COPIES_NAME
 
 
 def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
-    """Raise :class:`UserError` if ``dataset`` has lost a file. The prompts look after their own."""
+    """Raise :class:`UserError` if the dataset has lost a file.
+
+    The prompts file is not checked, because the prompts step deals with its loss.
+
+    Args:
+        cuts_stills: Whether this run makes stills (single images of a person). Lost stills are then accepted.
+    """
     if not has_file(dataset, INVENTORY_NAME):
         # An older version may have been killed before it looked for copies.
         forget_lost_files(dataset, COPIES_NAME)
@@ -24,7 +34,14 @@ def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
 
 
 def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
-    """Bring the inventory and the card up to date. Returns a note if the plain tars are not what training gets."""
+    """Bring the inventory and the card of the table's dataset up to date.
+
+    Args:
+        exported: Whether the build exports its clips. If so, captions that are missing in the tars need no note.
+
+    Returns:
+        A note if reading the tars directly gives other data than training gets, or else an empty list.
+    """
     dataset = table.root
     with lease_for_writing(dataset, "build", "build"):
         update_inventory(dataset)

@@ -1,4 +1,8 @@
-"""The step of a build that decides the clips and writes their samples."""
+"""The step of a build that curates the listed clips and writes their samples.
+
+The *manifest* is the table of clips that was listed from the footage. A *takedown* removes footage for good. Takedowns
+from the builds in ``--reuse`` are passed on to this one before anything is curated.
+"""
 
 import shutil
 from collections.abc import Callable
@@ -26,56 +30,74 @@ from faceloom.storage._whole_files import write_atomic
 
 
 def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], None] = lambda: None) -> int:
-    """Decide the clips of ``manifest`` that are left. Starts no cluster if there are none.
+    """Curate the clips of ``manifest`` that are not done yet. If there are none, no cluster is started.
 
-    ``begin`` is called once nothing can refuse the build. Returns the number of listed clips that ``--limit`` leaves out.
+    Args:
+        begin: Called once the checks that could refuse the curation have passed.
+
+    Returns:
+        The number of listed clips that ``--limit`` leaves out.
     """
     request = setup.request
     adopt_derivatives(request.dataset)
-    for each in setup.earlier:
-        each.pass_on_takedowns()
-    # Models come before Ray, so that one that cannot be had is reported at once.
+    for earlier_build in setup.earlier:
+        earlier_build.pass_on_takedowns()
+    # Fetch the models before starting Ray, so that an unavailable one is reported at once.
     fetch_large_models(setup.config)
     plan = setup.prepare_plan(setup.config, manifest)
-    beyond_limit = plan._original_manifest.clips - plan._original_manifest.count(request.limit)
+    num_beyond_limit = plan._original_manifest.clips - plan._original_manifest.count(request.limit)
     relisting = Relisting(request, plan, setup.sources)
     setup.print_lines(relisting.describe_changes())
+
     if plan.finished:
         _store_listing(setup, plan, relisting.seen)
         begin()
         relisting.apply()
         setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
-        work = "do" if request.target is None else "curate"
-        which = f"of {request.footage_names}" + (" within --limit" if beyond_limit else "")
-        setup.print_lines([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
-        return beyond_limit
+        verb = "do" if request.target is None else "curate"
+        clips_label = f"of {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
+        setup.print_lines([f"nothing to {verb}: all clips {clips_label} are decided in {request.dataset}"])
+        return num_beyond_limit
+
     setup.wanted.refuse_without_photos(setup.config)
     setup.prompts.check()
-    plan, sizes = setup.join_cluster(manifest, plan)
+    plan, pool_sizes = setup.join_cluster(manifest, plan)
     _store_listing(setup, plan, relisting.seen)
+
+    # The plan has another record name if it adds clips to a complete dataset.
     if plan.record_name != RECORD_NAME:
         mark_dataset_growing(request.dataset)
-    # A sentence depends on the words, so it waits for transcripts that come later.
-    view = ClipFormat.from_request(request, setup.options, setup.config) if setup.transcripts is None else None
-    captioning = setup.prompts.prepare(view, plan.done)
+    # A generated caption depends on the spoken words, so it must wait if the transcripts are made after curation.
+    clip_format = ClipFormat.from_request(request, setup.options, setup.config) if setup.transcripts is None else None
+    captioning = setup.prompts.prepare(clip_format, plan.done)
     begin()
-    log = logs.default_file(request.dataset, "curate")
-    with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
-        earlier = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
-        runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(request, setup.options, plan.config))
+
+    log_path = logs.default_file(request.dataset, "curate")
+    with logs.log_file(log_path, command="curate"), progress_display(setup.console, "curating") as report:
+        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
+        runner = Runner(
+            plan, pool_sizes, report, reusable_analysis, captioning, make_precutter(request, setup.options, plan.config)
+        )
         runner.run()
     relisting.apply()
-    for each in setup.earlier:
-        each.register()
+    for earlier_build in setup.earlier:
+        earlier_build.register()
     if request.reuse:
         setup.print_lines(runner._reused.format_summary(request.reused_build_names))
-    return beyond_limit
+    return num_beyond_limit
 
 
 def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> None:
+    """Save the state of the sources, and copy the manifest into the output folder without the clips that were taken down.
+
+    This also registers the new dataset with the builds that it reuses.
+
+    Args:
+        seen: The new contents of ``sources.parquet``.
+    """
     request = setup.request
-    for each in setup.earlier:
-        each.register()
+    for earlier_build in setup.earlier:
+        earlier_build.register()
     with lease_for_writing(plan.out, "build", "build"):
         setup.sources.store_listing(seen)
         if request.footage.absolute() == request.manifest.absolute():
@@ -85,5 +107,5 @@ def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> Non
 
             write_manifest_without(plan._original_manifest, taken_down, request.manifest)
             return
-        with plan._original_manifest.file.open("rb") as listed:
-            write_atomic(request.manifest, lambda stream: shutil.copyfileobj(listed, stream))
+        with plan._original_manifest.file.open("rb") as manifest_file:
+            write_atomic(request.manifest, lambda stream: shutil.copyfileobj(manifest_file, stream))

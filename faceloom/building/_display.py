@@ -1,4 +1,8 @@
-"""What a build prints: its choices before the work, and its yield afterwards."""
+"""Format what a build prints: its settings before the work, and its yield and the next command afterwards.
+
+The *yield* is how much of the footage became samples. Face workers analyse the clips, flow workers add optical flow and
+face tokens, and measure workers run the plug-in filters that need a GPU.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -16,90 +20,126 @@ from faceloom.host._plural import pluralize
 from faceloom.managing._next_steps import suggest_preparing
 from faceloom.storage.location import is_remote
 
-_REASONS = 5
+_MAX_LISTED_REASONS = 5
+"""How many reasons for lost footage get a line of their own. Failures get the same number of lines in addition."""
 
 
 def describe_chosen_settings(
     config: CurationConfig, hardware: ClusterHardware, sizes: PoolSizes, *, begun: bool
 ) -> Iterator[str]:
-    """What is computed, and where. ``begun`` says that an earlier run chose it."""
+    """Yield one line on the models that are used, and one on the workers that run them.
+
+    Args:
+        begun: Whether an earlier run of this build chose the settings.
+    """
     flow = config.flow
-    exact = "" if flow.model == "none" else f" at scale {flow.scale:g} with {flow.iterations} iterations"
-    exact += f", every {flow.every} frames" if exact and flow.every > 1 else ""
+    flow_details = "" if flow.model == "none" else f" at scale {flow.scale:g} with {flow.iterations} iterations"
+    flow_details += f", every {flow.every} frames" if flow_details and flow.every > 1 else ""
     yield (
-        f"{'as before' if begun else 'chosen'}: landmarks: {config.landmarks.backend}; flow: {flow.model}{exact}; "
+        f"{'as before' if begun else 'chosen'}: landmarks: {config.landmarks.backend}; flow: {flow.model}{flow_details}; "
         f"face tokens: {config.face.encoder}"
     )
-    where = "GPUs" if config.run.flow.gpus else "CPUs"
-    later = f", {sizes.flow} {_name_flow_pool(flow)} on {where}" if sizes.flow else ""
-    measure = f", {sizes.measure} measure on GPUs" if sizes.measure else ""
-    yield f"workers: {sizes.face} face{later}{measure} (the cluster has {hardware})"
+    flow_device = "GPUs" if config.run.flow.gpus else "CPUs"
+    flow_workers = f", {sizes.flow} {_name_flow_pool(flow)} on {flow_device}" if sizes.flow else ""
+    measure_workers = f", {sizes.measure} measure on GPUs" if sizes.measure else ""
+    yield f"workers: {sizes.face} face{flow_workers}{measure_workers} (the cluster has {hardware})"
 
 
 def describe_yield(result: BuildResult, config: CurationConfig) -> Iterator[str]:
-    """Footage in and out, and where the rest went."""
+    """Yield the summary lines that say how much footage went in, how much came out, and why the rest was lost."""
     if result.videos or not result.photos:
-        yield from _video_lines(result, config)
+        yield from _iter_video_lines(result, config)
     if result.photos:
-        yield f"in:   {_count(result.photos, 'photo')}"
+        yield f"in:   {_format_count(result.photos, 'photo')}"
     for reason in result.photo_reasons:
         yield f"      {reason.clips:,} {reason.outcome} ({reason.name}), such as {reason.example}"
     yield f"why:  {result.audit}"
 
 
-def _video_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
+def _iter_video_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
+    """Yield the summary's lines ``in:``, ``out:`` and ``rest:`` for the videos, led by the main reason if no sample was
+    made.
+    """
     total_s = result.seconds_in
-    about = "about " if result.estimated else ""
+    estimate_prefix = "about " if result.estimated else ""
     # A file that cannot be opened has no duration, but must not go unmentioned.
-    failed = [reason for reason in result.reasons if reason.outcome == "failed"]
-    unknown = result.clips_of_unknown_length if failed else 0
-    unread = f", with {_count(unknown, 'clip')} of unknown length" if unknown else ""
-    of_read = " of what could be read" if unknown else ""
-    describe = partial(format_time_percent, whole_s=total_s, has_failures=bool(failed))
-    share = f" ({describe(result.seconds_out)}{of_read})" if total_s else ""
-    out = format_footage_duration(result.seconds_out, total_s)
-    people = format_footage_duration(result.person_seconds_out, total_s)
-    each = "" if people == out else f", {people} with each person counted"
+    failure_reasons = [reason for reason in result.reasons if reason.outcome == "failed"]
+    num_unknown_length = result.clips_of_unknown_length if failure_reasons else 0
+    unknown_length_text = (
+        f", with {_format_count(num_unknown_length, 'clip')} of unknown length" if num_unknown_length else ""
+    )
+    readable_text = " of what could be read" if num_unknown_length else ""
+    format_percent = partial(format_time_percent, whole_s=total_s, has_failures=bool(failure_reasons))
+    kept_percent = f" ({format_percent(result.seconds_out)}{readable_text})" if total_s else ""
+    kept_duration = format_footage_duration(result.seconds_out, total_s)
+    per_person_duration = format_footage_duration(result.person_seconds_out, total_s)
+    per_person_text = (
+        "" if per_person_duration == kept_duration else f", {per_person_duration} with each person counted"
+    )
+
     if not result.samples and result.reasons:
-        main = result.reasons[0]
-        share_lost = f", in {describe(main.seconds)}{of_read or ' of the footage'}" if total_s else ""
-        yield f"no samples: {label_outcome(main.outcome, main.name, config)} ({main.name}){share_lost}"
-    yield f"in:   {format_footage_duration(total_s, total_s)} in {_count(result.videos, 'video')}{unread}"
-    yield f"out:  {about}{out}{share} in {_count(result.samples, 'sample')}{each}: {result.dataset}"
-    ranked = sorted(result.reasons, key=lambda reason: -reason.full_seconds)
-    lost = [reason for reason in ranked if reason.outcome != "failed" and reason.full_seconds]
-    shown = [reason for reason in ranked if reason in lost[:_REASONS] + failed[:_REASONS]]
-    rest = [
-        (format_footage_duration(reason.seconds, total_s), _count_each([reason], total_s) + _words(reason, config))
-        for reason in shown
+        main_reason = result.reasons[0]
+        lost_percent = (
+            f", in {format_percent(main_reason.seconds)}{readable_text or ' of the footage'}" if total_s else ""
+        )
+        yield f"no samples: {label_outcome(main_reason.outcome, main_reason.name, config)} ({main_reason.name}){lost_percent}"
+    yield f"in:   {format_footage_duration(total_s, total_s)} in {_format_count(result.videos, 'video')}{unknown_length_text}"
+    yield (
+        f"out:  {estimate_prefix}{kept_duration}{kept_percent} in {_format_count(result.samples, 'sample')}"
+        f"{per_person_text}: {result.dataset}"
+    )
+
+    # List the costliest reasons, and combine the others in one row.
+    ranked_reasons = sorted(result.reasons, key=lambda reason: -reason.full_seconds)
+    loss_reasons = [reason for reason in ranked_reasons if reason.outcome != "failed" and reason.full_seconds]
+    listed_reasons = [
+        reason
+        for reason in ranked_reasons
+        if reason in loss_reasons[:_MAX_LISTED_REASONS] + failure_reasons[:_MAX_LISTED_REASONS]
     ]
-    if others := lost[_REASONS:] + failed[_REASONS:]:
-        what = _count_each(others, total_s) + _count(len(others), "other reason")
-        rest.append((format_footage_duration(sum(reason.seconds for reason in others), total_s), what))
-    width = max((len(time) for time, _ in rest), default=0)
-    for number, (time, what) in enumerate(rest):
-        yield f"{'' if number else 'rest:':6}{time:>{width}}  {what}"
+    rows = [
+        (
+            format_footage_duration(reason.seconds, total_s),
+            _format_per_person_cost([reason], total_s) + _describe_reason(reason, config),
+        )
+        for reason in listed_reasons
+    ]
+    if other_reasons := loss_reasons[_MAX_LISTED_REASONS:] + failure_reasons[_MAX_LISTED_REASONS:]:
+        description = _format_per_person_cost(other_reasons, total_s) + _format_count(
+            len(other_reasons), "other reason"
+        )
+        rows.append((format_footage_duration(sum(reason.seconds for reason in other_reasons), total_s), description))
+    width = max((len(duration) for duration, _ in rows), default=0)
+    for index, (duration, description) in enumerate(rows):
+        yield f"{'' if index else 'rest:':6}{duration:>{width}}  {description}"
 
 
 def suggest_review_command(result: BuildResult) -> list[str]:
-    """How to see the clips, if there are any and the page can show them."""
-    shown = (result.samples or result.stills) and not is_remote(result.dataset)
-    return [f"see:  faceloom review {quote_path(result.dataset.parent)}"] if shown else []
+    """Return the line that suggests ``faceloom review``, or no line if the dataset is empty or remote."""
+    can_review = (result.samples or result.stills) and not is_remote(result.dataset)
+    return [f"see:  faceloom review {quote_path(result.dataset.parent)}"] if can_review else []
 
 
-def _count_each(reasons: list[LossReason], total_s: float) -> str:
-    """What ``reasons`` cost with each person counted, if that is more than their footage."""
-    full = format_footage_duration(sum(reason.full_seconds for reason in reasons), total_s)
-    is_same = full == format_footage_duration(sum(reason.seconds for reason in reasons), total_s)
-    return "" if is_same else f"({full} with each person counted) "
+def _format_per_person_cost(reasons: list[LossReason], total_s: float) -> str:
+    """Return a prefix with the time that ``reasons`` cost if each person is counted, or "" if it equals their footage.
+
+    Args:
+        total_s: The duration of all footage, which determines the format.
+    """
+    per_person_duration = format_footage_duration(sum(reason.full_seconds for reason in reasons), total_s)
+    is_same = per_person_duration == format_footage_duration(sum(reason.seconds for reason in reasons), total_s)
+    return "" if is_same else f"({per_person_duration} with each person counted) "
 
 
-def _words(reason: LossReason, config: CurationConfig) -> str:
-    what = f"{label_outcome(reason.outcome, reason.name)} ({reason.name}) in {_count(reason.videos, 'video')}"
+def _describe_reason(reason: LossReason, config: CurationConfig) -> str:
+    """Return a phrase that explains one reason for lost footage, and says in how many videos it occurred."""
+    description = (
+        f"{label_outcome(reason.outcome, reason.name)} ({reason.name}) in {_format_count(reason.videos, 'video')}"
+    )
     if reason.name == LIMIT_REASON:
         per_minute = f", window.per_minute={config.window.per_minute}" if config.window.per_minute else ""
-        return f"{what}: window.most={config.window.most}{per_minute}"
-    return what if reason.outcome == "unused" else f"{what}, such as {reason.example}"
+        return f"{description}: window.most={config.window.most}{per_minute}"
+    return description if reason.outcome == "unused" else f"{description}, such as {reason.example}"
 
 
 def suggest_next_command(
@@ -109,7 +149,13 @@ def suggest_next_command(
     source: str | None = None,
     address: str | None = None,
 ) -> str:
-    """What to run after the build, whose ``--config`` was ``source``."""
+    """Return the command that the user should run after the build.
+
+    Args:
+        target: The trainer of ``--for``, if any.
+        source: The value of the build's ``--config``.
+        address: The address of the build's Ray cluster.
+    """
     dataset = quote_path(result.dataset)
     is_empty = not (result.exported or result.stills)
     if not result.samples and is_empty:
@@ -126,5 +172,6 @@ def suggest_next_command(
     return suggest_preparing(result.dataset, source, config.run.flow.gpus > 0, address)
 
 
-def _count(number: int, thing: str) -> str:
-    return pluralize(number, thing, grouped=True)
+def _format_count(number: int, noun: str) -> str:
+    """Return a count with its noun, such as ``1,200 clips``."""
+    return pluralize(number, noun, grouped=True)

@@ -1,4 +1,10 @@
-"""The step of a build that exports clips for ``--for``, or updates the export of an earlier run."""
+"""The step of a build that exports clips for the trainer of ``--for``, or updates the export of an earlier run.
+
+To *cut* a clip is to encode it from its source video, which needs a Ray cluster. A *precut* is a clip that was already
+cut during curation, while its frames were in memory. Like the dataset, the export is divided into *blocks* (also called
+parts) of consecutive clips. A *recut* is a change that a reviewer made to where a clip lies; it gives new ids to the
+neighbouring samples, too. A *twin* is such a sample that the export still has under its old id.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -49,7 +55,14 @@ from faceloom.storage.location import is_remote
 
 @dataclass(frozen=True)
 class ExportSummary:
-    """The number of exported ``clips``, which is None without ``--for``, and the lines that tell of the export."""
+    """The result of the export step.
+
+    Attributes:
+        clips: The number of exported clips, or None without ``--for``.
+        report: The lines to print about the export.
+        left_out: The number of samples that the export left out.
+        failed: The number of clips whose export failed.
+    """
 
     clips: int | None
     report: Sequence[str]
@@ -58,7 +71,11 @@ class ExportSummary:
 
 
 def make_precutter(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:
-    """What cuts the export's clips during curation. None if that cannot be done, or if most may not be wanted."""
+    """Create the object that cuts the export's clips during curation.
+
+    Returns:
+        None if nothing is exported, if the clips cannot be precut, or if the options may leave out most of them.
+    """
     if request.target is None or options is None or not config.run.store_analysis:
         return None
     if options.selection or options.voice_references or request.person:
@@ -66,25 +83,32 @@ def make_precutter(request: BuildRequest, options: ExportOptions | None, config:
     target = options.make_target(request.target)
     crops = options.make_crops(target, config)
     if crops is None or not (
-        can_precut(target, shapes := ExportCrops(crops, config)) or can_precut_videos(target, shapes)
+        can_precut(target, export_crops := ExportCrops(crops, config)) or can_precut_videos(target, export_crops)
     ):
         return None
     if "control" in target.parts:
-        begun = read_record(request.export) if read_bytes_if_exists(request.export / RECORD) else None
-        target = replace(target, _thickness=begun.line_thickness if begun else choose_thickness(crops.sizes))
-    return Precutter(str(request.dataset.absolute()), target, options.frames, shapes)
+        export_record = read_record(request.export) if read_bytes_if_exists(request.export / RECORD) else None
+        target = replace(
+            target, _thickness=export_record.line_thickness if export_record else choose_thickness(crops.sizes)
+        )
+    return Precutter(str(request.dataset.absolute()), target, options.frames, export_crops)
 
 
-def run_export_step(setup: BuildSetup, count: Callable[[int, int], None]) -> ExportSummary:
-    """Bring the export up to date. ``count`` gets the number of blocks whose outcomes are read, and of all blocks."""
+def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], None]) -> ExportSummary:
+    """Bring the export up to date, and summarise it. Without ``--for``, only an already existing export is updated.
+
+    Args:
+        report_progress: Called with the number of blocks whose outcomes have been read, and the number of all blocks.
+    """
     request = setup.request
     options = setup.options
     if request.repair:
-        setup.print_lines(_repair(request.dataset))
+        setup.print_lines(_repair_existing_export(request.dataset))
     if request.target is None:
         remove_leftover_precuts(request.dataset)
         return ExportSummary(None, [*sync_existing_export(request.dataset, request.address), *_describe_lag(request)])
     assert options is not None
+
     with remove_export_on_refusal(request.dataset, request.export):
         plan = prepare(
             request.dataset,
@@ -96,105 +120,140 @@ def run_export_step(setup: BuildSetup, count: Callable[[int, int], None]) -> Exp
         )
         if not _finish_without_cutting(plan):
             checksums = _load_checksums(setup)
-            if copied := _cut(plan, request.address, setup.console, checksums):
-                setup.print_lines([f"took over {pluralize(copied, 'exported clip')} from {request.reused_build_names}"])
-    remove_leftover_precuts(request.dataset)  # the clips that were left out
-    outcomes = Counter[str]()
+            if num_copied := _cut_clips(plan, request.address, setup.console, checksums):
+                setup.print_lines(
+                    [f"took over {pluralize(num_copied, 'exported clip')} from {request.reused_build_names}"]
+                )
+    remove_leftover_precuts(request.dataset)  # These belong to clips that the export left out.
 
-    def read() -> Iterator[pa.Table]:
-        for done, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
-            is_own = pc.not_equal(table["stage"].fill_null(""), ClipExportState.TWIN)
-            outcomes.update(table["outcome"].filter(is_own).to_pylist())
-            count(done, plan.parts)
+    outcome_counts = Counter[str]()
+
+    def iter_counted_outcomes() -> Iterator[pa.Table]:
+        """Yield the outcome table of each block, and count its rows on the way."""
+        for num_read, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
+            is_not_twin = pc.not_equal(table["stage"].fill_null(""), ClipExportState.TWIN)
+            outcome_counts.update(table["outcome"].filter(is_not_twin).to_pylist())
+            report_progress(num_read, plan.parts)
             yield table
 
-    lines = list(outcome_lines(plan, read()))
-    return ExportSummary(outcomes["exported"], lines, outcomes["left out"], outcomes["failed"])
+    lines = list(outcome_lines(plan, iter_counted_outcomes()))
+    return ExportSummary(outcome_counts["exported"], lines, outcome_counts["left out"], outcome_counts["failed"])
 
 
-def _repair(dataset: Path) -> list[str]:
+def _repair_existing_export(dataset: Path) -> list[str]:
+    """Check and repair the files of the export beside ``dataset``, if there is one. Return the lines to print."""
     from faceloom._takedown.beside import BuildOutputs
 
-    if (out := BuildOutputs.from_dataset(dataset).export) is None:
+    if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
         return []
-    followed = repair_export(dataset, out)
-    record = read_record(out)
-    found = "all are there" if record.complete else "some clips must be cut"
-    return [f"checked the files of {out}: {found}", *followed.iter_notes(record.target)]
+    changes = repair_export(dataset, export_folder)
+    record = read_record(export_folder)
+    status = "all are there" if record.complete else "some clips must be cut"
+    return [f"checked the files of {export_folder}: {status}", *changes.iter_notes(record.target)]
 
 
-def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: ExportChecksums | None) -> int:
-    """Returns how many clips were copied from an earlier build."""
+def _cut_clips(plan: ExportPlan, address: str | None, console: Console, checksums: ExportChecksums | None) -> int:
+    """Run an export plan on a Ray cluster, and return how many clips could be copied from an earlier build."""
     resources = connect(address)
-    log = logs.default_file(plan.out, "export")
-    with logs.log_file(log, command="export"), progress_display(console, "exporting") as report:
+    log_path = logs.default_file(plan.out, "export")
+    with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report:
         runner = ExportRunner(plan, report, checksums)
         runner.run(resources)
     return runner._copied
 
 
 def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
-    """None if this build neither stores an analysis nor reuses one."""
+    """Load the checksums with which exported clips are reused between builds.
+
+    Returns:
+        None if this build neither stores an analysis nor reuses one.
+    """
     if not setup.reused:
         return ExportChecksums.load(setup.request.dataset) if setup.config.run.store_analysis else None
     from faceloom._takedown.beside import BuildOutputs
 
     return ExportChecksums.load(
-        setup.request.dataset, {each: out for each in setup.reused if (out := BuildOutputs.from_dataset(each).export)}
+        setup.request.dataset,
+        {
+            reused_dataset: export_folder
+            for reused_dataset in setup.reused
+            if (export_folder := BuildOutputs.from_dataset(reused_dataset).export)
+        },
     )
 
 
-def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:
-    """Whether cuts were made since the dataset had this ``checksum``. The export would lose their neighbours."""
-    later = range(base.grown_from.get(checksum, base.manifest.blocks), base.manifest.blocks)
-    return bool(ReplacedRows(dataset, base).recut_parts) and any(
-        base.revisions[number - 1].recut
-        for _, rows in ClipTable(dataset, later).iter_blocks(["revision"])
+def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
+    """Return whether a reviewer's cuts were applied to the dataset since it had ``checksum``.
+
+    If so, an update of the export that cuts nothing would lose the neighbours of those clips.
+    """
+    later_blocks = range(record.grown_from.get(checksum, record.manifest.blocks), record.manifest.blocks)
+    return bool(ReplacedRows(dataset, record).recut_parts) and any(
+        record.revisions[revision_number - 1].recut
+        for _, rows in ClipTable(dataset, later_blocks).iter_blocks(["revision"])
         if "revision" in rows.column_names
-        for number in rows["revision"].drop_null().unique().to_pylist()
+        for revision_number in rows["revision"].drop_null().unique().to_pylist()
     )
 
 
 def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
-    """What a build without ``--for`` does to the export of an earlier one. It cuts nothing for footage that was added."""
+    """Update the export of an earlier run during a build without ``--for``, and return the lines to print.
+
+    Added footage alone does not cause any clip to be cut. Clips are cut only if the dataset has review decisions, and
+    the export either covers the whole dataset or would lose clips to a recut.
+    """
     from faceloom._takedown.beside import BuildOutputs
 
     if (export := BuildOutputs.from_dataset(dataset).export) is None:
         return []
-    record = read_record(export)
-    base = DatasetRecord.load(dataset)
-    is_whole = (
-        record.dataset == base.checksum and len(committed_parts(export, base.manifest.blocks)) == base.manifest.blocks
+    export_record = read_record(export)
+    dataset_record = DatasetRecord.load(dataset)
+    has_all_blocks = (
+        export_record.dataset == dataset_record.checksum
+        and len(committed_parts(export, dataset_record.manifest.blocks)) == dataset_record.manifest.blocks
     )
-    may_cut = is_whole or _was_recut(dataset, base, record.dataset)
-    if may_cut and (dataset / DECISIONS_NAME).exists() and not record.target.paired:
+    may_cut = has_all_blocks or _was_recut(dataset, dataset_record, export_record.dataset)
+    if may_cut and (dataset / DECISIONS_NAME).exists() and not export_record.target.paired:
         summary, *notes = finish_export(_plan_resumed_export(dataset, export), address, unchanged="")
     else:
         with Lease(lease_path(export), "export"):
-            followed = _sync_with_dataset(dataset, export, "review")
-        summary = followed.format_summary()
-        notes = list(followed.iter_notes(record.target))
+            changes = _sync_with_dataset(dataset, export, "review")
+        summary = changes.format_summary()
+        notes = list(changes.iter_notes(export_record.target))
     return [f"{export}: {summary}"] * bool(summary) + notes
 
 
 def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
-    """Carry out ``plan``. Returns lines; the first says what has changed, or is ``unchanged``."""
-    before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
-    cut = not _finish_without_cutting(plan)
-    if cut:
+    """Carry out an export plan, starting or joining a cluster only if a clip must be cut.
+
+    Args:
+        unchanged: The summary to use if nothing has changed.
+
+    Returns:
+        The lines to print. The first summarises the changes.
+    """
+    ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
+    must_cut = not _finish_without_cutting(plan)
+    if must_cut:
         _cut_as_recorded(plan, address)
-    after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
-    tables = read_outcomes(plan.out, plan.parts) if cut else ()
-    failed = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
+    ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
+    tables = read_outcomes(plan.out, plan.parts) if must_cut else ()
+    failed_rows = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
     return [
-        plan._followed.format_summary(after.count_outside(before), before.count_outside(after)) or unchanged,
+        plan._followed.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
+        or unchanged,
         *plan._followed.iter_notes(plan.target),
-        *failure_lines(failed, "source_key"),
-        *([] if after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
+        *failure_lines(failed_rows, "source_key"),
+        *([] if ids_after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
     ]
 
 
 def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
+    """Cut the missing clips of a plan that was made from the export's saved options, without showing progress.
+
+    Raises:
+        UserError: If the trainer needs pairs, because the export does not save where they are.
+    """
     from faceloom._takedown.beside import BuildOutputs
 
     if plan.target.paired:
@@ -206,19 +265,24 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
             f"command that made it again, such as: faceloom export-clips {dataset} --for {record.trainer} --frames "
             f"{format_frames_option(record.lengths)} --pairs PAIRS --out {out}"
         )
-    own = BuildOutputs.from_dataset(plan.dataset).export
-    stores = (
-        own is not None
-        and (own == plan.out or (not is_remote(own) and own.samefile(plan.out)))
+
+    # Checksums are stored only for the build's own export, and only if the dataset has a stored analysis.
+    build_export = BuildOutputs.from_dataset(plan.dataset).export
+    stores_checksums = (
+        build_export is not None
+        and (build_export == plan.out or (not is_remote(build_export) and build_export.samefile(plan.out)))
         and bool(list_analysed_parts(plan.dataset))
     )
-    _cut(
-        plan, address, Console(quiet=True, force_terminal=False), ExportChecksums.load(plan.dataset) if stores else None
+    _cut_clips(
+        plan,
+        address,
+        Console(quiet=True, force_terminal=False),
+        ExportChecksums.load(plan.dataset) if stores_checksums else None,
     )
 
 
 def _describe_lag(request: BuildRequest) -> list[str]:
-    """A note if an earlier run has made an export, which this one leaves behind."""
+    """Return a note if the export of an earlier run lacks samples or does not follow ``--person``, or else an empty list."""
     from faceloom._takedown.beside import BuildOutputs
 
     dataset = request.dataset

@@ -1,4 +1,8 @@
-"""Turns whatever was given as footage into a manifest: a video, a folder, an archive, a list of clips, or a manifest."""
+"""Turn whatever was passed as footage into a manifest: a video, a folder, an archive, a list of clips, or a manifest.
+
+A *manifest* is Faceloom's Parquet table of clips, in which each row has a source and a time span. A *list of clips* is
+the user's own table, which must first be converted. An *adapter* is the function that lists one kind of footage.
+"""
 
 import shutil
 import unicodedata
@@ -26,9 +30,12 @@ from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.transfers import download
 
-_VIDEO = replace(FOLDER, adapter=f"{__name__}:video_entries")
-_FOLDER = replace(FOLDER, adapter=f"{__name__}:folder_entries")
+_VIDEO_KIND = replace(FOLDER, adapter=f"{__name__}:video_entries")
+"""How :func:`ingest` lists a single video or photo."""
+_FOLDER_KIND = replace(FOLDER, adapter=f"{__name__}:folder_entries")
+"""How :func:`ingest` lists a folder or an archive."""
 _is_manifest = has_columns(lambda names: {"dataset", "source_key", "path", "t0_s"} <= {*names})
+"""Returns whether a Parquet file has the columns that identify a manifest."""
 
 
 def list_footage(
@@ -39,20 +46,28 @@ def list_footage(
     *,
     photos: bool = False,
 ) -> list[str]:
-    """Write the clips of ``footage`` to the local file ``manifest``. Returns lines about videos that are not among them.
+    """Write the clips of ``footage`` to the local file ``manifest``.
 
-    ``columns`` are the values of ``--column``. ``photos`` count as clips. Raises :class:`UserError` if there is no clip.
+    Args:
+        columns: The values of ``--column``, which say what the columns of a list of clips mean.
+        photos: Whether photos are listed as clips.
+
+    Returns:
+        Warnings about the videos that were not listed.
+
+    Raises:
+        UserError: If the footage is missing, has no clips, or does not suit the options.
     """
     if not footage.exists():
         raise UserError(f"{footage} does not exist; give a video, a folder of videos, a list of clips or a manifest")
     if not footage.is_file() or is_read_as_folder(footage, listing):
-        kind = _FOLDER
+        kind = _FOLDER_KIND
     elif is_photo(footage.name):
         if not photos:
             raise UserError(f"{footage}: {PHOTOS_ADVICE}")
-        kind = _VIDEO
+        kind = _VIDEO_KIND
     elif not is_clip_list(footage, listing):
-        kind = _VIDEO
+        kind = _VIDEO_KIND
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
             download(footage, manifest)
@@ -63,8 +78,9 @@ def list_footage(
         kind = LIST
     if columns and kind is not LIST:
         raise UserError(f"--column is for a list of clips, and {footage} is not one; leave it out")
-    with use_listing_cache() as survey:
-        survey.photos = photos and kind is _FOLDER
+
+    with use_listing_cache() as listing_cache:
+        listing_cache.photos = photos and kind is _FOLDER_KIND
         report = ingest(
             kind,
             footage,
@@ -78,38 +94,47 @@ def list_footage(
 
 
 def is_clip_list(footage: Path, listing: ListingConfig | None = None) -> bool:
-    """Whether ``footage`` is a list of clips or a manifest."""
-    has_pictures = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
-    has_pictures = has_pictures or is_read_as_folder(footage, listing or get_listing_cache().listing)
-    return not has_pictures and footage.is_file() and not _is_unsuffixed_video(footage)
+    """Return whether ``footage`` is a table of clips or a manifest, rather than a folder or a media file."""
+    is_media = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
+    is_media = is_media or is_read_as_folder(footage, listing or get_listing_cache().listing)
+    return not is_media and footage.is_file() and not _is_unsuffixed_video(footage)
 
 
 def is_given_manifest(footage: Path, columns: Sequence[str]) -> bool:
-    """Whether ``footage`` is taken as it is."""
+    """Return whether ``footage`` is a manifest that can be used unchanged. It cannot if ``--column`` values are passed."""
     return footage.suffix.lower() == ".parquet" and not columns and footage.is_file() and _is_manifest(footage)
 
 
 def video_entries(video: Path) -> Iterator[Entry]:
-    """The clip that ``video`` would be in its folder, so that the rest of the folder can be added later."""
+    """List a single video under the name that it would have in its folder, so that the folder can be added later."""
     key = unicodedata.normalize("NFC", video.name)
     return entries_of_tree(Tree(absolute(video.parent), (key,), (), (), {key: video.name}, find_sidecar_audio(video)))
 
 
 def folder_entries(root: Path) -> Iterator[Entry]:
-    """The videos below ``root``, except those of exports in it. Otherwise ``build . --out x`` would read its own output."""
+    """List the videos below ``root``, except those in Faceloom's exports there.
+
+    Otherwise, ``build . --out x`` would read its own output.
+    """
     tree = read_tree(root, annotation=lambda name: name == RECORD)
-    exports = tuple(key.removesuffix(RECORD) for key in tree.annotations if key != RECORD and _is_ours(tree.path(key)))
-    return entries_of_tree(replace(tree, videos=tuple(key for key in tree.videos if not key.startswith(exports))))
+    export_prefixes = tuple(
+        key.removesuffix(RECORD) for key in tree.annotations if key != RECORD and _is_export_record(tree.path(key))
+    )
+    return entries_of_tree(
+        replace(tree, videos=tuple(key for key in tree.videos if not key.startswith(export_prefixes)))
+    )
 
 
 def _is_unsuffixed_video(file: Path) -> bool:
+    """Return whether ``file`` holds a video, although its suffix is missing or ambiguous."""
     try:
         return (not file.suffix or has_ambiguous_suffix(file.name)) and has_video_content(str(file))
-    except OSError:  # reading it as a list gives the message
+    except OSError:  # The error is reported later, when the file is read as a list.
         return False
 
 
-def _is_ours(record: Path) -> bool:
+def _is_export_record(record: Path) -> bool:
+    """Return whether the file ``record`` is the valid record of a Faceloom export."""
     try:
         ExportRecord.from_bytes(read_bytes(record), record, "")
     except (UserError, OSError):

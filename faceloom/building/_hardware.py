@@ -1,4 +1,9 @@
-"""Chooses the settings that depend on the cluster: where networks run, how exact the flow is, and how large the pools are."""
+"""Choose the settings that depend on the cluster: where models run, how exact the flow is, and how large the pools are.
+
+A *pool* is a group of Ray workers that do the same job. The face pool analyses clips, the flow pool adds RAFT flow and
+SigLIP face tokens, and the measure pool runs the *measures* (plug-in filters) that need a GPU. The ``choose_*``
+functions return nested dictionaries of defaults, which the user's own settings override.
+"""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -17,53 +22,65 @@ from faceloom.runtime._nodes import foreseen
 from faceloom.runtime.workers import fits
 
 _WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
-"""CPU seconds per second of audio, by bench.transcripts."""
+"""The CPU seconds that each Whisper model takes per second of audio, as measured by ``bench.transcripts``."""
 
 GPU_FLOW_SETTINGS = {"scale": 0.5, "dtype": "tf32"}
-"""The full size takes four times the operations."""
-_GPU_GIB = 5
+"""The default flow settings on GPUs. Frames are halved, because the full size takes four times the operations."""
+_GPU_GIB_PER_WORKER = 5
 """GPU memory for each worker. A flow worker's tensors take 3.2 GiB at full size; the rest is for CUDA itself."""
-_FLOW_SHARE = 3 / 16
-"""The flow pool's share of all CPU time if RAFT runs on GPUs: 0.7 s for a sample, against 3 s in the face pool."""
-_MOST_ON_A_GPU = 4
+_FLOW_CPU_FRACTION = 3 / 16
+"""The flow pool's fraction of all CPU time if RAFT runs on GPUs: 0.7 s for a sample, against 3 s in the face pool."""
+_MAX_WORKERS_PER_GPU = 4
 _HELD_MIB_PER_CPU = 128
-_MOST_KEPT_MIB = 2560
-"""A piece of 1080p fits."""
+"""The minimum budget, per CPU of the cluster, for samples that are in progress or waiting to be written."""
+_MAX_KEPT_MIB = 2560
+"""The largest default cache of decoded frames in a face worker. One piece of a long 1080p video fits into it."""
 _CPUS_PER_GPU_WORKER = 4
-"""A GPU is shared only as far as this many CPUs are there for each of its workers, because face workers must feed them."""
+"""A GPU is shared only while the cluster has this many CPUs for each of its workers, because face workers must feed them.
+"""
 
 
 @dataclass(frozen=True)
 class ClusterHardware:
-    """Ray's resources of each node that has CPUs for workers and, if that is this machine alone, its GPUs."""
+    """The resources of a Ray cluster.
+
+    Attributes:
+        nodes: Ray's resources of each node that has CPUs for workers. ``memory`` is in bytes.
+        gpus: The details of this machine's GPUs, if the cluster is this machine alone.
+    """
 
     nodes: Sequence[Mapping[str, float]]
     gpus: Sequence[machine.Gpu] = ()
 
     @classmethod
     def from_cluster(cls, address: str | None, *, checked: bool = False) -> "ClusterHardware":
-        """The cluster that a run with ``address`` has, or would have. Starts none.
+        """Describe the cluster that a run with ``address`` has or would have, without starting one.
 
-        Barred nodes count, unless only ``checked`` ones are wanted: a passing trouble must not choose a dataset's settings.
+        Args:
+            checked: Count only the nodes that have passed their checks. By default, nodes that are barred from work
+                count too, because a temporary fault must not choose a dataset's settings.
         """
-        alive = [*foreseen.predict_node_resources(address), *(() if checked else foreseen.list_barred_resources())]
-        local = machine.gpus() if len(alive) == 1 and alive[0].get("GPU") else ()
-        return cls([node for node in alive if node.get("CPU")], local)
+        live_nodes = [*foreseen.predict_node_resources(address), *(() if checked else foreseen.list_barred_resources())]
+        local_gpus = machine.gpus() if len(live_nodes) == 1 and live_nodes[0].get("GPU") else ()
+        return cls([node for node in live_nodes if node.get("CPU")], local_gpus)
 
     def total(self, resource: str) -> float:
-        """The sum over all nodes."""
+        """Return the sum of a Ray resource, such as ``"CPU"``, over all nodes."""
         return sum(node.get(resource, 0.0) for node in self.nodes)
 
     def subtract_reserved(self, cpus: float, gib: float, node_gib: float = 0.0) -> "ClusterHardware":
-        """What is left beside workers on the GPUs that take ``cpus`` and ``gib`` in all, and ``node_gib`` on each node.
+        """Return the hardware that is left after a reservation. Each node keeps at least half of each resource.
 
-        A node gives at most half of its own.
+        Args:
+            cpus: The CPUs that the workers on GPUs take in total. The nodes provide them in proportion to their GPUs.
+            gib: The host memory that those workers take in total, which is divided in the same proportion.
+            node_gib: Further memory that is reserved on every node.
         """
         nodes = []
         for node in self.nodes:
-            share = node.get("GPU", 0.0) / (self.total("GPU") or 1.0)
-            taken = {"CPU": cpus * share, "memory": (gib * share + node_gib) * 2**30}
-            nodes.append({kind: max(has / 2, has - taken.get(kind, 0.0)) for kind, has in node.items()})
+            gpu_fraction = node.get("GPU", 0.0) / (self.total("GPU") or 1.0)
+            reserved = {"CPU": cpus * gpu_fraction, "memory": (gib * gpu_fraction + node_gib) * 2**30}
+            nodes.append({kind: max(amount / 2, amount - reserved.get(kind, 0.0)) for kind, amount in node.items()})
         return ClusterHardware(nodes, self.gpus)
 
     def __str__(self) -> str:
@@ -73,126 +90,164 @@ class ClusterHardware:
 
 
 def uses_gpus(config: CurationConfig, hardware: ClusterHardware) -> bool:
-    """Whether the flow pool runs on GPUs. If ``config`` asks for them, an autoscaler may still have to add them."""
+    """Return whether the flow pool runs on GPUs.
+
+    An explicit ``run.flow.gpus`` decides this even if the cluster has no GPU, because an autoscaler may still add some.
+    """
     pool = config.run.flow
     if pool.gpus or "gpus" in pool.model_fields_set:
         return bool(pool.gpus)
     if config.flow.model != "none":
-        wanted = config.flow.device != "cpu"
+        can_use_gpu = config.flow.device != "cpu"
     else:
-        wanted = config.face.encoder == "siglip" and config.face.device != "cpu"
-    return wanted and bool(hardware.total("GPU"))
+        can_use_gpu = config.face.encoder == "siglip" and config.face.device != "cpu"
+    return can_use_gpu and bool(hardware.total("GPU"))
 
 
 def choose_flow_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
-    """Default settings for the flow of a new dataset: without GPUs, the cheaper one of the packaged config ``build``.
+    """Return the default flow settings of a new dataset.
 
-    There, whoever chooses a scale or iterations gets the large RAFT on every frame, and the rest from the config ``cpu``.
+    Without GPUs, they are the cheaper ones of the packaged config ``build``. But a user who chooses a scale or a number
+    of iterations there gets the large RAFT on every frame, and the other settings of the config ``cpu``.
     """
     if config.flow.model == "none":
         return {}
     if uses_gpus(config, hardware):
         return {"flow": GPU_FLOW_SETTINGS}
-    chosen = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
-    cheap = other_than_default(load(CurationConfig, "cpu" if chosen else "build"))["flow"]
-    return {"flow": {key: value for key, value in cheap.items() if key != "device"}}
+    has_user_quality = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
+    cpu_flow = other_than_default(load(CurationConfig, "cpu" if has_user_quality else "build"))["flow"]
+    return {"flow": {key: value for key, value in cpu_flow.items() if key != "device"}}
 
 
 def choose_face_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
-    """Default settings for the face tokens of a new dataset. On CPUs, SigLIP for each sample would take half the time."""
+    """Return the default face token settings of a new dataset.
+
+    On CPUs, SigLIP runs once per shot, because running it for each sample would take half of the build's time.
+    """
     return {"face": {"per": "shot"}} if config.face.encoder == "siglip" and not uses_gpus(config, hardware) else {}
 
 
 def choose_transcript_defaults(config: CurationConfig) -> dict[str, Any]:
-    """Default settings for the transcripts of a new dataset: the larger Whisper, if the user gives it GPUs.
+    """Return the default transcript settings of a new dataset: the larger Whisper model, if the user gives it GPUs.
 
     The hardware alone does not choose it, because models are fetched before that is known, perhaps on another machine.
     """
-    wanted = "transcript" in config.measures and (config.run.face.gpus or config.run.measure.gpus)
-    return {"measures": {"transcript": {"model": GPU_MODEL}}} if wanted else {}
+    has_gpus = "transcript" in config.measures and (config.run.face.gpus or config.run.measure.gpus)
+    return {"measures": {"transcript": {"model": GPU_MODEL}}} if has_gpus else {}
 
 
 def choose_measure_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
-    """Default settings that give Faceloom's own GPU measures their pool, unless the user has divided the GPUs.
+    """Return the default settings that give Faceloom's GPU measures a pool with a fraction of a GPU per worker.
 
-    What a user's measure needs of a GPU is not known.
+    The result is empty if the GPUs are missing, unusable or too small, or if the user has divided them. It is also
+    empty if one of the GPU measures is the user's own, because its needs are not known.
     """
     run = config.run
-    wanted = [own for own in own_measures(config) if own.uses_gpu]
-    divided = run.flow.workers or config.flow.device == "cpu"
-    divided = divided or any(pool.gpus or "gpus" in pool.model_fields_set for pool in (run.face, run.flow))
-    if not wanted or any(own.declaration.code for own in wanted) or divided or not hardware.total("GPU"):
+    gpu_measures = [measure for measure in own_measures(config) if measure.uses_gpu]
+    is_divided_by_user = run.flow.workers or config.flow.device == "cpu"
+    is_divided_by_user = is_divided_by_user or any(
+        pool.gpus or "gpus" in pool.model_fields_set for pool in (run.face, run.flow)
+    )
+    if (
+        not gpu_measures
+        or any(measure.declaration.code for measure in gpu_measures)
+        or is_divided_by_user
+        or not hardware.total("GPU")
+    ):
         return {}
-    room = _room_on_a_gpu(hardware) / len(wanted)
-    with_flow = uses_gpus(config, hardware)
-    if room < 1 + with_flow or _find_cuda_fault(hardware):
+    workers_per_measure = _estimate_gpu_capacity(hardware) / len(gpu_measures)
+    shares_with_flow = uses_gpus(config, hardware)
+    if workers_per_measure < 1 + shares_with_flow or _find_cuda_fault(hardware):
         return {}
-    # Alone, two workers keep a GPU busy.
-    return {"run": {"measure": {"gpus": 0.25 if with_flow and room >= 4 else 0.5 if room >= 2 else 1.0}}}
+    # If the flow pool does not use the GPU, two workers are enough to keep it busy.
+    return {
+        "run": {
+            "measure": {
+                "gpus": 0.25
+                if shares_with_flow and workers_per_measure >= 4
+                else 0.5
+                if workers_per_measure >= 2
+                else 1.0
+            }
+        }
+    }
 
 
 def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
-    """Default settings that fit the pools to cores and memory. They do not decide what is stored.
+    """Return the default settings that fit the pools to the cores and memory. They do not affect what is stored.
 
-    Where memory is scarce, a worker reserves as large a share of its node's CPUs as it needs of the memory. Unlike a fixed
-    number of workers, this holds on each node, and for nodes that join later. Raises :class:`UserError` if torch cannot use
-    this machine's GPUs.
+    Where memory is scarce, a worker reserves as large a fraction of its node's CPUs as it needs of the memory. Unlike a
+    fixed number of workers, this holds on each node, including nodes that join later.
+
+    Raises:
+        UserError: If the flow pool is to run on GPUs, but torch cannot use those of this machine.
     """
     on_gpus = uses_gpus(config, hardware)
     face_gib, flow_gib = estimate_worker_gib(config, on_gpus)
     totals = {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
-    measuring = _count_measure_workers(config, totals) if totals.get("GPU") else 0
-    for_faces = hardware.subtract_reserved(
-        0, measuring * estimate_measure_worker_gib(config), estimate_shared_gib(config, on_gpus)
+    num_measure_workers = _count_measure_workers(config, totals) if totals.get("GPU") else 0
+    face_hardware = hardware.subtract_reserved(
+        0, num_measure_workers * estimate_measure_worker_gib(config), estimate_shared_gib(config, on_gpus)
     )
-    sharing = max(_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus or measuring else 1)
-    gpus = config.run.flow.gpus or 1 / sharing
+
+    workers_per_gpu = max(
+        _choose_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus or num_measure_workers else 1
+    )
+    flow_gpus = config.run.flow.gpus or 1 / workers_per_gpu
     if on_gpus:
-        left = hardware.total("GPU") - measuring * config.run.measure.gpus
-        workers = config.run.flow.workers or max(1, fits(left, gpus))
-        # Face workers set the pace, so flow workers wait for a part of their time.
-        flow = min(1.0, math.ceil(_FLOW_SHARE * hardware.total("CPU") / workers * 4) / 4) or 1.0
-        for_faces = for_faces.subtract_reserved(workers * flow, workers * flow_gib)
-        face = _cpus(face_gib, for_faces.nodes, 1.0)
+        free_gpus = hardware.total("GPU") - num_measure_workers * config.run.measure.gpus
+        num_flow_workers = config.run.flow.workers or max(1, fits(free_gpus, flow_gpus))
+        # Face workers set the pace, so flow workers are often idle and may reserve less than a CPU, in steps of a
+        # quarter.
+        flow_cpus = min(1.0, math.ceil(_FLOW_CPU_FRACTION * hardware.total("CPU") / num_flow_workers * 4) / 4) or 1.0
+        face_hardware = face_hardware.subtract_reserved(num_flow_workers * flow_cpus, num_flow_workers * flow_gib)
+        face_cpus = _compute_cpu_reservation(face_gib, face_hardware.nodes, 1.0)
     else:
-        # Pools share a core only if both have real work for it.
-        shared = config.flow.model != "none" or config.face.encoder == "siglip"
-        face = _cpus(face_gib, for_faces.nodes, 0.5 if shared else 0.75)
-        flow = _cpus(flow_gib, for_faces.nodes, 0.5 if shared else 0.25)
-    # However small the machine is, one worker of each pool may try.
-    shrink = min(1.0, max((node["CPU"] for node in hardware.nodes), default=math.inf) / (face + flow))
+        # The pools split a core evenly only if both have real work for it.
+        has_flow_work = config.flow.model != "none" or config.face.encoder == "siglip"
+        face_cpus = _compute_cpu_reservation(face_gib, face_hardware.nodes, 0.5 if has_flow_work else 0.75)
+        flow_cpus = _compute_cpu_reservation(flow_gib, face_hardware.nodes, 0.5 if has_flow_work else 0.25)
+
+    # However small the machine is, scale the reservations so that one worker of each pool fits on the largest node.
+    scale = min(1.0, max((node["CPU"] for node in hardware.nodes), default=math.inf) / (face_cpus + flow_cpus))
     pools: dict[str, dict[str, float]] = {
-        name: {} if getattr(config.run, name).workers else {"cpus": math.floor(cpus * shrink * 16) / 16}
-        for name, cpus in (("face", face), ("flow", flow))
+        name: {} if getattr(config.run, name).workers else {"cpus": math.floor(cpus * scale * 16) / 16}
+        for name, cpus in (("face", face_cpus), ("flow", flow_cpus))
     }
-    # Each worker's samples wait for the other pieces of their block, and each node works on its own blocks.
-    of_nodes = config.run.held_mib * max(1, len(hardware.nodes))
-    held = {"held_mib": max(of_nodes, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
-    pools["face"] |= _kept_frames(config, for_faces, face * shrink, face_gib)
+
+    # Finished samples wait in memory until their whole block (a group of clips that are written together) is done, and
+    # each node works on its own blocks. So the budget grows with both CPUs and nodes.
+    min_held_mib = config.run.held_mib * max(1, len(hardware.nodes))
+    held_setting = {"held_mib": max(min_held_mib, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
+    pools["face"] |= _choose_frame_cache(config, face_hardware, face_cpus * scale, face_gib)
     if not on_gpus:
-        return {"run": pools | held}
+        return {"run": pools | held_setting}
     if fault := _find_cuda_fault(hardware):
         raise UserError(f"{fault}; or work without the GPU: --set run.flow.gpus=0")
-    pools["flow"]["gpus"] = gpus
-    return {"run": pools | held, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
+    pools["flow"]["gpus"] = flow_gpus
+    return {"run": pools | held_setting, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
 
 
 def describe_memory_shortage(config: CurationConfig, hardware: ClusterHardware) -> str | None:
-    """A note if not even one worker of each pool has the memory that it may need; else None."""
+    """Return a note if the cluster may lack the memory for even one worker of each pool, or else None."""
     on_gpus = uses_gpus(config, hardware)
-    there = hardware.total("memory") / 2**30
-    needed = sum(estimate_worker_gib(config, on_gpus)) + estimate_shared_gib(config, on_gpus)
-    needed += estimate_measure_worker_gib(config) if _list_pool_measures(config) else 0
-    if not hardware.nodes or needed <= there:
+    available_gib = hardware.total("memory") / 2**30
+    needed_gib = sum(estimate_worker_gib(config, on_gpus)) + estimate_shared_gib(config, on_gpus)
+    needed_gib += estimate_measure_worker_gib(config) if _list_pool_measures(config) else 0
+    if not hardware.nodes or needed_gib <= available_gib:
         return None
     return (
-        f"the workers may need {needed:g} GiB of memory, but there are {there:.1f}; if they are killed, build with --set "
-        "face.encoder=none, and run `faceloom add` on a larger machine"
+        f"the workers may need {needed_gib:g} GiB of memory, but there are {available_gib:.1f}; if they are killed, "
+        "build with --set face.encoder=none, and run `faceloom add` on a larger machine"
     )
 
 
 def describe_cpu_whisper(config: CurationConfig, hardware: ClusterHardware) -> str | None:
-    """A note if transcripts are made on CPUs: how long that takes, and what is wrong with any GPU."""
+    """Return a note on how long transcripts take on CPUs, and on why this machine's GPU is unusable if it is.
+
+    Returns:
+        None if Whisper does not run on CPUs, or if neither its cost nor a GPU fault is known.
+    """
     if "transcript" not in config.measures or config.run.measure.gpus or config.run.face.gpus:
         return None
     model = _get_whisper_model(config)
@@ -206,42 +261,71 @@ def describe_cpu_whisper(config: CurationConfig, hardware: ClusterHardware) -> s
 
 
 def _find_cuda_fault(hardware: ClusterHardware) -> str | None:
-    """Why torch cannot use this machine's GPUs. Those without a driver were found by torch, or are only described."""
+    """Return why torch cannot use this machine's GPUs, or None if no fault is found.
+
+    GPUs without a known driver are not checked. They were either found by torch, or only described for a forecast.
+    """
     driver = hardware.gpus[0].driver if hardware.gpus else None
     return cuda_fault(driver) if driver else None
 
 
-def _cpus(gib: float, nodes: Sequence[Mapping[str, float]], least: float) -> float:
-    """The CPUs that come with ``gib`` of memory on the node where it is scarcest, in 16ths, which Ray counts exactly."""
-    shares = [node["CPU"] * gib * 2**30 / node["memory"] for node in nodes if node.get("memory")]
-    return math.ceil(max([least, *shares]) * 16) / 16
+def _compute_cpu_reservation(gib: float, nodes: Sequence[Mapping[str, float]], min_cpus: float) -> float:
+    """Return the CPUs that correspond to ``gib`` of memory on the node where memory is scarcest, but at least
+    ``min_cpus``.
+
+    The result is rounded up to sixteenths, which Ray counts exactly.
+    """
+    cpus_per_node = [node["CPU"] * gib * 2**30 / node["memory"] for node in nodes if node.get("memory")]
+    return math.ceil(max([min_cpus, *cpus_per_node]) * 16) / 16
 
 
-def _kept_frames(config: CurationConfig, hardware: ClusterHardware, cpus: float, gib: float) -> dict[str, float]:
-    """Lets a face worker keep frames in the memory that comes with its ``cpus``, beyond the ``gib`` that it needs anyway."""
+def _choose_frame_cache(config: CurationConfig, hardware: ClusterHardware, cpus: float, gib: float) -> dict[str, float]:
+    """Return the face pool's setting ``kept_mib``, which lets a worker cache decoded frames in its spare memory.
+
+    The result is empty if the memory is unknown, or if the user has sized the pool or its workers.
+
+    Args:
+        cpus: The CPUs that a face worker reserves. It may use the same fraction of its node's memory.
+        gib: The memory that it needs anyway.
+    """
     pool = config.run.face
-    shares = [node["memory"] / 2**30 * cpus / node["CPU"] for node in hardware.nodes if node.get("memory")]
-    if not shares or pool.model_fields_set & {"workers", "cpus", "memory_mib", "recycle_mib"}:
+    worker_gib_per_node = [node["memory"] / 2**30 * cpus / node["CPU"] for node in hardware.nodes if node.get("memory")]
+    if not worker_gib_per_node or pool.model_fields_set & {"workers", "cpus", "memory_mib", "recycle_mib"}:
         return {}
-    return {"kept_mib": min(pool.kept_mib + max(0, math.floor((min(shares) - gib) * 8)) * 128, _MOST_KEPT_MIB)}
+    return {
+        "kept_mib": min(pool.kept_mib + max(0, math.floor((min(worker_gib_per_node) - gib) * 8)) * 128, _MAX_KEPT_MIB)
+    }
 
 
-def _workers_per_gpu(hardware: ClusterHardware, gib: float) -> int:
-    """1, 2 or 4 workers that take ``gib`` of their node's memory each. Half of that memory stays for the face workers."""
-    limits = [_room_on_a_gpu(hardware), hardware.total("CPU") / (hardware.total("GPU") or 1) / _CPUS_PER_GPU_WORKER]
+def _choose_workers_per_gpu(hardware: ClusterHardware, gib: float) -> int:
+    """Return how many flow workers share a GPU: 1, 2 or 4.
+
+    Args:
+        gib: The host memory of one worker. A GPU is shared only while half of its node's memory stays for face workers.
+    """
+    limits = [
+        _estimate_gpu_capacity(hardware),
+        hardware.total("CPU") / (hardware.total("GPU") or 1) / _CPUS_PER_GPU_WORKER,
+    ]
     for node in hardware.nodes:
         if gpus := node.get("GPU"):
             limits += [node["CPU"] / gpus, node.get("memory", math.inf) / 2**30 / 2 / gib / gpus]
+
+    # Round down to a power of two.
     return 1 << int(math.log2(max(1, min(limits))))
 
 
-def _room_on_a_gpu(hardware: ClusterHardware) -> float:
-    """For how many workers. Ray does not say how much memory the GPUs of other machines have; they are taken to be large."""
-    return min([_MOST_ON_A_GPU, *((gpu.free_mib or 0) / 1024 / _GPU_GIB for gpu in hardware.gpus)])
+def _estimate_gpu_capacity(hardware: ClusterHardware) -> float:
+    """Return how many workers fit into the free memory of one GPU, up to :data:`_MAX_WORKERS_PER_GPU`. It may be
+    fractional.
+
+    Ray does not report the memory of other machines' GPUs, so those are assumed to be large.
+    """
+    return min([_MAX_WORKERS_PER_GPU, *((gpu.free_mib or 0) / 1024 / _GPU_GIB_PER_WORKER for gpu in hardware.gpus)])
 
 
 def _get_whisper_model(config: CurationConfig) -> str | None:
-    """None also for a model whose costs are not known."""
+    """Return the name of the Whisper model, or None if there are no transcripts or the model's cost is not known."""
     if "transcript" not in config.measures:
         return None
     model = str(config.measures["transcript"].get("model", CPU_MODEL))

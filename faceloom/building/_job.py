@@ -1,4 +1,8 @@
-"""Which job records the state of a build, and of a review's update."""
+"""Create the job that records the state of a build, or of an update that was started from the review page.
+
+A *job* is a lease on a whole command. Its file keeps a second command out, shows the progress, and stays behind if the
+command does not finish.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,24 +19,36 @@ from faceloom.shards.dataset import NEXT_RECORD_NAME
 
 
 def make_build_job(dataset: Path, export: Path, doing: str = BUILD_JOB_NAME) -> BuildJob:
-    """The job of a command that updates ``dataset`` and ``export``."""
-    names = [
+    """Create the job of a command that updates ``dataset`` and ``export``.
+
+    Args:
+        doing: The name of the command.
+    """
+    watched_names = [
         *(kind.name for kind in DATASET_FILE_KINDS if kind.affects),
         NEXT_RECORD_NAME,
         PROGRESS_FOLDER,
         STILLS_NAME,
     ]
-    return BuildJob(dataset, doing, [*(dataset / name for name in names), export / RECORD])
+    return BuildJob(dataset, doing, [*(dataset / name for name in watched_names), export / RECORD])
 
 
 @contextmanager
 def record_review_update(dataset: Path, export: Path) -> Iterator[None]:
-    """Record the state of a review's update. Raises :class:`UserError` while a build is running.
+    """Run the ``with`` block as the job of a review's update.
 
-    A build that has not finished keeps its record, because an update does not take all its steps.
+    If a build was left unfinished, its job file stays as it is, because an update does not take all of a build's steps.
+
+    Raises:
+        UserError: If a build is running.
     """
-    found = sighting(job_path(dataset, BUILD_JOB_NAME))
-    if found and not found.at_work and found.holder.doing == BUILD_JOB_NAME and found.holder.ended != "complete":
+    last_job = sighting(job_path(dataset, BUILD_JOB_NAME))
+    if (
+        last_job
+        and not last_job.at_work
+        and last_job.holder.doing == BUILD_JOB_NAME
+        and last_job.holder.ended != "complete"
+    ):
         yield
         return
     with make_build_job(dataset, export, "review") as job:

@@ -1,6 +1,6 @@
-"""What a build loads on any hardware, so that another machine can fetch it in advance.
+"""List the models that a build loads on any hardware, so that they can be fetched in advance, even on another machine.
 
-Nothing is listed here: the names come from the functions with which a run brings its models to each node.
+No model is named in this file. The names come from the functions with which a run brings its models to each node.
 """
 
 from collections.abc import Sequence
@@ -16,21 +16,29 @@ from faceloom.exports.targets import target_of
 
 @dataclass(frozen=True)
 class BuildModels:
-    """The names of the pinned ``files``, and the ``configs`` that name the large models."""
+    """The models that a build may need.
+
+    Attributes:
+        files: The names of the pinned weight files.
+        configs: The build's settings for GPUs and for CPUs, which name the large models.
+    """
 
     files: Sequence[str]
     configs: Sequence[CurationConfig]
 
     @classmethod
     def from_recipe(cls, recipe: BuildRecipe) -> "BuildModels":
-        """Raises :class:`UserError` for options that a build would refuse."""
-        # Without hardware, a recipe has the flow of a cluster with GPUs.
+        """List the models for a build's options. Raise :class:`UserError` for options that a build would refuse."""
+        # Without hardware, a recipe has the flow model of a cluster with GPUs. With an empty cluster, it has that for
+        # CPUs.
         configs = [recipe.make_config(), recipe.make_config(ClusterHardware([]))]
         # Crops that are chosen again for an export need no other models than those of curation.
-        of_export = {} if recipe.target is None else models_of(target_of(recipe.target, None), None)
-        return cls([*dict.fromkeys([*(name for config in configs for name in weights(config)), *of_export])], configs)
+        export_models = {} if recipe.target is None else models_of(target_of(recipe.target, None), None)
+        return cls(
+            [*dict.fromkeys([*(name for config in configs for name in weights(config)), *export_models])], configs
+        )
 
     def fetch_large(self) -> None:
-        """Raises :class:`UserError` if one cannot be had."""
+        """Fetch the large models. Raise :class:`UserError` if one is unavailable."""
         for config in self.configs:
             fetch_large_models(config)

@@ -1,4 +1,7 @@
-"""``build --plan``: what a run would do, with a forecast or with an estimate from some clips."""
+"""Implement ``build --plan`` and ``--sample``, which show what a run would do and what it would cost.
+
+A *forecast* is computed without curating anything. An *estimate* is extrapolated from a trial run on some of the clips.
+"""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -27,34 +30,43 @@ if TYPE_CHECKING:
 
 
 def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> None:
-    """Print what a run would do, a forecast, and the missing models. Writes no file and downloads no model.
+    """Print what a run would do, a forecast, and the missing models. This writes no output and downloads no model.
 
-    ``machine`` and ``hours`` are those of the command: other hardware, and another amount of such footage.
+    If the dataset has damaged blocks, only those are reported.
+
+    Args:
+        machine: The value of ``--machine``, which describes other hardware to plan for.
+        hours: The value of ``--hours``: forecast this many hours of similar footage.
     """
     from faceloom.building._forecast.display import format_forecast
     from faceloom.building._forecast.machines import parse_machine_spec
 
-    other = None if machine is None else parse_machine_spec(machine)
-    if damaged := find_damaged_blocks(setup.request.dataset, thorough=setup.request.repair):
-        setup.print_lines([f"to be repaired first: {format_block_list(damaged)}; the rest can be planned afterwards"])
+    other_hardware = None if machine is None else parse_machine_spec(machine)
+    if damaged_blocks := find_damaged_blocks(setup.request.dataset, thorough=setup.request.repair):
+        setup.print_lines(
+            [f"to be repaired first: {format_block_list(damaged_blocks)}; the rest can be planned afterwards"]
+        )
         return
     require_on_nodes("folder", setup.request.dataset)
     with setup.temporary_manifest(downloads=False) as manifest:
         setup.prompts.check(downloads=False)
-        plan, sizes = setup.fit_plan(manifest, None, other)
+        plan, sizes = setup.fit_plan(manifest, None, other_hardware)
         if is_connected():
             require_on_nodes("source", *plan._list_first_files())
-        _print_plan(setup, _add_siglip(plan), sizes, other)
+        _print_plan(setup, _add_siglip(plan), sizes, other_hardware)
         setup.print_lines(setup.neighbours.format_plan_lines())
-        hardware = other or ClusterHardware.from_cluster(setup.request.address)
+        hardware = other_hardware or ClusterHardware.from_cluster(setup.request.address)
         setup.print_lines(format_forecast(setup.request, setup.options, plan, hardware, sizes, hours))
         setup.print_lines(f"missing: {model}" for model in plan._lacking)
 
 
 def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
-    """Decide so many ``clips``, drawn from those that are left, and print the plan and what curating all will take.
+    """Curate a random sample of the remaining clips, and print the plan with the estimated cost of curating all of them.
 
-    A piece of a long video counts as a clip. Nothing of them stays in the output.
+    Nothing of the sampled clips stays in the output.
+
+    Args:
+        clips: The size of the sample. Long videos are split into pieces, and each piece counts as a clip.
     """
     from faceloom.building.budget import budget
 
@@ -64,36 +76,45 @@ def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
         setup.wanted.refuse_without_photos(setup.config)
         plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
-        earlier = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
+        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
         with progress_display(setup.console, "deciding a sample") as report:
-            estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report, earlier).run())
-    setup.console.print(estimated.table())
+            estimate = budget(
+                plan, clips, lambda trial_plan: Runner(trial_plan, sizes, report, reusable_analysis).run()
+            )
+    setup.console.print(estimate.table())
     if setup.request.target is not None:
         setup.print_lines(["note: the estimate is for the dataset; the export takes more time and space"])
-    return estimated
+    return estimate
 
 
 def _add_siglip(plan: CurationPlan) -> CurationPlan:
-    """``plan`` with SigLIP among its downloads, if this machine lacks that."""
+    """Return ``plan`` with SigLIP added to its downloads, if the build uses that model and this machine lacks it."""
     model = plan.config.face.siglip_model
     is_absent = plan.config.face.encoder == "siglip" and hub.is_id(model) and hub.cached(model) is None
     return replace(plan, to_fetch=(*plan.to_fetch, model)) if is_absent else plan
 
 
-def _print_plan(setup: BuildSetup, plan: CurationPlan, sizes: PoolSizes, other: ClusterHardware | None = None) -> None:
+def _print_plan(
+    setup: BuildSetup, plan: CurationPlan, sizes: PoolSizes, other_hardware: ClusterHardware | None = None
+) -> None:
+    """Print the curation plan as a table, with further rows for changed sources, the export and the build's other steps.
+
+    Args:
+        other_hardware: The hardware to show instead of the cluster's.
+    """
     request = setup.request
-    table = plan_table(plan, setup.count_resources(other), sizes)
+    table = plan_table(plan, setup.count_resources(other_hardware), sizes)
     if plan._before is not None:
         relisting = Relisting(request, plan, setup.sources)
         setup.print_lines(relisting.describe_changes())
         for name, counts in {"sources": setup.sources.counts, "rows": relisting.count_changes()}.items():
-            table.add_row(name, ", ".join(f"{count:,} {what}" for what, count in counts.items()))
+            table.add_row(name, ", ".join(f"{count:,} {label}" for label, count in counts.items()))
     if options := setup.options:
-        shape = f"; {options.size}, {options.framing}" if options.size else ""
-        shape += f"; {format_sizes([options.small_size])} for small videos" if options.small_size else ""
-        shape += f"; {options.selection}" if options.selection else ""
+        details = f"; {options.size}, {options.framing}" if options.size else ""
+        details += f"; {format_sizes([options.small_size])} for small videos" if options.small_size else ""
+        details += f"; {options.selection}" if options.selection else ""
         table.add_row(
-            "export", Text(f"{request.export}: {describe_lengths(options.frames)} frames for {request.target}{shape}")
+            "export", Text(f"{request.export}: {describe_lengths(options.frames)} frames for {request.target}{details}")
         )
     if prompts := setup.prompts.describe():
         table.add_row("prompts", Text(prompts))

@@ -1,4 +1,9 @@
-"""The settings of a build: the packaged config ``build``, fitted to a trainer and to the hardware, below the user's own."""
+"""Compute the settings of a build from its options.
+
+The settings are layered. The packaged config ``build`` comes first, and is adapted to the trainer and then to the
+hardware. The user's config and ``--set`` overrides go on top. A *tree* is a nested dictionary of settings. A *window*
+is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -38,17 +43,22 @@ NAME = "build"
 """The name of the packaged config."""
 SPEAKER_LIMITS = {"max_listening_s": MAX_LISTENING_S, "max_overlap_s": MAX_OVERLAP_S}
 """The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
-_FOR_TRAINERS = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
-"""Trainers mostly read a clip once, to cache its latents, so time counts for more than bytes. See bench.presets."""
-_LONGEST_S = 10.0
-"""The longest clip that is looked for."""
+_TRAINER_ENCODING = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
+"""The video encoder's settings in a build for a trainer.
+
+Trainers mostly read a clip once, to cache its latents, so speed matters more than size. See ``bench.presets``.
+"""
+_MAX_CLIP_S = 10.0
+"""The duration of the longest clip that a build can look for."""
 
 
 @dataclass(frozen=True)
 class BuildRecipe:
-    """The options of a build that decide its settings. Needs no footage, no output folder and no model.
+    """The options of a build that determine its settings. It needs no footage, output folder or model.
 
-    Every method raises :class:`UserError` for a target, length, size or setting that is not valid.
+    The fields are the command's options of the same names, except that ``target`` is ``--for`` and ``overrides`` has
+    the ``key=value`` arguments of ``--set``. The methods raise :class:`UserError` for an invalid target, length, size
+    or setting.
     """
 
     target: str | None = None
@@ -66,121 +76,146 @@ class BuildRecipe:
     def make_config(
         self, hardware: ClusterHardware | None = None, begun: Mapping[str, Any] | None = None
     ) -> CurationConfig:
-        """The settings of a new build, or of one that was ``begun`` with this tree of settings.
+        """Return the complete settings of a build.
 
-        Without ``hardware``, flow, devices and pools have the defaults of ``curate``. None of these affects what is selected.
+        Args:
+            hardware: The cluster to fit the settings to. Without it, flow, devices and pools have the defaults of
+                ``curate``. None of these affects what is selected.
+            begun: The tree of settings that an existing build was begun with, or None for a new build.
         """
-        defaults = self._defaults() if begun is None else begun
+        defaults = self._make_defaults() if begun is None else begun
 
-        def complete(*fitted: Mapping[str, Any]) -> CurationConfig:
-            config = self._load_config(defaults, *fitted)
-            if begun is not None:  # a user's config that extends the packaged one would bring later choices
+        def load_with(*hardware_defaults: Mapping[str, Any]) -> CurationConfig:
+            """Load the user's settings on top of the build's defaults and these further trees."""
+            config = self._load_config(defaults, *hardware_defaults)
+            if begun is not None:  # A user's config that extends the packaged one would bring newer defaults.
                 config = _keep_weight_versions(config, _read_weight_versions(begun))
                 if self.config is not None:
                     config = _restore_recipe(config, load(CurationConfig, None, defaults=[begun]))
             return with_measures(config, self.measures)
 
-        asked = complete()
-        if begun is None and "transcript" in _list_packaged_measures(asked):
+        requested_config = load_with()
+        if begun is None and "transcript" in _list_packaged_measures(requested_config):
             defaults["measures"].setdefault("transcript", {})["keep_signs"] = True
-            asked = complete()
+            requested_config = load_with()
         if hardware is None:
-            return asked
-        networks: dict[str, Any] = {}
+            return requested_config
+
+        # An existing build keeps its models, so the hardware chooses them only for a new one.
+        model_defaults: dict[str, Any] = {}
         if begun is None:
-            networks = (
-                choose_flow_defaults(asked, hardware)
-                | choose_face_defaults(asked, hardware)
-                | choose_transcript_defaults(asked)
+            model_defaults = (
+                choose_flow_defaults(requested_config, hardware)
+                | choose_face_defaults(requested_config, hardware)
+                | choose_transcript_defaults(requested_config)
             )
-        measuring = choose_measure_defaults(asked, hardware)
-        if measuring or "measures" in networks:  # both change the memory that workers need
-            asked = complete(networks, measuring)
-        return complete(networks, measuring, choose_pool_defaults(asked, hardware))
+        measure_defaults = choose_measure_defaults(requested_config, hardware)
+        if measure_defaults or "measures" in model_defaults:  # Both change the memory that workers need.
+            requested_config = load_with(model_defaults, measure_defaults)
+        return load_with(model_defaults, measure_defaults, choose_pool_defaults(requested_config, hardware))
 
     def is_enabled_by_user(self, section: str, name: str) -> bool:
-        """Whether the user's config or overrides turn this setting on, whatever its default is."""
-        config = self._load_config(self._defaults(), {section: {name: False}})
+        """Return whether the user's config or overrides turn on the setting ``section.name``, whatever its default is."""
+        config = self._load_config(self._make_defaults(), {section: {name: False}})
         return bool(getattr(getattr(config, section), name))
 
     def make_crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
-        """The sizes and the framing of the export; those of ``known`` where none are asked for."""
+        """Return the sizes and the framing of the export.
+
+        Args:
+            known: Provides the sizes and the framing where the recipe has none.
+        """
         crops = resolve_export_crops(target, self.size, self.framing or known.framing, known, lengths)
-        assert crops is not None  # a build always has the model's own sizes
+        assert crops is not None  # A build always has the trainer's own sizes.
         return crops
 
-    def refuse_export_options(self, others: Mapping[str, object] | None = None) -> None:
-        """Refuse options that need a target, if there is none. ``others`` are further such options, None if not given."""
-        given = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, **(others or {})}
-        given |= {"--fps": self.fps, "--control": self.control or None, "--silent-share": self.silent_share}
-        given["--other-voices"] = self.other_voices or None
-        if self.target is None and (option := next((name for name in given if given[name] is not None), None)):
+    def refuse_export_options(self, other_options: Mapping[str, object] | None = None) -> None:
+        """Raise :class:`UserError` if an option that needs a target is set without one.
+
+        Args:
+            other_options: Further such options by their command-line names, each with None if it was not passed.
+        """
+        options = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, **(other_options or {})}
+        options |= {"--fps": self.fps, "--control": self.control or None, "--silent-share": self.silent_share}
+        options["--other-voices"] = self.other_voices or None
+        if self.target is None and (option := next((name for name in options if options[name] is not None), None)):
             raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
 
     def _load_config(self, *defaults: Mapping[str, Any]) -> CurationConfig:
-        """The user's settings, on top of the trees ``defaults``."""
-        # As the user's config, the recipe would undo what is fitted to trainer and hardware.
-        is_recipe = self.config == NAME and not Path(NAME).is_file()
-        return load(CurationConfig, None if is_recipe else self.config, self.overrides, defaults=defaults)
+        """Load the user's config and overrides on top of the settings trees ``defaults``."""
+        # Ignore `--config build`. Loaded on top, it would undo what was fitted to the trainer and the hardware.
+        is_packaged_config = self.config == NAME and not Path(NAME).is_file()
+        return load(CurationConfig, None if is_packaged_config else self.config, self.overrides, defaults=defaults)
 
-    def _defaults(self) -> dict[str, Any]:
-        """The packaged config, changed so that it computes what the trainer reads, and no more."""
+    def _make_defaults(self) -> dict[str, Any]:
+        """Return the packaged config as a settings tree, adapted to the user's settings and to what the trainer reads."""
         tree = _packaged_settings(NAME, CurationConfig.part)
-        del tree["face"]["per"]  # it depends on the hardware, and so does the rest of the flow
+        del tree["face"]["per"]  # The hardware chooses this, and also most flow settings.
         tree["flow"] = {"subtract_camera": tree["flow"]["subtract_camera"]}
         sound = tree.pop("sound")
-        given = self._load_config(tree, {"sound": {"measure": True}})
-        if not (given.run.store_analysis and given._fills_shots):
-            del tree["people"]  # embeddings belong to lanes, and are kept in the analysis
-        if "max_hand_share" in given.occlusion.model_fields_set and given.occlusion.max_hand_share < 1:
-            del tree["occlusion"]["hands"]  # the user's limit needs the search
-        own = given.sample_video.model_fields_set
-        if own & {"crf", "preset"} and "constant_qp" not in own:  # they keep x264's usual meaning
+
+        user_config = self._load_config(tree, {"sound": {"measure": True}})
+        if not (user_config.run.store_analysis and user_config._fills_shots):
+            del tree["people"]  # Face embeddings belong to tracked faces, and are kept in the analysis.
+        if "max_hand_share" in user_config.occlusion.model_fields_set and user_config.occlusion.max_hand_share < 1:
+            del tree["occlusion"]["hands"]  # The user's limit needs the search for hands.
+        user_encoder_fields = user_config.sample_video.model_fields_set
+        if user_encoder_fields & {"crf", "preset"} and "constant_qp" not in user_encoder_fields:
+            # The user's values keep x264's usual meaning.
             tree["sample_video"] = _packaged_settings("quick", CurationConfig.part)["sample_video"]
         if self.target is not None:
-            return self._for_trainer(self.target, tree, sound)
-        if not given.character.each:
-            del tree["measures"]["speaker"]  # with one person in the picture, nothing here needs to know who speaks
-        elif given.sound.measure:
-            tree["sound"] = sound | {"own_turns": False} if has_limits(given.sound) else sound
+            return self._adapt_to_trainer(self.target, tree, sound)
+        if not user_config.character.each:
+            del tree["measures"]["speaker"]  # With one person in the frame, it does not matter who speaks.
+        elif user_config.sound.measure:
+            tree["sound"] = sound | {"own_turns": False} if has_limits(user_config.sound) else sound
         return tree
 
-    def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
-        """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
+    def _adapt_to_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
+        """Adapt a settings tree to a trainer in place, and return it.
+
+        Windows become as long as the trainer's clips, crops get its sizes, and flow and face tokens are turned off.
+
+        Args:
+            name: The value of ``--for``.
+            sound: The packaged audio settings, which are added if the trainer uses audio.
+        """
         target = target_of(name, self.fps)
-        given = self._load_config()
+        user_config = self._load_config()
         lengths = resolve_lengths(target, self.frames or target.usual_frames)
         crops = self.make_crops(target, self._load_config({"export": tree["export"]}).export, lengths)
-        small = None if self.size or given.export.sizes else target._choose_small_size(lengths, crops.sizes)
-        if given.export.small_size not in (None, small):
-            choices = f"{list(small)} or null" if small else "null with this trainer, length and size"
+        small_size = None if self.size or user_config.export.sizes else target._choose_small_size(lengths, crops.sizes)
+        if user_config.export.small_size not in (None, small_size):
+            choices = f"{list(small_size)} or null" if small_size else "null with this trainer, length and size"
             raise UserError(f"export.small_size must be {choices}; name sizes of your own with --size")
         for frames in lengths:
             target.refuse_length(frames)
-            frames_of(name, target, frames, _LONGEST_S)
+            frames_of(name, target, frames, _MAX_CLIP_S)
         target._trainer.validate_buckets(lengths, crops.sizes)
-        written = [*map(target.written, lengths)]
-        fps = given.video.fps
+
+        written_lengths = [*map(target.written, lengths)]
+        fps = user_config.video.fps
         window = {
-            "frames": count_window_frames(written[-1] + later_by(target), target.fps, fps),
-            "min_frames": count_analysed_frames(written[0], target.fps, fps),
+            "frames": count_window_frames(written_lengths[-1] + later_by(target), target.fps, fps),
+            "min_frames": count_analysed_frames(written_lengths[0], target.fps, fps),
         }
-        export = {"seconds": round(written[-1] / target.fps, 4), "frames": written, "fps": target.fps}
-        tree["sample_video"] |= _FOR_TRAINERS
+        export = {"seconds": round(written_lengths[-1] / target.fps, 4), "frames": written_lengths, "fps": target.fps}
+        tree["sample_video"] |= _TRAINER_ENCODING
         tree |= {
             "flow": {"model": "none"},
             "face": tree["face"] | {"encoder": "none"},
-            "export": values(crops) | export | {"small_size": small, "video": dict(tree["sample_video"])},
+            "export": values(crops) | export | {"small_size": small_size, "video": dict(tree["sample_video"])},
         }
-        tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
-        # Motion and sync cannot be judged in less time.
-        tree["window"] |= {key: max(frames, given.window.min_frames) for key, frames in window.items()}
+        tree["video"]["max_fps"] = fps  # A higher rate of analysed frames would make a window too short.
+        # Windows stay at least `window.min_frames` long, because motion and lip sync cannot be judged in less time.
+        tree["window"] |= {key: max(frames, user_config.window.min_frames) for key, frames in window.items()}
         tree["quality"]["repeat_fps"] = target.fps
+
         if target.hears:
             tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}
             tree["sound"]["allow_silent"] = bool(self.silent_share)
             tree["measures"]["acoustics"] = {}
-            if not self.other_voices:  # what the export would leave out is not worth encoding
+            if not self.other_voices:  # Clips that the export would leave out are not worth encoding.
                 tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
         if target._has_transcripts:
             tree["measures"]["transcript"] = {}

@@ -1,4 +1,8 @@
-"""Keeps small results of a build's summary in the catalogue, so that a run with nothing new reads no block for them."""
+"""Cache small results of a build's summary, so that a run without new footage need not read any block for them.
+
+A *block* is a group of clips that are committed together, and its *ledger* fragment holds their outcomes. The results
+are stored as *memos* in the *catalogue*, the dataset's cache of the blocks' small tables.
+"""
 
 import json
 from collections.abc import Callable
@@ -17,7 +21,7 @@ from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards.dataset import DatasetRecord
 
 _REVISION = 3
-"""Raise it when a result gets another form or another value."""
+"""The version of the cached results. Increase it when a result gets another form or value."""
 _Json = TypeVar("_Json")
 
 
@@ -29,26 +33,35 @@ def memoise_in_catalogue(
     *,
     lasts: Callable[[_Json], bool] = lambda _: True,
 ) -> _Json:
-    """The result of ``compute``, which depends only on the blocks of ``dataset`` and on ``given``. Both are JSON.
+    """Return the result of ``compute``, from the catalogue if it is cached and still valid.
 
-    It is stored if it ``lasts``, and if the dataset has a catalogue. The caller holds no lease.
+    A new result is stored only if the dataset is complete and may have a catalogue. A failure to store it is ignored.
+    The caller must hold no lease (write lock) on the dataset.
+
+    Args:
+        name: The name under which the result is cached.
+        compute: Returns a JSON value that depends only on the dataset's blocks and on ``given``.
+        given: A JSON value of whatever else the result depends on.
+        lasts: Returns whether a result may be cached.
     """
     if not may_have_catalogue(dataset):
         return compute()
     record = DatasetRecord.load(dataset)
-    (memo, notes) = read_memo(dataset, name)
-    stamp = fingerprint(
+    (memo, metadata) = read_memo(dataset, name)
+    cache_key = fingerprint(
         code=[faceloom.__version__, _REVISION],
         ledger=record.ledger,
         revisions=len(record.revisions) + len(record.history),
         given=given,
     )
-    if notes.get("stamp") == stamp:
+    if metadata.get("stamp") == cache_key:
         return cast(_Json, json.loads(memo[0][0].as_py()))
+
     result = compute()
     if record.complete and lasts(result):
         with suppress(OSError, UserError), lease_for_writing(dataset, "build", "build"):
-            # A result may name a sample that has been taken down meanwhile, or count blocks that are being added.
+            # Check that the dataset has not changed meanwhile. The result could name a sample that has been taken down,
+            # or count blocks that are being added.
             if DatasetRecord.load(dataset).in_work(dataset).ledger == record.ledger:
-                write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": stamp})
+                write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": cache_key})
     return result

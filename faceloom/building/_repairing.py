@@ -1,4 +1,8 @@
-"""The first step of a build whose dataset is damaged."""
+"""The first step of a build, which remakes the damaged blocks of its dataset.
+
+A *block* is a group of clips that are committed together, and the *ledger* is the table of their outcomes. A *manifest*
+is the table of clips that was listed from the footage.
+"""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -16,28 +20,37 @@ from faceloom.storage.transfers import attempts, current
 
 
 def run_repair_step(setup: BuildSetup) -> None:
-    """Make the damaged blocks again. This comes before the listing, which is compared with a whole ledger."""
+    """Curate the damaged blocks again, if there are any.
+
+    This runs before the footage is listed, because the listing must be compared with an intact ledger.
+    """
     request = setup.request
     with attempts(setup.config.storage):
-        if parts := find_damaged_blocks(request.dataset, thorough=request.repair):
+        if damaged_blocks := find_damaged_blocks(request.dataset, thorough=request.repair):
             config = request.recipe.make_config(
                 ClusterHardware.from_cluster(request.address), request.read_stored_settings()
             )
-            if config.people.photos:  # the blocks skipped other people
-                listed = next(_list_manifests(setup), None)
-                wanted = (
-                    PersonQuery.from_request(request, config, listed.file, (), downloads=True)
-                    if listed
+            if config.people.photos:  # The blocks skipped everybody but the people in these photos.
+                manifest = next(_list_manifests(setup), None)
+                person_query = (
+                    PersonQuery.from_request(request, config, manifest.file, (), downloads=True)
+                    if manifest
                     else PersonQuery(request)
                 )
-                wanted.refuse_without_photos(config := wanted.apply_to_config(config))
+                person_query.refuse_without_photos(config := person_query.apply_to_config(config))
             with progress_display(setup.console, "repairing") as report:
-                lines = repair_blocks(request.dataset, parts, config, _list_manifests(setup), request.address, report)
+                lines = repair_blocks(
+                    request.dataset, damaged_blocks, config, _list_manifests(setup), request.address, report
+                )
             setup.print_lines(lines)
 
 
 def _list_manifests(setup: BuildSetup) -> Iterator[Manifest]:
-    """The last build's comes first, because it has renamed files under the names that the dataset knows."""
+    """Yield the manifests in which to look for the clips of damaged blocks: the last run's, then a new listing.
+
+    The last run's comes first, because it has renamed files under the names that the dataset knows. A manifest that
+    cannot be read or made is skipped.
+    """
     with suppress(UserError):
         yield open_manifest(setup.request.manifest)
     with suppress(UserError):

@@ -1,4 +1,8 @@
-"""What a build is asked for, and where its parts lie."""
+"""The arguments of a build, the paths in its output folder, and the options of its export.
+
+A *target* is the trainer that clips are exported for (``--for``). An export saves its options in a *record*. A later
+run inherits them, and is refused if it asks for conflicting ones.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
@@ -38,7 +42,15 @@ from faceloom.storage._whole_files import file_names
 
 @dataclass(frozen=True)
 class ExportOptions:
-    """``--frames``, ``--size``, ``--framing`` and the selection of a build's export."""
+    """The options of a build's export, after defaults and saved values have been applied.
+
+    Attributes:
+        frames: The clip lengths.
+        size: The sizes, in the form of ``--size``. This and ``framing`` are None for an export of the samples' own crops.
+        selection: The limits of ``--max-per-person``, ``--max-per-source`` and ``--take``.
+        control: The kinds of control video that come with each clip.
+        small_size: The fallback size for videos in which the regular sizes give no clean crop.
+    """
 
     frames: Lengths
     size: str | None
@@ -52,22 +64,31 @@ class ExportOptions:
     small_size: Size | None = None
 
     def as_arguments(self) -> dict[str, Any]:
-        """For :func:`prepare`, which takes a given size as exact."""
-        given = vars(self).copy()
-        return given | {"size": None} if given.pop("small_size") else given
+        """Return the options as keyword arguments for :func:`faceloom.exports.plan.prepare`.
+
+        With a ``small_size``, the size is passed as None, because an explicit size is exact and allows no fallback.
+        """
+        arguments = vars(self).copy()
+        return arguments | {"size": None} if arguments.pop("small_size") else arguments
 
     def make_crops(self, target: Target, config: CurationConfig) -> ExportConfig | None:
-        """The crops that :func:`prepare` will choose."""
+        """Return the crop settings that the export will choose, or None if it uses the samples' own crops."""
         return resolve_export_crops(target, self.as_arguments()["size"], self.framing, config.export, self.frames)
 
     def make_target(self, trainer: str) -> Target:
-        """What ``trainer`` reads with these options, apart from voices."""
+        """Return the format that ``trainer`` reads, with the frame rate and control videos but without voice references."""
         return add_control_videos(trainer, target_of(trainer, self.fps), self.control)
 
 
 @dataclass(frozen=True)
 class BuildRequest:
-    """The arguments of :func:`faceloom.build`, and the paths in ``out``."""
+    """The arguments of one run of :func:`faceloom.build`, which describes them, and the paths in its output folder.
+
+    Attributes:
+        overrides: The ``key=value`` arguments of ``--set``.
+        columns: The ``heading=meaning`` arguments of ``--column``.
+        selection: The limits of ``--max-per-person``, ``--max-per-source`` and ``--take``.
+    """
 
     footage: Path
     out: Path
@@ -94,7 +115,7 @@ class BuildRequest:
     repair: bool = False
     restore: Sequence[str] = ()
     stills: int | None = None
-    """Of each person. With 0 there are none, but the photos stay sources."""
+    """The number of still images of each person. With 0 there are none, but photos are still listed as sources."""
     fps: int | None = None
     control: str | Sequence[str] | None = None
     silent_share: float | None = None
@@ -103,51 +124,63 @@ class BuildRequest:
 
     @property
     def all_footage(self) -> list[Path]:
+        """The paths of all footage: ``footage``, followed by any further manifests."""
         return [self.footage, *self.more_footage]
 
     @property
     def footage_names(self) -> str:
-        """For messages."""
+        """The paths of all footage as one string, for messages."""
         return " + ".join(map(str, self.all_footage))
 
     @property
     def recipe(self) -> BuildRecipe:
+        """The options that determine the build's settings."""
         return BuildRecipe(**{field.name: getattr(self, field.name) for field in fields(BuildRecipe)})
 
     @property
     def reused_build_names(self) -> str:
-        """The reused builds, for messages."""
+        """The paths of the reused builds as one string, for messages."""
         return " and ".join(map(str, self.reuse))
 
     @property
     def manifest(self) -> Path:
+        """The path of the build's own copy of the manifest, the table of listed clips."""
         return self.out / MANIFEST_NAME
 
     @property
     def dataset(self) -> Path:
+        """The folder of the dataset."""
         return self.out / DATASET_FOLDER
 
     @property
     def audit(self) -> Path:
+        """The path of the audit page, which shows why footage was rejected."""
         return self.out / AUDIT_NAME
 
     @property
     def people_sheet(self) -> Path:
-        """Shows the people among whom a photo could not decide."""
+        """The path of the sheet that shows the candidates when a photo of ``--person`` is ambiguous."""
         return self.out / PEOPLE_SHEET_NAME
 
     @property
     def export(self) -> Path:
+        """The folder of the exported clips."""
         return self.out / EXPORT_FOLDER
 
     def read_stored_settings(self) -> dict[str, Any] | None:
-        """The settings of the dataset in ``out``, as far as they are not defaults; None if there is none yet."""
+        """Return the non-default settings of the dataset in ``out`` as a nested dictionary, or None if there is none yet."""
         return read_settings(self.dataset)
 
     def make_export_options(self, config: CurationConfig) -> ExportOptions | None:
-        """What is exported from a dataset with ``config``; None without a target.
+        """Resolve and check the options of the export. Options that were not passed are taken from an existing export.
 
-        Raises :class:`UserError` for all that would stop the export, so that nobody learns of it after days of curation.
+        The checks run now, so that nobody learns of a problem only after days of curation.
+
+        Returns:
+            None if there is no target.
+
+        Raises:
+            UserError: If the options are invalid, or conflict with the dataset or with the contents of the export folder.
         """
         if self.target is None:
             self.recipe.refuse_export_options(
@@ -164,54 +197,74 @@ class BuildRequest:
         refuse_unpaired(self.target, target, self.pairs)
         if self.pairs is not None and not self.pairs.is_file():
             raise UserError(f"--pairs {self.pairs}: there is no such file; make it with: faceloom pairs")
-        before = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
+
+        # Resolve the frame rate and the control videos, which an existing export fixes.
+        export_record = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
         fps = self.fps
         control = parse_control(self.control)
-        if before is not None:
-            if fps not in (None, before.target.fps) or control not in ((), before.control):
-                had = f"--control {','.join(before.control)}" if before.control else "no --control"
-                raise _OtherRunError(
-                    f"{self.export} holds an export with {before.target.fps} frames per second and {had}; move it away, "
-                    "or choose another --out"
+        if export_record is not None:
+            if fps not in (None, export_record.target.fps) or control not in ((), export_record.control):
+                saved_options = (
+                    f"--control {','.join(export_record.control)}" if export_record.control else "no --control"
                 )
-            fps = before.fps
-            control = before.control
+                raise _OtherRunError(
+                    f"{self.export} holds an export with {export_record.target.fps} frames per second and {saved_options}; "
+                    "move it away, or choose another --out"
+                )
+            fps = export_record.fps
+            control = export_record.control
         elif fps is None and target._packed and config.export.seconds and config.export.fps != target.fps:
-            fps = config.export.fps or None  # as the build began; released versions give a folder 24 from any build
+            # Use the rate that the build began with. Released versions export a folder at 24 fps from any build.
+            fps = config.export.fps or None
         target = add_control_videos(self.target, target_of(self.target, fps), control)
-        seconds = window_seconds(config)
-        if config.export.seconds:  # a short clip has a longer window
-            seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
-        wanted = self.frames or (before and before.lengths) or None
+
+        # Resolve the lengths and the crops.
+        max_duration_s = window_seconds(config)
+        if config.export.seconds:  # The window (the analysed frames) of a short clip is longer than the clip.
+            max_duration_s = min(max_duration_s, config.export.seconds - 0.5 / target.fps)
+        requested_frames = self.frames or (export_record and export_record.lengths) or None
         frames = _resolve_export_lengths(
-            self.target, target, wanted, config, window_seconds(config) if wanted else seconds
+            self.target,
+            target,
+            requested_frames,
+            config,
+            window_seconds(config) if requested_frames else max_duration_s,
         )
-        crops = self.recipe.make_crops(target, (before and before.crops) or config.export, frames)
+        crops = self.recipe.make_crops(target, (export_record and export_record.crops) or config.export, frames)
         target._trainer.validate_buckets(frames, crops.sizes)
-        if before is not None and before.crops is None and not (self.size or self.framing):
+        if export_record is not None and export_record.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
             options = ExportOptions(frames, format_sizes(crops.sizes), crops.framing, small_size=crops.small_size)
-        same = before is not None and (before.lengths, before.crops) == (frames, crops if options.size else None)
-        if not same and (names := exclude_job_files(file_names(self.export))):
-            holds = "an export for another trainer, length or size" if RECORD in names else "other files"
-            raise _OtherRunError(f"{self.export} holds {holds}; move it away, or choose another --out")
-        if before is not None and self.selection not in (None, before.selection):
-            had = f"with {before.selection}" if before.selection else "without caps or --take"
-            raise _OtherRunError(f"{self.export} holds an export {had}; move it away, or choose another --out")
-        if selection := before.selection if before else self.selection:
+
+        # Refuse whatever else conflicts with the contents of the export folder.
+        is_same_format = export_record is not None and (export_record.lengths, export_record.crops) == (
+            frames,
+            crops if options.size else None,
+        )
+        if not is_same_format and (existing_files := exclude_job_files(file_names(self.export))):
+            contents = "an export for another trainer, length or size" if RECORD in existing_files else "other files"
+            raise _OtherRunError(f"{self.export} holds {contents}; move it away, or choose another --out")
+        if export_record is not None and self.selection not in (None, export_record.selection):
+            saved_options = f"with {export_record.selection}" if export_record.selection else "without caps or --take"
+            raise _OtherRunError(
+                f"{self.export} holds an export {saved_options}; move it away, or choose another --out"
+            )
+        if selection := export_record.selection if export_record else self.selection:
             selection.check_fits_one_sample(target.written(frames[-1]) / target.fps)
         if self.voice_references:
             validate_voice_references(self.target, self.dataset, config)
-            if before is not None and not before.voice_references:
+            if export_record is not None and not export_record.voice_references:
                 raise _OtherRunError(
                     f"{self.export} holds an export without {VOICE_REFERENCES_OPTION}; move it away, or choose another --out"
                 )
-        options = replace(options, voice_references=before.voice_references if before else self.voice_references)
-        share = self._silent_share(config, before, options.voice_references)
+        options = replace(
+            options, voice_references=export_record.voice_references if export_record else self.voice_references
+        )
+        silent_share = self._silent_share(config, export_record, options.voice_references)
         if (
-            share is None
-            and before is None
+            silent_share is None
+            and export_record is None
             and config.sound.allow_silent
             and target.hears
             and not self.voice_references
@@ -219,28 +272,41 @@ class BuildRequest:
             raise UserError(
                 f"{self.dataset} keeps silent clips; give --silent-share, such as 0.15, or 0 to export none"
             )
-        options = replace(options, fps=fps, control=control, silent_share=share)
-        return replace(options, selection=selection, other_voices=self._other_voices(target, config, before))
+        options = replace(options, fps=fps, control=control, silent_share=silent_share)
+        return replace(options, selection=selection, other_voices=self._other_voices(target, config, export_record))
 
-    def _silent_share(self, config: CurationConfig, before: ExportRecord | None, has_voices: bool) -> float | None:
-        """The share stays until another is given."""
+    def _silent_share(
+        self, config: CurationConfig, export_record: ExportRecord | None, has_voices: bool
+    ) -> float | None:
+        """Return the validated ``--silent-share``, or the existing export's value if none was passed.
+
+        Args:
+            has_voices: Whether the export has voice references.
+        """
         if self.target is None or self.silent_share is None:
-            return before.silent_share if before else None
+            return export_record.silent_share if export_record else None
         validate_silent_share(self.silent_share, self.target, self.dataset, config, has_voices=has_voices)
-        if before is not None and before.silent_share is None:
+        if export_record is not None and export_record.silent_share is None:
             raise _OtherRunError(
                 f"{self.export} holds an export without --silent-share; move it away, or choose another --out"
             )
         return self.silent_share
 
-    def _other_voices(self, target: Target, config: CurationConfig, before: ExportRecord | None) -> bool:
-        """Whether the export takes clips with another voice. One that has begun goes on as it was."""
+    def _other_voices(self, target: Target, config: CurationConfig, export_record: ExportRecord | None) -> bool:
+        """Return whether the export includes clips with another person's voice. An existing export keeps its choice.
+
+        Raises:
+            UserError: If ``--other-voices`` is passed for a trainer with audio, but the dataset or export was begun
+                without it.
+        """
         if not (self.other_voices and target.hears):
-            return before is not None and before.other_voices
-        limits = config.measures.get("speaker", {})
-        if self.read_stored_settings() is not None and all(limits.get(name) is not None for name in SPEAKER_LIMITS):
+            return export_record is not None and export_record.other_voices
+        speaker_limits = config.measures.get("speaker", {})
+        if self.read_stored_settings() is not None and all(
+            speaker_limits.get(name) is not None for name in SPEAKER_LIMITS
+        ):
             raise _OtherRunError(f"--other-voices: {self.dataset} was begun without them; choose another --out")
-        if before is not None and not before.other_voices:
+        if export_record is not None and not export_record.other_voices:
             raise _OtherRunError(
                 f"{self.export} holds an export without --other-voices; move it away, or choose another --out"
             )
@@ -248,10 +314,13 @@ class BuildRequest:
 
 
 def read_settings(dataset: Path) -> dict[str, Any] | None:
-    """As :meth:`Request.read_stored_settings`, for any ``dataset``."""
+    """Return the non-default settings of a dataset as a nested dictionary, or None if the dataset does not exist.
+
+    The result always has ``run.store_analysis``.
+    """
     if not (dataset / RECORD_NAME).exists():
         return None
     tree = other_than_default(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
-    # The record has no settings of the run, but the blocks so far show this one.
-    stores = bool(list_analysed_parts(dataset)) or not ClipTable(dataset).parts
-    return {**tree, "run": {"store_analysis": stores}}
+    # The dataset's record lacks `run.store_analysis`, so infer it from the blocks that have been written.
+    stores_analysis = bool(list_analysed_parts(dataset)) or not ClipTable(dataset).parts
+    return {**tree, "run": {"store_analysis": stores_analysis}}

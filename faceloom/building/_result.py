@@ -1,4 +1,9 @@
-"""What went into a build, and what came out."""
+"""Count what went into a build and what came out, and why the rest of the footage was lost.
+
+The counts come from the *ledger*, which has one row per clip and one per further sample. A *stretch* is a time span of
+one tracked face with one outcome and reason. A *rule* is a filter that can reject footage. The counts are cached in the
+dataset's catalogue, so that an unchanged dataset is not read again.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -24,7 +29,8 @@ from faceloom.shards._format.photos import are_photos
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
-_COLUMNS = ["of_clip", "source_key", "path", "outcome", "rule", "value", "threshold", "error", "message"]
+_OUTCOME_COLUMNS = ["of_clip", "source_key", "path", "outcome", "rule", "value", "threshold", "error", "message"]
+"""The columns of the ledger that :func:`_count_outcomes` reads."""
 
 
 @dataclass(frozen=True)
@@ -34,22 +40,28 @@ class LossReason:
     outcome: str
     """``rejected``, ``failed`` or ``unused``."""
     name: str
-    """The rule, or the class of the error."""
+    """The name of the rule or other reason, or the class of the error."""
     clips: int
-    """The clips of the manifest that lost some time to it, kept ones included."""
+    """The number of the manifest's clips that lost some time to this reason, including clips that were kept."""
     seconds: float
-    """A second that is lost for several reasons at once is split between them."""
+    """The duration of the lost footage. A second that is lost for several reasons at once is split between them."""
     example: str
-    """The longest such stretch or the first failure, and what is wrong with it."""
+    """The longest time span with this reason, or the first failure, and what is wrong with it."""
     videos: int = 0
-    """The sources of these clips."""
+    """The number of sources that these clips come from."""
     full_seconds: float = 0.0
-    """Like ``seconds``, but each person's time counts in full, also while somebody else is kept."""
+    """The lost duration if each person's time counts in full, even while somebody else is kept."""
 
 
 @dataclass(frozen=True)
 class BuildResult:
-    """The paths and counts of a build, including what earlier runs did in the same folder."""
+    """The paths and counts of a build, including what earlier runs did in the same folder.
+
+    Attributes:
+        export: The folder of the exported clips, or None without a target.
+        clips: The number of processed clips, which is the sum of ``kept``, ``rejected`` and ``failed``.
+        exported: The number of exported clips, or None without a target.
+    """
 
     manifest: Path
     dataset: Path
@@ -60,42 +72,47 @@ class BuildResult:
     rejected: int
     failed: int
     samples: int
-    """A kept clip may give several."""
+    """The number of samples. A kept clip may give several."""
     exported: int | None
     seconds_in: float
     """The duration of the footage, as far as it is known: ``seconds_out`` plus the seconds of all ``reasons``."""
     seconds_out: float
-    """How much of that the samples show. A second counts once, however many samples show it."""
+    """The duration of the footage that the samples show. A second counts once, however many samples show it."""
     reasons: tuple[LossReason, ...]
-    """The one that costs most footage comes first."""
+    """Why footage was lost. The reason that costs the most comes first."""
     videos: int = 0
-    """The sources. A long one is several ``clips``."""
+    """The number of source videos. A long one is split into several ``clips``."""
     person_seconds_out: float = 0.0
-    """Like ``seconds_out``, but a second counts once for each person who is kept."""
+    """The duration of the kept footage, with a second counted once for each person who is kept."""
     estimated: bool = False
-    """Whether the seconds are estimates, which needs many clips in which only the best windows were tried."""
+    """Whether the durations are estimates. That happens only if many clips had just their best windows of frames tried."""
     photos: int = 0
-    """They count as ``clips`` that are ``rejected`` or have ``failed``, since they give no sample, but not as ``videos``."""
+    """The number of photos. Since they give no sample, they count as rejected or failed ``clips``, but not as ``videos``.
+    """
     photo_reasons: tuple[LossReason, ...] = ()
     """Why photos were not even tried as stills: they cannot be read, are copies, or show no face."""
     stills: int = 0
-    """The pictures in the export."""
+    """The number of still images in the export."""
     clips_of_unknown_length: int = 0
-    """They add nothing to ``seconds_in``, usually because they could not be read."""
+    """The number of clips that add nothing to ``seconds_in``, usually because they could not be read."""
 
     @property
     def ledger(self) -> pa.Table:
-        """Outcome and statistics of every clip and further window, read from the dataset."""
+        """The outcome and statistics of every clip and every further sample. Each access reads them from the dataset."""
         return ClipTable(self.dataset).read()
 
 
 def describe_failure(result: BuildResult) -> str | None:
-    """Why the build as a whole has failed: every clip did, or a defect in the code left it without a sample. Else None."""
+    """Return why the build as a whole has failed, or None if it has not.
+
+    A build has failed if it has no samples or stills, and either a defect in the code occurred or every clip failed
+    (apart from duplicates). A dataset from which footage was taken down never counts as failed.
+    """
     reasons = [*result.reasons, *result.photo_reasons]
     failures = [reason for reason in reasons if reason.outcome == "failed"]
     if result.samples or result.stills or not failures:
         return None
-    if kept_out(result.dataset):  # what had worked may have been taken down
+    if kept_out(result.dataset):  # The clips that worked may have been taken down.
         return None
     if defect := next((reason for reason in failures if is_defect(reason.name)), None):
         return (
@@ -109,40 +126,55 @@ def describe_failure(result: BuildResult) -> str | None:
 
 
 def may_retry(result: BuildResult) -> bool:
-    """Whether a failed clip might pass with the same file. A build notices by itself that a file was replaced."""
+    """Return whether ``--retry-failed`` could help, because a failed clip might pass with the same file.
+
+    Files that are Git LFS pointers or no footage must be replaced instead, and a build notices that by itself.
+    """
     errors = {reason.name for reason in (*result.reasons, *result.photo_reasons) if reason.outcome == "failed"}
     return bool(result.failed) and not (errors and errors <= {"LfsPointerError", "NotFootageError"})
 
 
-def cache_time_breakdown(root: Path, ledger: Sequence[str], account: TimeBreakdown) -> None:
-    """Spare :func:`compute_build_result` the ``account`` of the blocks with the checksums ``ledger``."""
-    memoise_in_catalogue(root, "time", lambda: asdict(account), ledger)
+def cache_time_breakdown(root: Path, ledger: Sequence[str], breakdown: TimeBreakdown) -> None:
+    """Cache a time breakdown that was computed elsewhere, so that :func:`compute_build_result` need not compute it again.
+
+    Args:
+        root: The dataset.
+        ledger: The checksums of the ledger fragments from which it was computed.
+    """
+    memoise_in_catalogue(root, "time", lambda: asdict(breakdown), ledger)
 
 
 def _count_outcomes(root: Path) -> dict[str, Any]:
-    """The ``clips`` by outcome, and the first of the ``failures`` with each error, in words.
+    """Count the outcomes in the ledger of the dataset ``root``.
 
-    ``photos`` has their number by rule or error, and ``examples`` the outcome and the words of the first.
+    Returns:
+        A dictionary with four entries. ``clips`` counts the clips by outcome. ``failures`` describes the first failed
+        video with each error. ``photos`` counts the photos by rule or error. ``examples`` has the outcome and a
+        description of the first photo with each error, of the first duplicate, and of the first without a face.
     """
-    photos = Counter[str]()
-    examples = dict[str, tuple[str, str]]()
-    clips = Counter[str]()
+    photo_counts = Counter[str]()
+    photo_examples = dict[str, tuple[str, str]]()
+    clip_counts = Counter[str]()
     failures = dict[str, str]()
-    for batch in ClipTable(root).iter_batches(_COLUMNS):
+    for batch in ClipTable(root).iter_batches(_OUTCOME_COLUMNS):
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
-        clips.update({each["values"]: each["counts"] for each in counts})
-        of_photos = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))
-        for row in batch.filter(of_photos).to_pylist():
-            photos[name := row["rule"] or row["error"]] += 1
-            if name not in examples and (row["error"] or name in ("duplicate", "no_face")):
-                examples[name] = row["outcome"], f"{row['source_key']}: {why_not_kept(row)}"
-        failed = batch.filter(pc.and_not(pc.equal(batch["outcome"], "failed"), of_photos))
-        for row in failed.take(pc.index_in(pc.unique(failed["error"]), failed["error"])).to_pylist():
+        clip_counts.update({entry["values"]: entry["counts"] for entry in counts})
+        is_unkept_photo = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))
+        for row in batch.filter(is_unkept_photo).to_pylist():
+            photo_counts[name := row["rule"] or row["error"]] += 1
+            if name not in photo_examples and (row["error"] or name in ("duplicate", "no_face")):
+                photo_examples[name] = row["outcome"], f"{row['source_key']}: {why_not_kept(row)}"
+        failed_rows = batch.filter(pc.and_not(pc.equal(batch["outcome"], "failed"), is_unkept_photo))
+        for row in failed_rows.take(pc.index_in(pc.unique(failed_rows["error"]), failed_rows["error"])).to_pylist():
             failures.setdefault(row["error"], f"{row['source_key']}: {why_not_kept(row)}")
-    return {"clips": clips, "failures": failures, "photos": photos, "examples": examples}
+    return {"clips": clip_counts, "failures": failures, "photos": photo_counts, "examples": photo_examples}
 
 
-def _with_cuts(root: Path, config: CurationConfig, stretch: dict[str, Any]) -> dict[str, Any]:
+def _add_cut_times(root: Path, config: CurationConfig, stretch: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy of ``stretch`` with the times of the cuts that made its shot too short.
+
+    The cached times are not keyed by the stretch, so use this only for the dataset's longest stretch of that kind.
+    """
     from faceloom.audit._cuts import look_up_cut_times  # slow to import
 
     return stretch | {
@@ -153,29 +185,36 @@ def _with_cuts(root: Path, config: CurationConfig, stretch: dict[str, Any]) -> d
 
 
 def compute_build_result(request: BuildRequest, exported: int | None) -> BuildResult:
-    """Count the complete dataset of ``request``."""
+    """Count the outcomes and durations in the complete dataset of ``request``.
+
+    Args:
+        exported: The number of exported clips, or None without a target.
+    """
     root = request.dataset
     record = DatasetRecord.load_complete(root)
     config = recorded_config(record.config)
     counts = memoise_in_catalogue(root, "outcomes", lambda: _count_outcomes(root))
     outcomes = Counter[str](counts["clips"])
     failures = counts["failures"]
-    time = memoise_in_catalogue(
+    breakdown_fields = memoise_in_catalogue(
         root, "time", lambda: asdict(compute_time_breakdown(iter_stretch_batches(root))), record.ledger
     )
-    time["costs"] = tuple(OutcomeTime(**cost) for cost in time["costs"])
-    account = TimeBreakdown(**time)
+    breakdown_fields["costs"] = tuple(OutcomeTime(**cost) for cost in breakdown_fields["costs"])
+    breakdown = TimeBreakdown(**breakdown_fields)
+
     reasons = []
-    for cost in account.costs:
+    for cost in breakdown.costs:
         if cost.outcome != "kept":
-            stretch = _with_cuts(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
-            when = f" at {format_video_time(stretch['t0_s'])}" if stretch["t0_s"] else ""
+            stretch = _add_cut_times(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
+            time_text = f" at {format_video_time(stretch['t0_s'])}" if stretch["t0_s"] else ""
             example = (
-                failures.get(cost.rule) or f"{stretch['source_key']}{when}: {describe_stretch_outcome(stretch, config)}"
+                failures.get(cost.rule)
+                or f"{stretch['source_key']}{time_text}: {describe_stretch_outcome(stretch, config)}"
             )
             reasons.append(
                 LossReason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
             )
+
     return BuildResult(
         manifest=request.manifest,
         dataset=root,
@@ -187,13 +226,13 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
         failed=outcomes["failed"],
         samples=sum(shard.samples for shard in record.shards) - len(ReplacedRows(root, record).read_samples()),
         exported=exported,
-        seconds_in=account.seconds,
-        seconds_out=account.kept_seconds,
-        reasons=tuple(sorted(reasons, key=lambda each: -each.seconds)),
-        videos=account.sources,
-        person_seconds_out=sum((cost.person_seconds for cost in account.costs if cost.outcome == "kept"), 0.0),
-        estimated=account.estimated > 0,
-        clips_of_unknown_length=account.unmeasured,
+        seconds_in=breakdown.seconds,
+        seconds_out=breakdown.kept_seconds,
+        reasons=tuple(sorted(reasons, key=lambda reason: -reason.seconds)),
+        videos=breakdown.sources,
+        person_seconds_out=sum((cost.person_seconds for cost in breakdown.costs if cost.outcome == "kept"), 0.0),
+        estimated=breakdown.estimated > 0,
+        clips_of_unknown_length=breakdown.unmeasured,
         photos=sum(counts["photos"].values()),
         photo_reasons=tuple(
             LossReason(outcome, name, counts["photos"][name], 0.0, example)

@@ -1,4 +1,11 @@
-"""``--reuse``: what a new build takes over from an earlier one, which is only read."""
+"""Implement ``--reuse``: find the settings and takedowns that a new build inherits from an earlier one.
+
+The earlier build's samples and stored *analysis* (shots, faces and landmarks) are only read. The one thing that is
+written there is an entry that registers the new build.
+
+A *takedown* removes footage for good. Its *receipt* holds hashed *keys* by which that footage is recognised and kept
+out. A source is *closed* if one person was removed from it: it keeps its other samples, but may give no new ones.
+"""
 
 from dataclasses import dataclass
 from itertools import chain
@@ -31,136 +38,178 @@ from faceloom.shards.layers import LAYERS_FOLDER
 from faceloom.shards.schema import ADDED_LAYERS
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes, resolve
 
-_READ_CLIPS = 4096
+_CLIPS_PER_READ = 4096
+"""How many clips are read from a manifest at a time."""
 
 
 @dataclass(frozen=True)
 class EarlierBuild:
-    """The ``dataset`` of an earlier build, for the ``new`` one."""
+    """A build that is passed to ``--reuse``.
+
+    Attributes:
+        dataset: The dataset of the earlier build.
+        new: The dataset of the build that reuses it.
+    """
 
     dataset: Path
     new: Path
 
     @classmethod
-    def from_path(cls, given: Path, new: Path) -> "EarlierBuild":
-        """``given`` is the folder of a build, or its dataset. Raises :class:`UserError` if it is neither, or the new one."""
-        dataset = find_dataset(given)
+    def from_path(cls, reuse_path: Path, new: Path) -> "EarlierBuild":
+        """Find and check an earlier build.
+
+        Args:
+            reuse_path: The folder of the earlier build, or its dataset.
+            new: The dataset of the new build.
+
+        Raises:
+            UserError: If there is no such build, if it is or contains the new dataset, or if it is damaged or has an
+                unfinished takedown.
+        """
+        dataset = find_dataset(reuse_path)
         if RECORD_NAME not in file_names(dataset):
-            raise UserError(f"--reuse {given}: there is no build; give the --out of an earlier `faceloom build`")
+            raise UserError(f"--reuse {reuse_path}: there is no build; give the --out of an earlier `faceloom build`")
         if resolve(dataset) == resolve(new):
-            raise UserError(f"--reuse {given} is this build itself; choose another --out")
+            raise UserError(f"--reuse {reuse_path} is this build itself; choose another --out")
         if resolve(dataset) in resolve(new).parents:
             raise UserError(f"--out lies in {dataset}, which is only read; choose another --out")
-        # Not DatasetRecord.load, which would finish an interrupted takedown. Until then, its receipt may be missing.
-        path = dataset / RECORD_NAME
+        # Avoid `DatasetRecord.load`, which would finish an interrupted takedown. Until that is finished, its receipt
+        # may be missing, so such a build is refused.
+        record_path = dataset / RECORD_NAME
         remedy = "restore it, or build without --reuse"
         try:
-            record = DatasetRecord.from_bytes(read_bytes(path), path, remedy)
+            record = DatasetRecord.from_bytes(read_bytes(record_path), record_path, remedy)
         except OSError as error:
-            raise UserError(f"--reuse {given}: cannot read {path}: {error.strerror or error}; {remedy}") from None
+            raise UserError(
+                f"--reuse {reuse_path}: cannot read {record_path}: {error.strerror or error}; {remedy}"
+            ) from None
         if record.has_next:
             raise UserError(
-                f"--reuse {given}: a takedown from it is not finished; finish it first: "
+                f"--reuse {reuse_path}: a takedown from it is not finished; finish it first: "
                 f"faceloom status {quote_path(dataset)}"
             )
-        raise_if_files_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # a new cut reads neither
-        read_decisions(dataset)  # a bad line is refused now, and not after the curation
+        raise_if_files_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # The new build reads neither.
+        read_decisions(dataset)  # Refuse a bad line now, and not after the curation.
         return cls(dataset, new)
 
     def list_required_overrides(self, config: CurationConfig) -> list[str]:
-        """What a new build with ``config`` must set so that its clips are those that were analysed."""
+        """Return the overrides that make a new build with ``config`` split long videos into the pieces that were
+        analysed.
+        """
         return get_matching_piece_settings(self.dataset, config) if list_analysed_parts(self.dataset) else []
 
     def inherit_settings(self, recipe: BuildRecipe) -> list[str]:
-        """List the former settings that a new build keeps to reuse this one's work, unless ``recipe`` chooses others."""
+        """Return overrides for the former defaults that a new build must keep in order to reuse this build's work.
+
+        Put them before the user's own overrides. A feature that ``recipe`` explicitly turns on is not turned off.
+        """
         if not list_analysed_parts(self.dataset):
             return []
         config = recorded_config(DatasetRecord.load(self.dataset).config)
-        asked = recipe.make_config()
+        requested_config = recipe.make_config()
         is_reused = {
             "analysis": True,
-            "samples": not (recipe.target or asked.sample_video.model_fields_set),
+            "samples": not (recipe.target or requested_config.sample_video.model_fields_set),
             "flow": config.flow.model != "none",
-            "cpu flow": config.flow.every > 1 and not (recipe.target or "model" in asked.flow.model_fields_set),
+            "cpu flow": config.flow.every > 1
+            and not (recipe.target or "model" in requested_config.flow.model_fields_set),
             "takedowns": bool(kept_out(self.dataset)),
         }
-        was = leaves(values(config))
+        earlier_values = leaves(values(config))
         return [
-            row.override
-            for row in FORMER_SETTINGS
-            if row.inherited_with and is_reused[row.inherited_with] and was[row.key] == row.value
-            if not (row.value is False and recipe.is_enabled_by_user(*row.key.split(".")))
+            former.override
+            for former in FORMER_SETTINGS
+            if former.inherited_with and is_reused[former.inherited_with] and earlier_values[former.key] == former.value
+            if not (former.value is False and recipe.is_enabled_by_user(*former.key.split(".")))
         ]
 
     def read_takedowns(self) -> KeptOut:
-        """What was taken down from the earlier dataset, and so stays out of the new one. Writes nothing.
+        """Return what was taken down from the earlier dataset, and so must stay out of the new one. This writes nothing.
 
-        Raises :class:`UserError` if the new one may have such clips already.
+        Raises:
+            UserError: If the new dataset has missed one of these takedowns and already has clips.
         """
         taken_down = kept_out(self.dataset)
-        missed = kept_out(self.new).find_lacking(taken_down.keys)
-        if missed and ClipTable(self.new).parts:
+        missed_keys = kept_out(self.new).find_lacking(taken_down.keys)
+        if missed_keys and ClipTable(self.new).parts:
             command = format_command("takedown", self.dataset, self.new)
-            # A track is known by the id of its first sample, which another cut does not share.
-            tracks = "; a track has another id there, so name it again with --track" if _closes(missed) else ""
+            # A track is identified by the id of its first sample, which is different in another build.
+            track_advice = (
+                "; a track has another id there, so name it again with --track"
+                if _has_closed_source(missed_keys)
+                else ""
+            )
             raise UserError(
                 f"clips were taken down from {self.dataset} since {self.new} was begun; remove them there, too: "
-                f"{command}{tracks}"
+                f"{command}{track_advice}"
             )
         return taken_down
 
     def refuse_renamed(self, manifest: Path) -> None:
-        """Raise :class:`UserError` if ``manifest`` has a file that lost clips, under a name that the receipts do not know."""
+        """Raise :class:`UserError` if ``manifest`` would bring back footage that was taken down, by giving its file a
+        new name.
+        """
         if not (taken_down := kept_out(self.dataset)):
             return
-        clips = chain.from_iterable(open_manifest(manifest).blocks(_READ_CLIPS))
-        let_in = [
+        clips = chain.from_iterable(open_manifest(manifest).blocks(_CLIPS_PER_READ))
+        unblocked_clips = [
             clip
             for clip in clips
             if file_key(clip.path) in taken_down.keys and not is_clip_taken_down(clip, taken_down)
         ]
-        if not let_in:
+        if not unblocked_clips:
             return
         ledger = ClipTable(self.dataset).read(["dataset", "source_key"])
-        known = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
-        for clip in let_in:
-            if (clip.dataset, clip.source_key) not in known:
+        known_sources = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
+        for clip in unblocked_clips:
+            if (clip.dataset, clip.source_key) not in known_sources:
                 raise UserError(
                     f"clips of {clip.path} were taken down from {self.dataset}, but would come back as "
                     f"{clip.dataset}/{clip.source_key}; give the footage as it was given to that build, or leave it out"
                 )
 
     def pass_on_takedowns(self) -> None:
-        """Give the new dataset the receipts of the earlier one. Raises :class:`UserError` like :meth:`read_takedowns`."""
+        """Copy the receipts of the earlier dataset to the new one, unless that already has all their keys.
+
+        Raises:
+            UserError: If the new dataset has missed a takedown and already has clips.
+        """
         if not kept_out(self.new).find_lacking(self.read_takedowns().keys):
             return
         make_folder(self.new)
         with lease_for_writing(self.new, "build", "build"):
-            # One takedown may have named two of the builds that are joined.
-            own = {each.name: each.keys for each in read_receipts(self.new)}
+            # One takedown may have applied to several reused builds, so merge the keys of receipts with the same name.
+            existing_keys = {existing.name: existing.keys for existing in read_receipts(self.new)}
             for receipt in read_receipts(self.dataset):
-                keys = tuple(sorted({*receipt.keys, *own.get(receipt.name, ())}))
+                keys = tuple(sorted({*receipt.keys, *existing_keys.get(receipt.name, ())}))
                 write_receipt(self.new, receipt.model_copy(update={"keys": keys}))
 
     def register(self) -> None:
-        """Tell each dataset of the other: before the new one's first block, and again once it has an id."""
+        """Record in each of the two datasets that the new one was made from the earlier one.
+
+        Call this before the new dataset's first block is written, and again when it is complete and has an id.
+        """
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
         new_id = record._id if record and record.complete else None
         register_derivative(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
         record_origin(self.new, self.dataset)
 
     def list_notes(self) -> list[str]:
-        """What the user should know before the run."""
+        """Return notes to show before the run: that the earlier build has no stored analysis, or that it had takedowns."""
         notes = []
         if not list_analysed_parts(self.dataset):
             notes.append(f"{self.dataset} has no stored analysis, so all footage is analysed again")
         if keys := kept_out(self.dataset).keys:
-            whole = "; a video from which one person was removed stays out as a whole" if _closes(keys) else ""
-            notes.append(f"what was taken down from {self.dataset} stays out of this build{whole}")
+            closed_note = (
+                "; a video from which one person was removed stays out as a whole" if _has_closed_source(keys) else ""
+            )
+            notes.append(f"what was taken down from {self.dataset} stays out of this build{closed_note}")
         return notes
 
     def describe_uninherited(self) -> list[str]:
-        """What was chosen in the earlier dataset or added to it, and is missing in the new one."""
+        """Return notes on what the new dataset lacks of the earlier one's: its choice of people, and data added after
+        its build.
+        """
         notes = []
         if has_person_choice(read_people(self.dataset, ["chosen"])) and not has_person_choice(
             read_people(self.new, ["chosen"])
@@ -169,7 +218,7 @@ class EarlierBuild:
                 f"note: {self.dataset} has chosen people, but this build keeps everybody; to choose, add --person"
             )
         for kind in (kind for kind in DATASET_FILE_KINDS if kind.reuse == "left" and kind.command):
-            for name in sorted(_entries(self.dataset, kind.name) - _entries(self.new, kind.name)):
+            for name in sorted(_list_entries(self.dataset, kind.name) - _list_entries(self.new, kind.name)):
                 command = "add" if name.removeprefix(f"{LAYERS_FOLDER}/") in ADDED_LAYERS else kind.command
                 notes.append(
                     f"note: {self.dataset / name} is not taken over; `faceloom {command}` makes it for this cut"
@@ -177,12 +226,13 @@ class EarlierBuild:
         return notes
 
 
-def _entries(dataset: Path, name: str) -> set[str]:
-    """The file ``name``, or the layers or measures in that folder."""
+def _list_entries(dataset: Path, name: str) -> set[str]:
+    """Return the file ``name``, or the layers or measures in the folder ``name``, as paths relative to ``dataset``."""
     if (dataset / name).is_file():
         return {name}
     return {f"{name}/{entry}" for entry in file_names(dataset / name) if "." not in entry}
 
 
-def _closes(keys: frozenset[str]) -> bool:
+def _has_closed_source(keys: frozenset[str]) -> bool:
+    """Return whether any takedown key closes a source, so that it may give no new samples."""
     return any(key.startswith("closed:") for key in keys)

@@ -1,6 +1,10 @@
-"""The steps of a build, in order. All that can be refused is refused before anything in the output is replaced.
+"""Run the steps of a build in order.
 
-What needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
+A build repairs its dataset, lists the footage, curates it, runs the finishing steps (which include the export), and
+prints a summary. Invalid requests are refused before anything in the output is replaced. A *job* is the lease that
+keeps a second command out and records the build's state.
+
+Code that needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -42,28 +46,39 @@ if TYPE_CHECKING:
 
 
 class BuildRunner:
-    """One run of ``request``. Everything here raises :class:`UserError`, and the same request resumes afterwards."""
+    """One run of a build.
+
+    The constructor and all methods may raise :class:`UserError`. The same request resumes the build afterwards.
+
+    Args:
+        limits: The values of ``--min-yield`` and ``--max-failed``, which decide whether the build counts as failed.
+    """
 
     def __init__(self, request: BuildRequest, console: Console, limits: BuildSuccessLimits | None = None) -> None:
         self._setup = BuildSetup(request, console)
         self._limits = limits or BuildSuccessLimits()
         self._log = logs._DeferredFileHandler(logs.default_file(request.dataset, "build"), "build")
         self.summary: dict[str, Any] = {}
-        """After :meth:`run`, what ``--json`` prints. Its ``error`` says why the build as a whole has failed."""
+        """The output of ``--json``, which :meth:`run` fills in. Its ``error`` says why the build as a whole has failed."""
 
     def show_plan(self, machine: str | None = None, hours: float | None = None) -> None:
-        """Print what :meth:`run` would do, and a forecast."""
+        """Print what :meth:`run` would do, and a forecast of its cost.
+
+        Args:
+            machine: The value of ``--machine``, which describes other hardware to plan for.
+            hours: Forecast this many hours of similar footage.
+        """
         if machine is None:
             refuse_external_driver(self._setup.request.address)
         _preview.show_plan(self._setup, machine, hours)
 
     def estimate(self, clips: int) -> "Budget":
-        """Print the plan, and estimate the cost of :meth:`run` from so many ``clips``."""
+        """Print the plan, and estimate the cost of :meth:`run` from a trial on a random sample of size ``clips``."""
         refuse_external_driver(self._setup.request.address)
         return _preview.estimate_build_cost(self._setup, clips)
 
     def run(self) -> BuildResult:
-        """Do all that is not done yet, and print the summary."""
+        """Do all work that is not done yet, print the summary, and return the build's paths and counts."""
         storage = self._setup.config.storage
         request = self._setup.request
         refuse_external_driver(request.address)
@@ -72,9 +87,10 @@ class BuildRunner:
             require_on_nodes("folder", *self._setup.reused)
             set_node_wait_s(self._setup.config.run.wait_s)
             with make_build_job(request.dataset, request.export) as job:
-                return self._take_steps(job)
+                return self._run_steps(job)
 
-    def _take_steps(self, job: BuildJob) -> BuildResult:
+    def _run_steps(self, job: BuildJob) -> BuildResult:
+        """Run all steps, from the repair to the summary, and report their progress to ``job``."""
         setup = self._setup
         request = self._setup.request
         console = self._setup.console
@@ -82,12 +98,13 @@ class BuildRunner:
         check_contents(request.dataset, cuts_stills=request.stills is not None)
         run_repair_step(setup)
         setup.print_lines(resume_cuts(request.dataset, request))
+
         steps.announce(BuildStep.LIST)
         with use_progress_display(steps.report_progress), setup.temporary_manifest() as manifest:
-            beyond_limit = steps.run(BuildStep.CURATE, run_curation_step, setup, manifest, self._log.open)
+            num_beyond_limit = steps.run(BuildStep.CURATE, run_curation_step, setup, manifest, self._log.open)
             job.begin_last_steps()
             steps.run(BuildStep.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
-            updated = run_finishing_steps(
+            finishing_results = run_finishing_steps(
                 request.dataset,
                 request,
                 setup,
@@ -98,18 +115,25 @@ class BuildRunner:
             job.end_last_steps()
             if request.target is not None:
                 remove_ended_job(job_path(request.export, EXPORT_JOB_NAME))
+
             totals = steps.run(
-                BuildStep.YIELD, count_yield, request, updated.exported, updated.stills.count, setup.reused
+                BuildStep.YIELD,
+                count_yield,
+                request,
+                finishing_results.exported,
+                finishing_results.stills.count,
+                setup.reused,
             )
-            if console.quiet:  # the other steps only serve the summary
-                return self._conclude(totals, updated.exported)
+            if console.quiet:  # The remaining steps mainly serve the printed summary.
+                return self._record_verdict(totals, finishing_results.exported)
             advice = steps.run(BuildStep.ADVICE, _try_other_settings, setup, totals.result)
             notes = steps.run(BuildStep.NOTES, collect_sample_notes, setup)
-            summary = format_build_summary(setup, beyond_limit, updated, totals, advice, notes)
+            summary = format_build_summary(setup, num_beyond_limit, finishing_results, totals, advice, notes)
         setup.print_lines(["", *summary])
-        return self._conclude(totals, updated.exported)
+        return self._record_verdict(totals, finishing_results.exported)
 
-    def _conclude(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
+    def _record_verdict(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
+        """Log whether the build has succeeded, fill in :attr:`summary`, and return the build's result."""
         self.summary = report_build_verdict(totals.result, exported, self._limits, self._setup.said)
         if totals.compared:
             self.summary["reused"] = list(totals.compared.values())
@@ -117,11 +141,14 @@ class BuildRunner:
 
 
 def _list_unasked_steps(setup: BuildSetup) -> list[BuildStep]:
-    """List the steps whose names would mislead. They may still keep what an earlier run has made up to date."""
+    """Return the steps to hide from the progress display, because their names would mislead in this run.
+
+    They may still run, to keep what an earlier run has made up to date.
+    """
     datasets = [setup.request.dataset, *setup.reused]
-    asked = {
+    is_requested = {
         BuildStep.CATALOGUE: may_have_catalogue(setup.request.dataset),
-        BuildStep.CUTS: any(each.action == "cut" for root in datasets for each in read_decisions(root)),
+        BuildStep.CUTS: any(decision.action == "cut" for root in datasets for decision in read_decisions(root)),
         BuildStep.TRANSCRIPTS: setup.transcripts is not None,
         BuildStep.SEARCH: any(map(find_vectors_record, datasets)),
         BuildStep.PEOPLE: setup.config.people.find,
@@ -130,18 +157,21 @@ def _list_unasked_steps(setup: BuildSetup) -> list[BuildStep]:
         BuildStep.STILLS: bool(setup.request.stills),
         BuildStep.EXPORT: setup.request.target is not None,
     }
-    return [step for step, is_asked in asked.items() if not is_asked]
+    return [step for step, is_asked in is_requested.items() if not is_asked]
 
 
 def _try_other_settings(setup: BuildSetup, result: BuildResult) -> list[str]:
+    """Return advice on settings that would keep more footage, and add the changes that were tried to the audit page."""
     from faceloom.audit.page._rules.tried import TriedChange
     from faceloom.building._finishing.audit_page import add_tried_changes
     from faceloom.building._reporting.advice import suggest_changes
 
-    tried: list[TriedChange] = []
-    # The settings of a new build lack the flow that its hardware chose.
+    tried_changes: list[TriedChange] = []
+    # For a new build, `setup.config` lacks the flow settings that the hardware chose, so take them from the dataset.
     flow = recorded_config(DatasetRecord.load(result.dataset).config).flow
-    lines = list(suggest_changes(setup.request, setup.config.model_copy(update={"flow": flow}), result, tried.append))
-    if tried:
-        add_tried_changes(setup.request, tried)
+    lines = list(
+        suggest_changes(setup.request, setup.config.model_copy(update={"flow": flow}), result, tried_changes.append)
+    )
+    if tried_changes:
+        add_tried_changes(setup.request, tried_changes)
     return lines

@@ -1,4 +1,8 @@
-"""What a build and its ``--plan`` both start from: the checked request, the listed footage and the plan of curation."""
+"""Prepare what both a build and its ``--plan`` start from: the checked request, the listed footage and the curation plan.
+
+A *manifest* is the table of clips that is listed from the footage. A *takedown* removes footage for good, and its
+*receipt* keeps that footage out. A build is *begun* if its dataset already exists; it then keeps its saved settings.
+"""
 
 import errno
 import math
@@ -60,60 +64,90 @@ from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node
 
 _PLANNED_FILES = 1000
-"""``--plan`` reads the lengths of this many files at most, so that it stays quick."""
+"""``--plan`` reads the durations of at most this many files, so that it stays quick."""
 
-_NOT_SMIRK = (
+_NOT_SMIRK_NOTE = (
     "note: these landmarks are MediaPipe's, which suit a new model. To fine-tune SkyReels-A1's released weights, build with "
     "--set landmarks.backend=smirk; that cannot be added later"
 )
 
 
 class BuildSetup:
-    """The settings and inputs of ``request``. Writes nothing to the output. Everything here raises :class:`UserError`."""
+    """The settings and inputs of one run of a build.
+
+    This class writes no samples or settings to the output. The constructor and the methods raise :class:`UserError` for
+    whatever the build must refuse.
+
+    Attributes:
+        request: The request, completed with the options that it inherits from earlier runs and reused builds.
+        config: The settings, not yet fitted to the hardware.
+        options: The options of the export, or None without a target.
+        transcripts: The step that adds transcripts after curation, if the build needs one.
+        earlier: The builds of ``--reuse``, each only once.
+        reused: The datasets of those builds.
+        said: The lines that :meth:`print_lines` has printed so far.
+    """
 
     def __init__(self, request: BuildRequest, console: Console) -> None:
         request, self.transcripts = LateTranscripts.split_off(inherit_export_target(request))
         self.console = console
         self.said: list[str] = []
         self._parts: list[CorpusManifest] = []
-        self._begun = request.read_stored_settings()
-        found = (EarlierBuild.from_path(given, request.dataset) for given in request.reuse)
-        self.earlier = list({resolve(each.dataset): each for each in found}.values())
-        self.reused = [each.dataset for each in self.earlier]
-        self._notes = [note for each in self.earlier for note in each.list_notes()]
-        if self.earlier and self._begun is None:
-            first = self.earlier[0]
-            name = request.reuse[0]
-            if pieces := first.list_required_overrides(request.recipe.make_config()):
-                request = replace(request, overrides=[*pieces, *request.overrides])
-                self._notes.append(f"long videos are cut into the same pieces as in {name} (--set {pieces[0]})")
-            if kept := first.inherit_settings(request.recipe):
-                request = replace(request, overrides=[*kept, *request.overrides])
-                self._notes.append(f"these settings stay as in {name}, to reuse its work: {', '.join(kept)}")
-        self.request = restore_stills_option(request, self.reused, is_begun=self._begun is not None)
-        if self.request.stills and self._begun is None:
+        """The manifests that were combined into the listing, if several were passed."""
+        self._stored_settings = request.read_stored_settings()
+        earlier_builds = (EarlierBuild.from_path(path, request.dataset) for path in request.reuse)
+        self.earlier = list({resolve(build.dataset): build for build in earlier_builds}.values())
+        self.reused = [build.dataset for build in self.earlier]
+        self._notes = [note for build in self.earlier for note in build.list_notes()]
+
+        # A new build adopts the settings that it needs to reuse the first earlier build. The user's overrides come
+        # later in the list, so they win.
+        if self.earlier and self._stored_settings is None:
+            first_build = self.earlier[0]
+            first_path = request.reuse[0]
+            if piece_overrides := first_build.list_required_overrides(request.recipe.make_config()):
+                request = replace(request, overrides=[*piece_overrides, *request.overrides])
+                self._notes.append(
+                    f"long videos are cut into the same pieces as in {first_path} (--set {piece_overrides[0]})"
+                )
+            if inherited_overrides := first_build.inherit_settings(request.recipe):
+                request = replace(request, overrides=[*inherited_overrides, *request.overrides])
+                self._notes.append(
+                    f"these settings stay as in {first_path}, to reuse its work: {', '.join(inherited_overrides)}"
+                )
+        self.request = restore_stills_option(request, self.reused, is_begun=self._stored_settings is not None)
+        if self.request.stills and self._stored_settings is None:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
-        self.config = self.request.recipe.make_config(begun=self._begun)
+        self.config = self.request.recipe.make_config(begun=self._stored_settings)
         self.print_lines(describe_ineffective_settings(self.config))
-        if request.target is None and self._begun is None and self.config.landmarks.backend != "smirk":
-            self.print_lines([_NOT_SMIRK])
-        with self._offering_second_cut():
+        if request.target is None and self._stored_settings is None and self.config.landmarks.backend != "smirk":
+            self.print_lines([_NOT_SMIRK_NOTE])
+
+        # Check the options and the output folder now, before any work is done.
+        with self._suggest_rebuild_on_conflict():
             self.options = request.make_export_options(self.config)
         validate_stills_option(request, self.config)
-        self.prompts = BuildPrompts(request, self.reused, new=self._begun is None)
+        self.prompts = BuildPrompts(request, self.reused, new=self._stored_settings is None)
         if self.transcripts is not None:
             self.transcripts.check(self.config)
-        read_decisions(request.dataset)  # refuses a bad line
+        read_decisions(request.dataset)  # This raises if the file has a bad line.
         refuse_foreign(request.audit, _is_audit_page)
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
 
     @contextmanager
     def temporary_manifest(self, *, downloads: bool = True) -> Iterator[Path]:
-        """Yield a temporary manifest of the footage. Errors in the block name the footage in its place.
+        """List the footage, and yield the path of its temporary manifest.
 
-        Sets ``sources``, ``neighbours`` and ``wanted``, and adds the photos of ``--person`` to ``config``. The photos are
-        looked at, unless that takes ``downloads``.
+        This also sets three attributes: ``sources`` (how the files differ from those in the dataset), ``neighbours``
+        (the sidecar files beside the videos) and ``wanted`` (the people of ``--person``). It adds the photos of
+        ``--person`` to ``config``.
+
+        If the ``with`` block raises :class:`UserError`, the footage replaces the temporary path in its message. Errors
+        about disk space or permissions become a :class:`UserError`, too.
+
+        Args:
+            downloads: Whether models may be downloaded. If not, the photos are examined only if that needs no download.
         """
         footage = self.request.footage
         with (
@@ -128,14 +162,14 @@ class BuildSetup:
                     self.request, manifest, self.reused, self._join_running_cluster, self._parts
                 )
                 self.print_lines(self.sources.lines)
-                for each in self.earlier:
-                    each.refuse_renamed(manifest)
-                given = is_given_manifest(footage, self.request.columns)
+                for earlier_build in self.earlier:
+                    earlier_build.refuse_renamed(manifest)
+                is_ready_manifest = is_given_manifest(footage, self.request.columns)
                 self.neighbours = SidecarFiles(
                     footage,
                     manifest,
                     self.config.beside,
-                    is_manifest=given,
+                    is_manifest=is_ready_manifest,
                     listing=self.config.listing,
                     dataset=self.request.dataset,
                     join=self._join_running_cluster,
@@ -158,22 +192,27 @@ class BuildSetup:
                 ) from None
 
     def write_listing(self, manifest: Path) -> list[str]:
-        """As :func:`list_footage`, with the options of the request."""
+        """Write the clips of the request's footage to the local file ``manifest``, and return the lines to print about
+        them.
+        """
         request = self.request
-        photos = self.request.stills is not None
+        lists_photos = self.request.stills is not None
         if request.more_footage:
-            self._parts = combine_manifests(request, manifest, is_new=self._begun is None)
+            self._parts = combine_manifests(request, manifest, is_new=self._stored_settings is None)
             return list(describe_manifests(self._parts))
-        with use_listing_cache() as survey:
-            survey.captions = self.config.beside.metadata
-            survey.by_form = self.config.beside.by_form
-            return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos)
+        with use_listing_cache() as listing_cache:
+            listing_cache.captions = self.config.beside.metadata
+            listing_cache.by_form = self.config.beside.by_form
+            return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=lists_photos)
 
     def _list_footage(self, manifest: Path) -> None:
+        """Write the manifest and print the listing's notes. If that fails, first name the files that a begun dataset
+        misses.
+        """
         try:
             self.print_lines(self.write_listing(manifest))
         except UserError:
-            if self._begun is not None:
+            if self._stored_settings is not None:
                 self.print_lines(describe_missing_files(self.request))
             raise
 
@@ -181,46 +220,53 @@ class BuildSetup:
         self,
         config: CurationConfig,
         manifest: Path,
-        earlier: CurationPlan | None = None,
-        most_read: float = math.inf,
+        earlier_plan: CurationPlan | None = None,
+        max_files_read: float = math.inf,
         *,
         stores: bool = True,
         is_shown: bool = False,
     ) -> CurationPlan:
-        """Plan the curation of ``manifest``. Reads the lengths of ``most_read`` files at most, and ``stores`` them.
+        """Plan the curation of ``manifest``.
 
-        A plan that only ``is_shown`` lists missing models instead of refusing them.
+        Args:
+            earlier_plan: A plan of the same manifest. What it has read is not read again.
+            max_files_read: The maximum number of files whose durations are read.
+            stores: Whether to store these durations in the dataset.
+            is_shown: Whether the plan is only displayed. It then lists missing models instead of raising an error.
         """
         request = self.request
-        reading = LengthReadOptions(most_read, request.dataset if stores else None, self._join_running_cluster)
-        inherited = KeptOut(
-            frozenset().union(*(each.read_takedowns().keys for each in self.earlier))
-        )  # a plan gets no receipts
-        with self.console.status("reading the lengths of the clips"), self._offering_second_cut():
+        length_options = LengthReadOptions(
+            max_files_read, request.dataset if stores else None, self._join_running_cluster
+        )
+        # With --plan, the receipts of the reused builds are not copied to the dataset, so pass their keys explicitly.
+        inherited_takedowns = KeptOut(frozenset().union(*(build.read_takedowns().keys for build in self.earlier)))
+        with self.console.status("reading the lengths of the clips"), self._suggest_rebuild_on_conflict():
             plan = _prepare_plan(
                 config,
                 manifest,
                 request.dataset,
                 request.limit,
-                earlier=earlier,
-                reading=reading,
-                inherited=inherited,
+                earlier=earlier_plan,
+                reading=length_options,
+                inherited=inherited_takedowns,
                 revision=self.sources.revision,
                 continues=self.sources.continues,
                 is_shown=is_shown,
             )
-        shown = request.manifest if request.more_footage else request.footage
-        return replace(plan, manifest=replace(plan.manifest, path=shown))
+        shown_path = request.manifest if request.more_footage else request.footage
+        return replace(plan, manifest=replace(plan.manifest, path=shown_path))
 
     @contextmanager
-    def _offering_second_cut(self) -> Iterator[None]:
-        """Add the command with ``--reuse`` to a refusal of other settings."""
+    def _suggest_rebuild_on_conflict(self) -> Iterator[None]:
+        """Run the ``with`` block. If it refuses to change a begun build, add a command that rebuilds with ``--reuse``
+        to the error.
+        """
         try:
             yield
         except _OtherRunError as error:
             from faceloom.building._changes import suggest_rebuild_command  # slow to import
 
-            if self._begun is None:
+            if self._stored_settings is None:
                 raise
             command = suggest_rebuild_command(self.request, self.config)
             raise UserError(
@@ -228,31 +274,43 @@ class BuildSetup:
             ) from None
 
     def _join_running_cluster(self) -> float:
+        """Join the build's cluster if one is already running, and return its number of CPUs. Otherwise return 0."""
         resources = foreseen.predict_total_resources(self.request.address)
         return resources.get("CPU", 0.0) if is_connected() else 0.0
 
-    def count_resources(self, other: ClusterHardware | None) -> dict[str, float]:
-        """Ray's totals for the cluster, or for ``other`` hardware whose nodes are alike."""
-        if other is None:
+    def count_resources(self, other_hardware: ClusterHardware | None) -> dict[str, float]:
+        """Return the total of each Ray resource in the cluster.
+
+        Args:
+            other_hardware: Hardware to count instead of the cluster. Its nodes must be alike.
+        """
+        if other_hardware is None:
             return foreseen.predict_total_resources(self.request.address)
-        return {kind: other.total(kind) for kind in other.nodes[0]}
+        return {kind: other_hardware.total(kind) for kind in other_hardware.nodes[0]}
 
     def fit_plan(
-        self, manifest: Path, earlier: CurationPlan | None, other: ClusterHardware | None = None
+        self, manifest: Path, earlier_plan: CurationPlan | None, other_hardware: ClusterHardware | None = None
     ) -> tuple[CurationPlan, PoolSizes]:
-        """Choose the settings for the cluster or for ``other`` hardware, and say what they are.
+        """Fit the settings to the hardware, print them with any notes, and return the plan and the sizes of the worker
+        pools.
 
-        Without an ``earlier`` plan, this one is only to be shown.
+        Args:
+            earlier_plan: The plan that was made before the hardware was known. If it is None, the result is only for
+                display, and reads the durations of at most :data:`_PLANNED_FILES` files.
+            other_hardware: Hardware to plan for instead of the cluster.
         """
-        resources = self.count_resources(other)
-        hardware = other or ClusterHardware.from_cluster(self.request.address)
-        begun = self._begun is not None
-        config = self.wanted.apply_to_config(self.request.recipe.make_config(hardware, self._begun))
-        most_read = math.inf if earlier else _PLANNED_FILES
-        plan = self.prepare_plan(config, manifest, earlier, most_read, stores=False, is_shown=earlier is None)
+        resources = self.count_resources(other_hardware)
+        hardware = other_hardware or ClusterHardware.from_cluster(self.request.address)
+        is_begun = self._stored_settings is not None
+        config = self.wanted.apply_to_config(self.request.recipe.make_config(hardware, self._stored_settings))
+        max_files_read = math.inf if earlier_plan else _PLANNED_FILES
+        plan = self.prepare_plan(
+            config, manifest, earlier_plan, max_files_read, stores=False, is_shown=earlier_plan is None
+        )
         sizes = pool_sizes(config.run, resources, config)
-        working = other or ClusterHardware.from_cluster(self.request.address, checked=True)
-        self.print_lines(describe_chosen_settings(plan.config, working, sizes, begun=begun))
+
+        working_hardware = other_hardware or ClusterHardware.from_cluster(self.request.address, checked=True)
+        self.print_lines(describe_chosen_settings(plan.config, working_hardware, sizes, begun=is_begun))
         notes = [
             *self._notes,
             *plan_notes(plan, config),
@@ -267,10 +325,15 @@ class BuildSetup:
         return plan, sizes
 
     def join_cluster(self, manifest: Path, plan: CurationPlan) -> tuple[CurationPlan, PoolSizes]:
-        """Bring the models of ``plan`` here, join or start the cluster, and fit the plan to it."""
-        is_settled = self._begun is not None or "model" in self.config.flow.model_fields_set
-        later = {} if is_settled else flow_weights(plan.config)  # the hardware chooses the size of RAFT
-        bring_to_node({name: key for name, key in weights(plan.config).items() if name not in later})
+        """Fetch the plan's models to this machine, and join or start the cluster.
+
+        Returns:
+            The plan, fitted to the cluster, and the sizes of the worker pools.
+        """
+        is_flow_model_fixed = self._stored_settings is not None or "model" in self.config.flow.model_fields_set
+        # The hardware chooses the size of RAFT.
+        deferred_weights = {} if is_flow_model_fixed else flow_weights(plan.config)
+        bring_to_node({name: key for name, key in weights(plan.config).items() if name not in deferred_weights})
         connect(self.request.address)
         if is_checking_nodes():
             require_on_nodes("source", *plan._list_first_files())
@@ -281,13 +344,14 @@ class BuildSetup:
         return plan, sizes
 
     def print_lines(self, lines: Iterable[str]) -> None:
-        """Print ``lines`` without wrapping them."""
+        """Print ``lines`` without wrapping them, and append them to ``said``. Advice is skipped while it is hidden."""
         for line in filter_advice(lines):
             self.said.append(line)
             self.console.print(line, highlight=False, soft_wrap=True)
 
 
 def _is_audit_page(path: Path) -> bool:
+    """Return whether ``path`` is an audit page. The slow import is deferred until this is called."""
     from faceloom.audit.page.page import is_audit_page
 
     return is_audit_page(path)

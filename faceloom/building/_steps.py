@@ -1,4 +1,7 @@
-"""The names of a build's steps, and how their progress is shown."""
+"""The names of a build's steps, and the display of their progress.
+
+The progress also goes to the log, and the current step to the *job*, the file that records a running command's state.
+"""
 
 import time
 from collections.abc import Callable, Collection
@@ -14,13 +17,14 @@ from faceloom.runtime._job import JobLease
 
 logger = getLogger("faceloom.build")
 
-_SPINNER_EVERY_S = 0.1
+_SPINNER_INTERVAL_S = 0.1
+"""The usual minimum time between two updates of the spinner's text."""
 _Arguments = ParamSpec("_Arguments")
 _Result = TypeVar("_Result")
 
 
 class BuildStep(Enum):
-    """The steps in the order in which a build takes them."""
+    """The steps of a build, in the order in which they run. Each value is the name that users see."""
 
     LIST = "listing the footage"
     CURATE = "curating"
@@ -50,54 +54,66 @@ _WITH_OWN_DISPLAY = {
     BuildStep.STILLS,
     BuildStep.EXPORT,
 }
-"""These get no spinner, because they start a live display of their own."""
+"""The steps that get no spinner, because they start a live display of their own."""
 
 
 class StepDisplay:
-    """Prints a line with the place and name of each step, but for the ``hidden`` ones, which are not counted either."""
+    """Prints the number and name of each step, and shows its progress.
+
+    Args:
+        hidden: The steps that are neither announced nor counted.
+        job: Receives the name of the current step, even if that is hidden.
+    """
 
     def __init__(self, console: Console, hidden: Collection[BuildStep] = (), job: JobLease | None = None) -> None:
         self._job = job
         self._console = console
-        self._shown = [step for step in BuildStep if step not in hidden]
-        self._name = ""
+        self._shown_steps = [step for step in BuildStep if step not in hidden]
+        self._step_name = ""
         self._throttle = ProgressThrottle()
-        self._spun_s = 0.0
+        self._last_spinner_update_s = 0.0
         self._spinner: Status | None = None
 
     def announce(self, step: BuildStep) -> None:
-        """Say that ``step`` begins."""
-        self._name, self._throttle, self._spinner = step.value, ProgressThrottle(), None
+        """Make ``step`` the current step, and print and log its name unless it is hidden."""
+        self._step_name = step.value
+        self._throttle = ProgressThrottle()
+        self._spinner = None
         if self._job is not None:
             self._job.update_state(step=step.value)
-        if step in self._shown:
-            self._print(f"step {self._shown.index(step) + 1} of {len(self._shown)}: {step.value}")
+        if step in self._shown_steps:
+            self._print(f"step {self._shown_steps.index(step) + 1} of {len(self._shown_steps)}: {step.value}")
             logger.info("step started: %s", step.value, extra={"step": step.value})
 
     def run(
         self, step: BuildStep, work: Callable[_Arguments, _Result], *args: _Arguments.args, **kwargs: _Arguments.kwargs
     ) -> _Result:
-        """Announce ``step``, and return the result of its ``work``."""
+        """Announce ``step`` and return ``work(*args, **kwargs)``, showing a spinner meanwhile where that is possible."""
         self.announce(step)
-        if step in _WITH_OWN_DISPLAY or step not in self._shown or not self._console.is_terminal:
+        if step in _WITH_OWN_DISPLAY or step not in self._shown_steps or not self._console.is_terminal:
             return work(*args, **kwargs)
         with self._console.status(step.value) as self._spinner:
             return work(*args, **kwargs)
 
     def report_progress(self, done: int, total: int | None, unit: str = "block") -> None:
-        """Show how far the current step is: in the log every 10 s, and beside its spinner or else as a line."""
+        """Show that the current step has finished ``done`` of ``total`` units.
+
+        The count is logged every 10 s. It is also shown beside the spinner or, if there is none, printed whenever it is
+        logged.
+        """
         now = time.monotonic()
         is_due = self._throttle.is_due(done)
-        if not is_due and (self._spinner is None or now - self._spun_s < _SPINNER_EVERY_S):
+        if not is_due and (self._spinner is None or now - self._last_spinner_update_s < _SPINNER_INTERVAL_S):
             return
-        text = f"{self._name}: {format_count(done, total, unit)}"
+        text = f"{self._step_name}: {format_count(done, total, unit)}"
         if is_due:
-            logger.info("%s", text, extra={"step": self._name, "done": done, "total": total, "unit": unit})
+            logger.info("%s", text, extra={"step": self._step_name, "done": done, "total": total, "unit": unit})
         if self._spinner is None:
             self._print(text)
         else:
-            self._spun_s = now
+            self._last_spinner_update_s = now
             self._spinner.update(text)
 
     def _print(self, line: str) -> None:
+        """Print a dimmed line without wrapping it."""
         self._console.print(line, style="dim", highlight=False, soft_wrap=True)

@@ -1,6 +1,8 @@
-"""When a build runs ``faceloom measure --measure transcript`` for the user, and with which settings.
+"""Add transcripts after curation, to a build that was begun without them.
 
-It does so if it began without transcripts, once it is exported for a model whose prompts quote speech, or as shards.
+Transcripts come from the *measure* (a plug-in that examines samples) named ``transcript``. A begun build cannot add a
+measure to its curation. So it runs the equivalent of ``faceloom measure --measure transcript`` for the user, once it is
+exported for a model whose prompts quote speech, or as shards.
 """
 
 from collections.abc import Sequence
@@ -25,9 +27,12 @@ from faceloom.shards.dataset import DatasetRecord
 
 @dataclass(frozen=True)
 class LateTranscripts:
-    """The measure ``transcript`` for the samples of ``dataset``, with the user's ``--set`` for it.
+    """The step that transcribes the samples of a dataset whose curation makes no transcripts.
 
-    Unless the export has ``needed`` it, it only follows new footage: readers refuse a measure that lacks some samples.
+    Attributes:
+        overrides: The user's ``--set`` arguments for the measure ``transcript``.
+        needed: Whether the export needs transcripts. If not, existing ones are merely extended to new footage, because
+            readers refuse a measure that lacks some samples.
     """
 
     dataset: Path
@@ -36,64 +41,85 @@ class LateTranscripts:
 
     @classmethod
     def split_off(cls, request: BuildRequest) -> tuple[BuildRequest, "LateTranscripts | None"]:
-        """The request for curation, which would refuse settings of a measure that it began without, and what is left."""
-        begun = request.read_stored_settings()
-        if begun is None or TRANSCRIPT_MEASURE in begun.get("measures", {}):
+        """Separate the transcript options from a request, because curation would refuse a measure that it began without.
+
+        Returns:
+            The request without these options, and the step that applies them. If no such step is needed, the unchanged
+            request and None.
+        """
+        stored_settings = request.read_stored_settings()
+        if stored_settings is None or TRANSCRIPT_MEASURE in stored_settings.get("measures", {}):
             return request, None
         target = None if request.target is None else target_of(request.target, None)
         is_off = any(
-            each.replace(" ", "").lower() == f"measures.{TRANSCRIPT_MEASURE}=false" for each in request.overrides
+            override.replace(" ", "").lower() == f"measures.{TRANSCRIPT_MEASURE}=false"
+            for override in request.overrides
         )
-        needed = target is not None and target._has_transcripts and not (target._packed and is_off)
-        if not needed and _stored(request.dataset) is None:
+        is_needed = target is not None and target._has_transcripts and not (target._packed and is_off)
+        if not is_needed and _find_transcript_record(request.dataset) is None:
             return request, None
-        own = [each for each in request.overrides if each.strip().startswith(f"measures.{TRANSCRIPT_MEASURE}.")]
-        others = [each for each in request.overrides if each not in own]
-        measures = [each for each in request.measures if each != TRANSCRIPT_MEASURE]
-        return replace(request, overrides=others, measures=measures), cls(request.dataset, own, needed)
+        transcript_overrides = [
+            override for override in request.overrides if override.strip().startswith(f"measures.{TRANSCRIPT_MEASURE}.")
+        ]
+        other_overrides = [override for override in request.overrides if override not in transcript_overrides]
+        measures = [measure for measure in request.measures if measure != TRANSCRIPT_MEASURE]
+        return replace(request, overrides=other_overrides, measures=measures), cls(
+            request.dataset, transcript_overrides, is_needed
+        )
 
     def check(self, config: CurationConfig) -> None:
-        """Raise :class:`UserError` if the user's settings are not valid."""
+        """Raise :class:`UserError` if the user's transcript settings are not valid."""
         if self.overrides:
-            self._settings(config)
+            self._make_config(config)
 
     def transcribe_missing(self, config: CurationConfig, console: Console, address: str | None) -> None:
-        """Transcribe the samples that have not been yet, on the workers of ``config``.
+        """Transcribe the samples that have no transcript yet, with the worker settings of ``config``.
 
-        Raises :class:`UserError`; if the words are not needed, it only says what went wrong.
+        Raises:
+            UserError: If that fails and the export needs the transcripts. If it does not, a note is printed instead.
         """
-        before = _stored(self.dataset)
-        whole = before is not None and not before.explain_unusable(DatasetRecord.load(self.dataset))
-        if whole and not self.overrides:
+        record = _find_transcript_record(self.dataset)
+        is_up_to_date = record is not None and not record.explain_unusable(DatasetRecord.load(self.dataset))
+        if is_up_to_date and not self.overrides:
             return
         try:
-            plans = plan_measures(self.dataset, self._settings(config))
-            if not whole:
+            plans = plan_measures(self.dataset, self._make_config(config))
+            if not is_up_to_date:
                 console.print("transcribing the samples, so that prompts get their words", highlight=False)
                 from faceloom.managing.adding._columns.api import run_measure_plans  # imports DuckDB
 
                 run_measure_plans(plans, console, address)
                 with lease_for_writing(self.dataset, "build", "build"):
                     catalogue_measures(self.dataset, map_tasks)
-        except UserError as error:  # `build` has no option --replace
-            again = f"run: faceloom measure {quote_path(self.dataset)} --measure {TRANSCRIPT_MEASURE} --replace"
-            told = str(error).replace("add --replace", again)
+        except UserError as error:  # `build` has no option --replace, so name the command that has.
+            remedy = f"run: faceloom measure {quote_path(self.dataset)} --measure {TRANSCRIPT_MEASURE} --replace"
+            message = str(error).replace("add --replace", remedy)
             if self.needed:
-                raise UserError(told) from None
-            console.print(f"note: the transcripts are not up to date: {told}", highlight=False, soft_wrap=True)
+                raise UserError(message) from None
+            console.print(f"note: the transcripts are not up to date: {message}", highlight=False, soft_wrap=True)
 
-    def _settings(self, config: CurationConfig) -> CurationConfig:
-        """Samples that are added get the model and language of the earlier ones."""
-        before = _stored(self.dataset)
-        stored = (
-            {"keep_signs": True} if before is None or before.declaration is None else before.declaration["settings"]
+    def _make_config(self, config: CurationConfig) -> CurationConfig:
+        """Return the settings for transcribing: the user's overrides on top of those of the stored transcripts.
+
+        Added samples therefore get the same model and language as the earlier ones.
+        """
+        record = _find_transcript_record(self.dataset)
+        stored_settings = (
+            {"keep_signs": True} if record is None or record.declaration is None else record.declaration["settings"]
         )
-        given = load(CurationConfig, None, self.overrides, defaults=[{"measures": {TRANSCRIPT_MEASURE: stored}}])
-        return make_measuring_config(config.model_copy(update={"measures": given.measures}))
+        transcript_config = load(
+            CurationConfig, None, self.overrides, defaults=[{"measures": {TRANSCRIPT_MEASURE: stored_settings}}]
+        )
+        return make_measuring_config(config.model_copy(update={"measures": transcript_config.measures}))
 
 
-def _stored(dataset: Path) -> MeasureRecord | None:
-    """None also for a table or a user's measure of that name."""
+def _find_transcript_record(dataset: Path) -> MeasureRecord | None:
+    """Return the record of the dataset's added transcripts, or None if there are none.
+
+    An imported table or a user's measure that merely has the name ``transcript`` does not count.
+    """
     record = find_measure(dataset, TRANSCRIPT_MEASURE)
-    ours = record is not None and record.declaration and WORDS_COLUMN in (column.name for column in record.columns)
-    return record if ours else None
+    is_builtin = (
+        record is not None and record.declaration and WORDS_COLUMN in (column.name for column in record.columns)
+    )
+    return record if is_builtin else None
