@@ -1,4 +1,9 @@
-"""The base model of an adapter: whether a run can adapt it, and how it is recognised later."""
+"""Check that a model can serve as the base of a LoRA adapter, and recognise that base later by a hash of its weights.
+
+The base is either the *release*, SkyReels-A1's published weights, or an *export*, a model that ``faceloom export``
+wrote. An export has a *record*, the JSON file with the settings of its training. The *guider* is the network that
+encodes landmark drawings.
+"""
 
 import hashlib
 from collections.abc import Mapping
@@ -20,7 +25,9 @@ _RELEASE_INPUTS = {"codec.codec": "vae", "data.face_tokens": "siglip"}
 
 
 def find_base_model(config: TrainConfig) -> Path:
-    """The folder of ``model.init``. Raises :class:`UserError` unless it is the release or an export that fits ``config``."""
+    """Return the folder of ``model.init``. Raise :class:`UserError` unless it is the release or an export that fits
+    ``config``.
+    """
     init = config.model.init
     transformer = find_part(init, "transformer")
     if transformer is None:
@@ -38,30 +45,37 @@ def find_base_model(config: TrainConfig) -> Path:
         )
     if config.model.guider is not None:
         raise UserError("model.guider: an adapter is used with the guider of its base; leave model.guider out")
-    ours = leaves(values(config))
-    theirs = _record(folder)
-    for key, of_release in _RELEASE_INPUTS.items():
-        if (trained := theirs.get(f"config.{key}", of_release)) != ours[key]:
+    run_settings = leaves(values(config))
+    base_record = _read_export_record(folder)
+    for key, release_value in _RELEASE_INPUTS.items():
+        if (base_value := base_record.get(f"config.{key}", release_value)) != run_settings[key]:
             raise UserError(
-                f"model.init: {init} was trained with {key}={trained}, not {ours[key]}; set that, and use data made with it"
+                f"model.init: {init} was trained with {key}={base_value}, not {run_settings[key]}; "
+                "set that, and use data made with it"
             )
     return folder
 
 
 def describe_drawing_mismatch(base: Path, drawings: Mapping[str, str]) -> str | None:
-    """Says how the ``backend``, ``style`` and ``layout`` of ``drawings`` differ from those of ``base``, if they do."""
-    record = _record(base)
+    """Return a note if the run draws landmarks differently from its base model, and otherwise None.
+
+    Args:
+        drawings: The ``backend``, ``style`` and ``layout`` of the run's landmark drawings.
+    """
+    record = _read_export_record(base)
     keys = {"backend": "drawings.backend", "style": "drawings.style", "layout": "config.data.layout"}
-    known = {name: record.get(key, _RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
-    if other := differences(known, {name: drawings[name] for name in keys}):
+    base_settings = {name: record.get(key, _RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
+    if changes := differences(base_settings, {name: drawings[name] for name in keys}):
         return (
-            f"the base model knows other landmark drawings ({'; '.join(other)}), so the adapter must learn these, too"
+            f"the base model knows other landmark drawings ({'; '.join(changes)}), so the adapter must learn these, too"
         )
     return None
 
 
 def describe_mode_problem(mode: str) -> str | None:
-    """Say what is wrong with training an adapter on landmarks of ``mode``, if anything."""
+    """Return a note on why the landmark mode is unsuitable for training an adapter, or None for the suitable mode,
+    ``first``.
+    """
     if mode == "first":
         return None
     fault = "do not begin in the portrait's pose" if mode == "self" else "lie beside a face that moves"
@@ -72,27 +86,36 @@ def describe_mode_problem(mode: str) -> str | None:
 
 
 def is_based_on_release(base: Path) -> bool:
-    """Whether ``base`` is the release, with or without merged adapters."""
-    record = _record(base)
+    """Return whether the model in ``base`` is the release, with or without merged adapters."""
+    record = _read_export_record(base)
     return not record or bool(record.get(_FROM_RELEASE_KEY))
 
 
 def hash_base_model(folder: Path) -> str:
-    """A digest of the weights of transformer, face projector and guider, whatever their place and layout. Reads them all."""
+    """Hash the weights of a model's transformer, face projector and guider.
+
+    The result depends neither on the model's location nor on its layout. This reads all the weights.
+    """
     return fingerprint(
         **{name: hashlib.sha256(tensor.numpy().data).hexdigest() for name, tensor in iter_model_tensors(folder)}
     )
 
 
 def check_base_model(folder: Path, digest: str, init: str, adapter: Path) -> None:
-    """Raise :class:`UserError` unless ``folder`` has the ``digest`` that ``init`` had when ``adapter`` was trained on it."""
-    if (found := hash_base_model(folder)) != digest:
+    """Raise :class:`UserError` unless the model in ``folder`` is the one on which an adapter was trained.
+
+    Args:
+        digest: The result of :func:`hash_base_model` when the adapter was trained.
+        init: Where the base model was at that time, for the message.
+        adapter: The adapter's folder, for the message.
+    """
+    if (actual_digest := hash_base_model(folder)) != digest:
         raise UserError(
-            f"{folder} is not the base of the adapter {adapter}: its weights have the digest {found[:12]}, not "
+            f"{folder} is not the base of the adapter {adapter}: its weights have the digest {actual_digest[:12]}, not "
             f"{digest[:12]}; use the model that was at {init} during training"
         )
 
 
-def _record(folder: Path) -> dict[str, Any]:
-    """The record of an export by dotted keys. The release has none."""
+def _read_export_record(folder: Path) -> dict[str, Any]:
+    """Return the record of an export, flattened to dotted keys. It is empty for the release, which has none."""
     return leaves(read_json(folder / EXPORT_RECORD)) if (folder / EXPORT_RECORD).is_file() else {}
