@@ -1,1 +1,4 @@
-"""Compares the listed footage with the footage that a dataset has judged: renamed, changed and missing sources."""
+"""Compare the listed footage with what a dataset has already curated, to find renamed, changed and missing sources.
+
+A *source* is one video or photo. ``run.py`` is the entry point, and ``tables.py`` defines the tables that are compared.
+"""

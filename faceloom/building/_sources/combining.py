@@ -1,4 +1,8 @@
-"""Combines the manifests of several corpora into the one manifest of a build."""
+"""Combine the manifests of several corpora into the one manifest of a build.
+
+A *manifest* is a table of clips. Its column ``dataset`` names the corpus that a clip comes from. A *source* is one
+video, which is identified by that name together with its ``source_key``.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import combinations
@@ -19,11 +23,16 @@ from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
 from faceloom.storage._whole_files import resolve
 
-_OWN_NAME = "give it a name of its own with `faceloom ingest ... --dataset NAME`"
+_RENAME_ADVICE = "give it a name of its own with `faceloom ingest ... --dataset NAME`"
 
 
 class CorpusManifest(NamedTuple):
-    """One of the manifests, with the names of its ``datasets`` and the hash of each row's source."""
+    """One of the manifests that a build combines.
+
+    Attributes:
+        datasets: The corpus names that occur in it.
+        sources: The hash of each row's source.
+    """
 
     manifest: Manifest
     datasets: frozenset[str]
@@ -33,15 +42,23 @@ class CorpusManifest(NamedTuple):
 def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list[CorpusManifest]:
     """Write the rows of all manifests of ``request`` to the local file ``out``, in order and unchanged.
 
-    Raises :class:`UserError` for footage that is no manifest, for a source that two manifests have, and, if the build
-    ``is_new``, for a corpus whose files are not there.
+    Args:
+        is_new: Whether the build has not been begun yet. Only then must the files of each corpus be present.
+
+    Returns:
+        The manifests that were combined. One that was passed twice occurs once.
+
+    Raises:
+        UserError: If any footage is not a manifest, two manifests list the same source, or a corpus's files are absent.
+            Also if ``--column`` or the build's own manifest is passed.
     """
     if request.columns:
         raise UserError("--column is for one list of clips; give it to `faceloom ingest table`")
     paths = {resolve(path): path for path in request.all_footage}
-    if own := paths.get(resolve(request.manifest)):
-        raise UserError(f"{own} is written anew by this build; copy it to another folder, and give the copy")
-    parts = [_open_part(path) for path in paths.values()]
+    if build_manifest := paths.get(resolve(request.manifest)):
+        raise UserError(f"{build_manifest} is written anew by this build; copy it to another folder, and give the copy")
+
+    parts = [_open_corpus_manifest(path) for path in paths.values()]
     for first, second in combinations(parts, 2):
         if first.datasets & second.datasets:
             _refuse_shared_sources(first, second)
@@ -52,19 +69,24 @@ def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list
 
 
 def describe_manifests(parts: Sequence[CorpusManifest]) -> Iterator[str]:
-    """Yield a line for each manifest, and notes on what may not be meant."""
+    """Yield a line for each manifest, and notes on unused columns and on corpus names that several manifests share."""
     for manifest, datasets, _ in parts:
         yield f"{manifest.path}: {pluralize(manifest.clips, 'clip', grouped=True)} of {_join_names(datasets)}"
         if manifest.unused:
             yield f"note: {manifest.path}: not used: {', '.join(manifest.unused)}; put anything worth keeping in labels"
-    if shared := frozenset().union(*(first.datasets & second.datasets for first, second in combinations(parts, 2))):
+    if shared_datasets := frozenset().union(
+        *(first.datasets & second.datasets for first, second in combinations(parts, 2))
+    ):
         yield (
-            f"note: several manifests have the dataset {_join_names(shared)}, so equal person ids in them are one person; "
-            f"if one is another corpus, {_OWN_NAME}"
+            f"note: several manifests have the dataset {_join_names(shared_datasets)}, so equal person ids in them are "
+            f"one person; if one is another corpus, {_RENAME_ADVICE}"
         )
 
 
-def _open_part(path: Path) -> CorpusManifest:
+def _open_corpus_manifest(path: Path) -> CorpusManifest:
+    """Open one of the manifests to combine. Raise :class:`UserError` with advice if ``path`` is missing or is no
+    manifest.
+    """
     if not path.exists():
         raise UserError(f"{path} does not exist")
     if not is_given_manifest(path, ()):
@@ -85,14 +107,19 @@ def _open_part(path: Path) -> CorpusManifest:
 
 
 def _refuse_shared_sources(first: CorpusManifest, second: CorpusManifest) -> None:
-    """Two files under one dataset and key would share their ids, decisions and takedowns."""
+    """Raise :class:`UserError` if both manifests list a source with the same corpus name and key.
+
+    Two files under one name would share their ids, review decisions and takedowns.
+    """
     if (is_shared := np.isin(second.sources, first.sources)).any():
         clip = next(second.manifest._iter_chosen_clips(is_shared))
         raise UserError(
-            f"{first.manifest.path} and {second.manifest.path} both list {_escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; "
-            f"list each video in one manifest, or, if one is another corpus, {_OWN_NAME}"
+            f"{first.manifest.path} and {second.manifest.path} both list "
+            f"{_escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; "
+            f"list each video in one manifest, or, if one is another corpus, {_RENAME_ADVICE}"
         )
 
 
 def _join_names(datasets: frozenset[str]) -> str:
+    """Return the corpus names, sorted and separated by commas, for a message."""
     return ", ".join(map(_escape_unprintable, sorted(datasets)))

@@ -1,4 +1,13 @@
-"""Gives renamed sources the names under which a dataset knows them. Ids, decisions and receipts all depend on these."""
+"""Give renamed or moved sources the names under which a dataset knows them.
+
+A source's *name* is its corpus (the column ``dataset``) and its ``source_key``; the column ``source`` is the hash of
+both. Clip ids, review decisions and takedowns all depend on the name, so it must survive when a file is renamed.
+
+Listed sources are matched to curated ones by several kinds of evidence, strongest first. A *stamp* is a cheap hash of a
+file's name and storage metadata, whereas a *checksum* requires reading the file. A *namesake* is a new source whose
+name is already taken; it gets a numbered key. A *takedown* removes footage for good, and its *receipt* keeps it out.
+The tables come from :func:`list_sources`, :func:`read_curated_sources` and ``sources.parquet``.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -41,204 +50,314 @@ _EVIDENCE = (
     ),
     *(["path", *SOURCE_NAME_COLUMNS], ["path", "source_key"], ["path"], SOURCE_NAME_COLUMNS, ["stamp"]),
 )
-"""What makes two sources the same, strongest first. Only a checksum needs the file to be read."""
+"""The sets of columns whose equality makes two sources the same, strongest first. Only a checksum needs a file to be
+read.
+"""
 
 
-def restore_known_names(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: SourceChecksumReader) -> pa.Table:
-    """``listed`` with the names and hashes that its sources have in ``judged``. ``seen`` is that dataset's last listing."""
-    last = look_up_sources(seen, judged["source"])
-    judged = with_columns(judged, path=get_latest_paths(judged, last), stamp=last["stamp"])
-    # What was taken down from a source stays out by its name, also of another download.
-    is_free = (
-        to_bool_mask(judged["checksum"].is_valid())
-        & ~to_bool_mask(judged["failed"])
-        & to_bool_mask(last["taken_down"].is_null())
+def restore_known_names(
+    listed: pa.Table, curated: pa.Table, last_listing: pa.Table, checksum_reader: SourceChecksumReader
+) -> pa.Table:
+    """Return ``listed`` with the names and hashes that its sources have in a dataset, and with the flag ``namesake``.
+
+    Args:
+        listed: The sources in the current listing.
+        curated: The sources that the dataset has curated.
+        last_listing: The dataset's ``sources.parquet``.
+    """
+    last_seen = look_up_sources(last_listing, curated["source"])
+    curated = with_columns(curated, path=get_latest_paths(curated, last_seen), stamp=last_seen["stamp"])
+    # A source with a takedown never releases its name. The footage stays out by that name, even from another download.
+    can_release_name = (
+        to_bool_mask(curated["checksum"].is_valid())
+        & ~to_bool_mask(curated["failed"])
+        & to_bool_mask(last_seen["taken_down"].is_null())
     )
-    judged = with_columns(judged, missing=to_bool_mask(last["missing"]), free=is_free)
-    found = _match(listed, judged, contents)
-    if renamed := _find_renamed_datasets(listed, judged, found):
+    curated = with_columns(curated, missing=to_bool_mask(last_seen["missing"]), free=can_release_name)
+    matches = _match_sources(listed, curated, checksum_reader)
+    if old_dataset_names := _find_renamed_datasets(listed, curated, matches):
         # New, changed and taken-down files of a renamed folder must get its old name, too.
-        old = pa.array(list(renamed.values())).take(pc.index_in(listed["dataset"], pa.array(list(renamed))))
-        listed = with_columns(listed, dataset=pc.coalesce(old, listed["dataset"]))
-        listed = with_columns(listed, source=hash_sources(listed))
-        found = _match(listed, judged, contents)
-    known = take_rows(judged.select([*SOURCE_NAME_COLUMNS, "source"]), found)
-    if to_bool_mask(pc.not_equal(known["source"], listed["source"])).any():
-        listed = with_columns(listed, **{name: pc.coalesce(known[name], listed[name]) for name in known.column_names})
-    return _number_namesakes(listed, found < 0, judged, seen)
-
-
-def _match(listed: pa.Table, judged: pa.Table, contents: SourceChecksumReader) -> NDArray[np.int64]:
-    """The row of ``judged`` for each row of ``listed``, or -1. No row is used twice. Content counts before names."""
-    by_name = np.asarray(pc.index_in(listed["source"], judged["source"]).fill_null(-1), np.int64)
-    named = take_rows(judged.select(["path", "stamp"]), by_name)
-    is_whole = to_bool_mask(listed["whole"])
-    is_same = to_bool_mask(pc.and_(pc.equal(listed["path"], named["path"]), pc.equal(listed["stamp"], named["stamp"])))
-    # A list of clips may give one file many names, each for another span.
-    found = np.where(is_same | ~is_whole | to_bool_mask(listed["path"].is_null()), by_name, -1)
-    for columns in _EVIDENCE:
-        new = np.flatnonzero((found < 0) & (is_whole | ("source_key" in columns)))
-        old = np.flatnonzero(~np.isin(np.arange(len(judged)), found))
-        if not len(new) or not len(old):
-            continue
-        ours = keep_rows(listed, new)
-        theirs = keep_rows(judged, old)
-        if columns[0] == "checksum":
-            theirs = with_columns(theirs, checksum=strip_audio_checksums(theirs["checksum"]))
-            ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
-        elif columns == ["stamp"]:  # among a million files called 00001.mp4, some share size and date
-            theirs = with_columns(theirs, stamp=null_unless(theirs["checksum"].is_null(), theirs["stamp"]))
-        elif columns[0] == "path":
-            theirs = with_columns(theirs, path=null_where(pc.and_(theirs["missing"], theirs["free"]), theirs["path"]))
-        at, other = _pair(ours.select(columns), theirs.select(columns), unique=columns[0] == "stamp")
-        holds = (
-            ~_has_left(ours.take(at), theirs.take(other)) if columns == SOURCE_NAME_COLUMNS else np.ones(len(at), bool)
+        old_datasets = pa.array(list(old_dataset_names.values())).take(
+            pc.index_in(listed["dataset"], pa.array(list(old_dataset_names)))
         )
-        found[new[at[holds]]] = old[other[holds]]
-    return found
+        listed = with_columns(listed, dataset=pc.coalesce(old_datasets, listed["dataset"]))
+        listed = with_columns(listed, source=hash_sources(listed))
+        matches = _match_sources(listed, curated, checksum_reader)
+
+    known_names = take_rows(curated.select([*SOURCE_NAME_COLUMNS, "source"]), matches)
+    if to_bool_mask(pc.not_equal(known_names["source"], listed["source"])).any():
+        listed = with_columns(
+            listed, **{name: pc.coalesce(known_names[name], listed[name]) for name in known_names.column_names}
+        )
+    return _number_namesakes(listed, matches < 0, curated, last_listing)
 
 
-def _has_left(listed: pa.Table, judged: pa.Table) -> Flags:
-    """Whether each ``judged`` source has given up its name, by a rename or by going missing. A ``listed`` file has it now."""
-    columns = listed["path"], listed["source_key"], judged["path"]
-    name, key, last = (pc.replace_substring_regex(each, "(?s)^.*/", "") for each in columns)
-    was_renamed = to_bool_mask(pc.and_(pc.equal(name, key), pc.not_equal(name, last)))
+def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceChecksumReader) -> NDArray[np.int64]:
+    """Return the matching row of ``curated`` for each row of ``listed``, or -1.
+
+    No row is used twice, and content counts before names.
+
+    Args:
+        curated: The curated sources with their latest ``path`` and ``stamp``, and two flags: whether the file is
+            ``missing``, and whether the source is ``free`` to give up its name to other footage.
+    """
+    rows_by_name = np.asarray(pc.index_in(listed["source"], curated["source"]).fill_null(-1), np.int64)
+    same_name_rows = take_rows(curated.select(["path", "stamp"]), rows_by_name)
+    is_whole = to_bool_mask(listed["whole"])
+    is_unchanged = to_bool_mask(
+        pc.and_(pc.equal(listed["path"], same_name_rows["path"]), pc.equal(listed["stamp"], same_name_rows["stamp"]))
+    )
+    # A list of clips may give one file many names, each for another span. Such sources are matched by name first.
+    matches = np.where(is_unchanged | ~is_whole | to_bool_mask(listed["path"].is_null()), rows_by_name, -1)
+
+    for columns in _EVIDENCE:
+        unmatched_listed = np.flatnonzero((matches < 0) & (is_whole | ("source_key" in columns)))
+        unmatched_curated = np.flatnonzero(~np.isin(np.arange(len(curated)), matches))
+        if not len(unmatched_listed) or not len(unmatched_curated):
+            continue
+        listed_rows = keep_rows(listed, unmatched_listed)
+        curated_rows = keep_rows(curated, unmatched_curated)
+        if columns[0] == "checksum":
+            curated_rows = with_columns(curated_rows, checksum=strip_audio_checksums(curated_rows["checksum"]))
+            listed_rows = with_columns(
+                listed_rows,
+                checksum=_read_checksums_if_size_matches(listed_rows, curated_rows["checksum"], checksum_reader),
+            )
+        elif columns == ["stamp"]:  # Among a million files called 00001.mp4, some share size and date.
+            curated_rows = with_columns(
+                curated_rows, stamp=null_unless(curated_rows["checksum"].is_null(), curated_rows["stamp"])
+            )
+        elif columns[0] == "path":
+            curated_rows = with_columns(
+                curated_rows,
+                path=null_where(pc.and_(curated_rows["missing"], curated_rows["free"]), curated_rows["path"]),
+            )
+        listed_indices, curated_indices = _pair_equal_rows(
+            listed_rows.select(columns), curated_rows.select(columns), unique=columns[0] == "stamp"
+        )
+        is_valid_match = (
+            ~_has_released_name(listed_rows.take(listed_indices), curated_rows.take(curated_indices))
+            if columns == SOURCE_NAME_COLUMNS
+            else np.ones(len(listed_indices), bool)
+        )
+        matches[unmatched_listed[listed_indices[is_valid_match]]] = unmatched_curated[curated_indices[is_valid_match]]
+    return matches
+
+
+def _has_released_name(listed: pa.Table, curated: pa.Table) -> Flags:
+    """Return a mask of the curated sources that have given up their names, by being renamed or by going missing.
+
+    Row ``i`` of ``listed`` is the file that now has the name of row ``i`` of ``curated``.
+    """
+    columns = listed["path"], listed["source_key"], curated["path"]
+    file_names, key_names, last_file_names = (pc.replace_substring_regex(column, "(?s)^.*/", "") for column in columns)
+    was_renamed = to_bool_mask(pc.and_(pc.equal(file_names, key_names), pc.not_equal(file_names, last_file_names)))
     return (
         to_bool_mask(listed["stamp"].is_valid())
-        & to_bool_mask(judged["free"])
-        & (to_bool_mask(judged["missing"]) | was_renamed)
+        & to_bool_mask(curated["free"])
+        & (to_bool_mask(curated["missing"]) | was_renamed)
     )
 
 
-def _number_namesakes(listed: pa.Table, is_new: Flags, judged: pa.Table, seen: pa.Table) -> pa.Table:
-    """``listed``, in which a new source whose key is taken is a ``namesake``, with a key such as ``talk~2.mp4``."""
-    # The rows of a missing file may be lost, while its decisions remain.
-    last = look_up_sources(seen, listed["source"])
-    was_other = (
-        to_bool_mask(last["missing"])
-        & to_bool_mask(last["taken_down"].is_null())
-        & to_bool_mask(pc.not_equal(last["size"], listed["size"]))
+def _number_namesakes(listed: pa.Table, is_new: Flags, curated: pa.Table, last_listing: pa.Table) -> pa.Table:
+    """Give each new source whose key is taken a numbered key such as ``talk~2.mp4``, and flag it in the column
+    ``namesake``.
+
+    Args:
+        is_new: For each listed source, whether it matches no curated source.
+    """
+    # The dataset may have lost the rows of a missing file, while its review decisions remain. So its name counts as
+    # taken.
+    last_seen = look_up_sources(last_listing, listed["source"])
+    was_other_file = (
+        to_bool_mask(last_seen["missing"])
+        & to_bool_mask(last_seen["taken_down"].is_null())
+        & to_bool_mask(pc.not_equal(last_seen["size"], listed["size"]))
     )
-    is_namesake = is_new & (is_in_array(listed["source"], judged["source"]) | was_other)
+    is_namesake = is_new & (is_in_array(listed["source"], curated["source"]) | was_other_file)
     listed = with_columns(listed, namesake=is_namesake)
-    retired = seen["source"].filter(to_bool_mask(seen["missing"]) | to_bool_mask(seen["taken_down"].is_valid()))
+
+    retired_sources = last_listing["source"].filter(
+        to_bool_mask(last_listing["missing"]) | to_bool_mask(last_listing["taken_down"].is_valid())
+    )
     keys = listed["source_key"]
-    wanting = is_namesake
+    needs_key = is_namesake
     number = 1
-    while wanting.any():
+    while needs_key.any():
         number += 1
-        numbered = pc.replace_substring_regex(keys, r"(?s)^(.*?)(\.[^./]*)?$", rf"\1~{number}\2")
-        sources = pa.array(hash_texts(listed["dataset"], numbered))
-        fits = wanting & ~np.any(
-            [is_in_array(sources, each) for each in (judged["source"], listed["source"], retired)], axis=0
+        numbered_keys = pc.replace_substring_regex(keys, r"(?s)^(.*?)(\.[^./]*)?$", rf"\1~{number}\2")
+        sources = pa.array(hash_texts(listed["dataset"], numbered_keys))
+        is_key_free = needs_key & ~np.any(
+            [
+                is_in_array(sources, used_sources)
+                for used_sources in (curated["source"], listed["source"], retired_sources)
+            ],
+            axis=0,
         )
-        new = {"source_key": numbered, "source": sources}
-        listed = with_columns(listed, **{name: pc.if_else(fits, values, listed[name]) for name, values in new.items()})
-        wanting = wanting & ~fits
+        new_columns = {"source_key": numbered_keys, "source": sources}
+        listed = with_columns(
+            listed, **{name: pc.if_else(is_key_free, values, listed[name]) for name, values in new_columns.items()}
+        )
+        needs_key = needs_key & ~is_key_free
     return listed
 
 
-def _read_if_alike(listed: pa.Table, checksums: pa.ChunkedArray, contents: SourceChecksumReader) -> pa.Array:
-    """The checksums of the videos that may have one of ``checksums``, going by their size; null for the others."""
+def _read_checksums_if_size_matches(
+    listed: pa.Table, checksums: pa.ChunkedArray, checksum_reader: SourceChecksumReader
+) -> pa.Array:
+    """Return the video checksum of each listed file that, judging by its size, may have one of ``checksums``.
+
+    The other files are not read, and get null.
+    """
     sizes = parse_sizes(checksums).drop_null()
-    may_be = is_in_array(listed["size"], sizes) | (to_bool_mask(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes)))
-    may_be &= to_bool_mask(listed["stamp"].is_valid())
+    is_candidate = is_in_array(listed["size"], sizes) | (
+        to_bool_mask(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes))
+    )
+    is_candidate &= to_bool_mask(listed["stamp"].is_valid())
     return pc.replace_with_mask(
         pa.nulls(len(listed), pa.string()),
-        pa.array(may_be),
-        strip_audio_checksums(contents.read(listed.filter(may_be))),
+        pa.array(is_candidate),
+        strip_audio_checksums(checksum_reader.read(listed.filter(is_candidate))),
     )
 
 
-def _pair(ours: pa.Table, theirs: pa.Table, *, unique: bool) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
-    """The numbers of equal rows without a null. Rows that repeat are paired in order, unless they must be ``unique``."""
+def _pair_equal_rows(left: pa.Table, right: pa.Table, *, unique: bool) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
+    """Pair the equal rows of two tables, and return their indices in each. Rows whose first column is null are skipped.
+
+    Args:
+        unique: Skip rows that repeat within their table. Otherwise, repeated rows are paired in order.
+    """
     rows = []
     keys = []
-    for table in (ours, theirs):
-        valid = np.flatnonzero(to_bool_mask(table[0].is_valid()))
-        hashes = hash_texts(*table.take(valid).columns)
+    for table in (left, right):
+        valid_rows = np.flatnonzero(to_bool_mask(table[0].is_valid()))
+        hashes = hash_texts(*table.take(valid_rows).columns)
         order = np.argsort(hashes, kind="stable")
         hashes = hashes[order]
-        first = np.searchsorted(hashes, hashes)
-        stop = np.searchsorted(hashes, hashes, "right")
-        counts = (stop - first == 1) | (not unique)
-        rows.append(valid[order][counts])
-        keys.append((hashes + (np.arange(len(hashes)) - first).astype(np.uint64))[counts])
-    _, at, other = np.intersect1d(keys[0], keys[1], return_indices=True)
-    return rows[0][at], rows[1][other]
+        run_start = np.searchsorted(hashes, hashes)
+        run_stop = np.searchsorted(hashes, hashes, "right")
+        is_usable = (run_stop - run_start == 1) | (not unique)
+        rows.append(valid_rows[order][is_usable])
+
+        # Add each row's rank among its repeats to the hash, so that the n-th repeats in both tables get the same key.
+        keys.append((hashes + (np.arange(len(hashes)) - run_start).astype(np.uint64))[is_usable])
+    _, left_indices, right_indices = np.intersect1d(keys[0], keys[1], return_indices=True)
+    return rows[0][left_indices], rows[1][right_indices]
 
 
-def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np.int64]) -> dict[str, str]:
-    """Old names by new ones. Half of the keys that both have must be the same files: two folders may share an intro."""
-    is_new = ~is_in_array(listed["dataset"], judged["dataset"]) & (found >= 0)
-    ours = listed.select(SOURCE_NAME_COLUMNS).filter(is_new)
-    theirs = take_rows(judged.select(SOURCE_NAME_COLUMNS), found[is_new])
-    same_key = pc.equal(ours["source_key"], theirs["source_key"])
-    votes = Counter(zip(*(table["dataset"].filter(same_key).to_pylist() for table in (ours, theirs)), strict=True))
-    renamed = dict[str, str]()
-    taken = set(listed["dataset"].unique().to_pylist())
-    for (new, old), count in votes.most_common():
+def _find_renamed_datasets(listed: pa.Table, curated: pa.Table, matches: NDArray[np.int64]) -> dict[str, str]:
+    """Find the corpora that were renamed as a whole, and return a mapping from their new names to the old ones.
+
+    At least half of the keys that both corpora have must be the same files, because unrelated folders may share an intro.
+
+    Args:
+        matches: The row of ``curated`` for each row of ``listed``, or -1.
+    """
+    is_in_new_dataset = ~is_in_array(listed["dataset"], curated["dataset"]) & (matches >= 0)
+    listed_names = listed.select(SOURCE_NAME_COLUMNS).filter(is_in_new_dataset)
+    curated_names = take_rows(curated.select(SOURCE_NAME_COLUMNS), matches[is_in_new_dataset])
+    has_same_key = pc.equal(listed_names["source_key"], curated_names["source_key"])
+    votes = Counter(
+        zip(
+            *(table["dataset"].filter(has_same_key).to_pylist() for table in (listed_names, curated_names)), strict=True
+        )
+    )
+    old_names = dict[str, str]()
+    used_names = set(listed["dataset"].unique().to_pylist())
+    for (new_name, old_name), count in votes.most_common():
         keys = [
-            rows["source_key"].filter(pc.equal(rows["dataset"], name)) for rows, name in ((listed, new), (judged, old))
+            rows["source_key"].filter(pc.equal(rows["dataset"], name))
+            for rows, name in ((listed, new_name), (curated, old_name))
         ]
-        if new not in renamed and old not in taken and 2 * count >= is_in_array(*keys).sum():
-            renamed[new] = old
-            taken.add(old)
-    return renamed
+        if new_name not in old_names and old_name not in used_names and 2 * count >= is_in_array(*keys).sum():
+            old_names[new_name] = old_name
+            used_names.add(old_name)
+    return old_names
 
 
 def find_taken_down_files(
     listed: pa.Table,
     known: list[tuple[pa.Table, pa.Table]],
     receipts: Sequence[Receipt],
-    contents: SourceChecksumReader,
+    checksum_reader: SourceChecksumReader,
 ) -> Flags:
-    """Which new or changed files have lost clips in a takedown under another name.
+    """Return a mask of the new or changed files from which clips were taken down under another name.
 
-    ``known`` has what each dataset has judged and seen. The last one has seen all takedowns. It has the checksums that the
-    receipts of released versions lack.
+    Args:
+        known: For each dataset, its curated sources and its ``sources.parquet``. The last listing must include all
+            takedowns. It provides the checksums that the receipts of released versions lack.
     """
-    lost = known[-1][1].filter(pc.field("taken_down").is_valid())
+    taken_down_sources = known[-1][1].filter(pc.field("taken_down").is_valid())
     taken_down = KeptOut.of(receipts)
-    if not len(lost) and not taken_down:
+    if not len(taken_down_sources) and not taken_down:
         return np.zeros(len(listed), bool)
-    checksums = strip_audio_checksums(pc.list_flatten(pc.split_pattern(lost["taken_down"], " ")))
-    found = ~is_in_array(listed["source"], lost["source"])
+
+    # Rule out the sources that have a takedown under their own name, and those that a dataset has unchanged or has
+    # spared.
+    checksums = strip_audio_checksums(pc.list_flatten(pc.split_pattern(taken_down_sources["taken_down"], " ")))
+    is_suspect = ~is_in_array(listed["source"], taken_down_sources["source"])
     is_new = np.ones(len(listed), bool)
     for tables in known:
-        judged, seen = (look_up_sources(table, listed["source"]) for table in tables)
-        is_judged = to_bool_mask(judged["source"].is_valid())
-        was_spared = is_in_array(strip_audio_checksums(judged["checksum"]), checksums)
-        found &= ~(is_judged & (was_spared | to_bool_mask(pc.equal(listed["stamp"], seen["stamp"]))))
-        is_new &= ~is_judged
-    aliases = found.copy()
-    aliases[found] = find_aliases(listed.filter(found), taken_down, contents)
-    asked = listed.filter(found := found & to_bool_mask(listed["whole"]))
-    same_bytes = is_in_array(_read_if_alike(asked, checksums, contents), checksums)
-    same_stamp = is_in_array(asked["stamp"], lost["stamp"].filter(pc.equal(lost["taken_down"], "")))
-    paths = taken_down.keys if len(lost) else _list_blind_keys(receipts)
-    same_path = np.array([bool(paths and path) and file_key(path) in paths for path in asked["path"].to_pylist()], bool)
-    names = pc.binary_join_element_wise(*asked.select(SOURCE_NAME_COLUMNS).filter(same_path).columns, "/")
-    same_path[same_path.copy()] = ~np.any([taken_down.among(kind, names) for kind in ("source", "closed", "lost")], 0)
-    found[found.copy()] = same_bytes | (is_new[found] & (same_stamp | same_path))
-    return found | aliases
+        curated, last_seen = (look_up_sources(table, listed["source"]) for table in tables)
+        is_curated = to_bool_mask(curated["source"].is_valid())
+        was_spared = is_in_array(strip_audio_checksums(curated["checksum"]), checksums)
+        is_suspect &= ~(is_curated & (was_spared | to_bool_mask(pc.equal(listed["stamp"], last_seen["stamp"]))))
+        is_new &= ~is_curated
+
+    is_alias = is_suspect.copy()
+    is_alias[is_suspect] = find_aliases(listed.filter(is_suspect), taken_down, checksum_reader)
+
+    # Among whole files, compare the bytes. A source that no dataset has curated is also recognised by its stamp or
+    # path.
+    suspects = listed.filter(is_suspect := is_suspect & to_bool_mask(listed["whole"]))
+    has_same_bytes = is_in_array(_read_checksums_if_size_matches(suspects, checksums, checksum_reader), checksums)
+    has_same_stamp = is_in_array(
+        suspects["stamp"], taken_down_sources["stamp"].filter(pc.equal(taken_down_sources["taken_down"], ""))
+    )
+    path_keys = taken_down.keys if len(taken_down_sources) else _list_path_only_keys(receipts)
+    has_same_path = np.array(
+        [bool(path_keys and path) and file_key(path) in path_keys for path in suspects["path"].to_pylist()], bool
+    )
+    names = pc.binary_join_element_wise(*suspects.select(SOURCE_NAME_COLUMNS).filter(has_same_path).columns, "/")
+    has_same_path[has_same_path.copy()] = ~np.any(
+        [taken_down.among(kind, names) for kind in ("source", "closed", "lost")], 0
+    )
+    is_suspect[is_suspect.copy()] = has_same_bytes | (is_new[is_suspect] & (has_same_stamp | has_same_path))
+    return is_suspect | is_alias
 
 
-def _list_blind_keys(receipts: Sequence[Receipt]) -> frozenset[str]:
-    """The keys of the receipts that know a video only by its path. With another licence, a video may come back."""
-    return KeptOut.of(each for each in receipts if not any(map(KeptOut.of([each]).knows, ("size", "licence")))).keys
+def _list_path_only_keys(receipts: Sequence[Receipt]) -> frozenset[str]:
+    """Return the keys of the receipts that cannot recognise a video by its contents, but only by its path.
+
+    Takedowns of a licence are excluded, because a video may come back with another licence.
+    """
+    return KeptOut.of(
+        receipt for receipt in receipts if not any(map(KeptOut.of([receipt]).knows, ("size", "licence")))
+    ).keys
 
 
 def write_renamed_manifest(manifest: Manifest, names: pa.Table, path: Path) -> None:
-    """Write the clips whose ``source`` is in ``names`` to ``path``, with the dataset and the key that it has there."""
-    find = partial(look_up_sorted, names.sort_by("source").combine_chunks())
+    """Write a manifest to ``path`` with its sources renamed, and with new clip ids to match.
+
+    Args:
+        names: Maps each present ``source`` hash to the new ``dataset`` and ``source_key``. Clips whose source is not in
+            it are dropped.
+    """
+    look_up_names = partial(look_up_sorted, names.sort_by("source").combine_chunks())
 
     def rename(rows: pa.RecordBatch) -> pa.RecordBatch:
-        own = find(hash_sources(rows))
-        original = find(np.asarray(hash_originals(rows).fill_null(0)))
-        copied = null_unless(pc.equal(own["dataset"], original["dataset"]), original["source_key"])
-        table = with_columns(pa.table(rows), dataset=own["dataset"], source_key=own["source_key"], duplicate_of=copied)
-        table = table.filter(own["source"].is_valid())
+        new_names = look_up_names(hash_sources(rows))
+        original_names = look_up_names(np.asarray(hash_originals(rows).fill_null(0)))
+        duplicate_keys = null_unless(
+            pc.equal(new_names["dataset"], original_names["dataset"]), original_names["source_key"]
+        )
+        table = with_columns(
+            pa.table(rows),
+            dataset=new_names["dataset"],
+            source_key=new_names["source_key"],
+            duplicate_of=duplicate_keys,
+        )
+        table = table.filter(new_names["source"].is_valid())
         return _with_ids({name: table[name].combine_chunks() for name in SCHEMA.names})
 
     write_batches((rename(rows) for _, rows in manifest._iter_row_batches()), path)

@@ -1,4 +1,16 @@
-"""What a build does about renamed, changed, missing and failed sources, before it plans the curation."""
+"""Deal with renamed, changed, missing and failed sources before a build plans its curation.
+
+A *source* is one video or photo. Its *name* is its corpus (the column ``dataset``) and its ``source_key``, and the
+column ``source`` is the hash of both. Three tables with one row per source are compared:
+
+- The *listed* sources are those in this run's manifest (the table of clips).
+- The *curated* sources are those in the dataset's *ledger* (the table of outcomes).
+- The *last listing* is ``sources.parquet``. It has each file's *stamp*, a cheap hash of its name and storage metadata.
+
+Renamed sources get their old names back. Changed sources are curated again in a *revision*, whose rows replace the old
+ones. A *takedown* removes footage for good, and its *receipt* keeps it out; a source with a takedown is not curated
+again when its file changes.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -52,12 +64,19 @@ from faceloom.shards._side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_N
 from faceloom.shards.dataset import DatasetRecord, _Revision
 from faceloom.storage._whole_files import write_table
 
-_NAMED = 10
+_MAX_NAMED_SOURCES = 10
+"""How many sources a note lists by name."""
 
 
 @dataclass(frozen=True)
 class SourceComparison:
-    """How the listed footage differs from the footage that ``dataset`` has judged."""
+    """How the listed footage differs from the footage that a dataset has curated.
+
+    Attributes:
+        revision: The sources and clips to curate again, or None if there are none.
+        lines: The notes to print.
+        stored: The present contents of ``sources.parquet``.
+    """
 
     dataset: Path
     revision: _Revision | None
@@ -65,17 +84,17 @@ class SourceComparison:
     """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
     lines: list[str]
     counts: dict[str, int]
-    """The numbers of sources, for ``--plan``."""
+    """The numbers of new, changed and gone sources, which ``--plan`` shows."""
     stored: pa.Table
     seen: pa.Table
-    """The old and the new ``sources.parquet``."""
+    """The new contents of ``sources.parquet``."""
     reads_analysis: bool
-    """Whether the ledger lacks checksums, so that each build needs the analysis for them."""
+    """Whether the ledger lacks checksums, so that each build must read them from the stored analysis."""
     by_manifest: dict[Path, pa.ChunkedArray]
-    """If several manifests are given: the sources of each, as the dataset names them."""
+    """If several manifests were passed, the source hashes of each, after renaming. Otherwise empty."""
 
     def store_listing(self, seen: pa.Table) -> None:
-        """Remember the listing. The caller holds a lease."""
+        """Write ``seen`` to ``sources.parquet`` if it differs. The caller must hold the dataset's write lease."""
         if not seen.equals(self.stored):
             write_table(self.dataset / SOURCES_NAME, seen)
 
@@ -87,139 +106,218 @@ def compare_sources(
     join: Callable[[], object],
     parts: Sequence[CorpusManifest] = (),
 ) -> SourceComparison:
-    """Compare the manifest at ``path`` with the dataset, and give its sources their names from there or from ``reused``.
+    """Compare a manifest with the build's dataset, and plan which sources must be curated again.
 
-    Writes nothing to the output. ``join`` joins a running cluster. ``parts`` are the manifests that were combined
-    into ``path``. Raises :class:`UserError`.
+    The manifest is rewritten so that its sources have the names under which this dataset or a reused one knows them.
+    Nothing is written to the build's output.
+
+    Args:
+        path: The manifest.
+        reused: The datasets of ``--reuse``.
+        join: Joins a running cluster, which can help to compute checksums.
+        parts: The manifests that were combined into ``path``, if there were several.
+
+    Raises:
+        UserError: If all footage was taken down under other names, or unrelated videos would replace curated ones.
     """
     dataset = request.dataset
-    contents = SourceChecksumReader(join)
+    checksum_reader = SourceChecksumReader(join)
     receipts = read_receipts(request.dataset)
     revisions = read_revisions(dataset)
     stored = read_sources(dataset)
-    judged = read_curated_sources(dataset, revisions)
-    theirs = [read_curated_sources(each, read_revisions(each)) for each in reused]
-    known = [join_sources(theirs, list(map(read_sources, reused)))] if reused else []
-    seen = _merge(stored, _list_taken_down(known[0][1])) if known else stored
-    manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], receipts, contents)
-    was = look_up_sources(judged, listed["source"])
-    last = look_up_sources(seen, listed["source"])
-    numbers = RevisionIndex(revisions).get_source_revisions(np.asarray(listed["source"]))
-    counts = np.asarray(listed["row"]) < manifest.count(request.limit)
+    curated = read_curated_sources(dataset, revisions)
+    reused_sources = [read_curated_sources(reused_dataset, read_revisions(reused_dataset)) for reused_dataset in reused]
+    reused_tables = [join_sources(reused_sources, list(map(read_sources, reused)))] if reused else []
+    listing = _merge_listings(stored, _list_taken_down(reused_tables[0][1])) if reused_tables else stored
 
-    asked = with_columns(listed, revision=numbers, stamp=null_unless(counts, listed["stamp"]))
-    changed, unread = find_changed(dataset, asked, was, last, contents)
-    _refuse_namesakes(request, listed["path"], get_latest_paths(was, last), changed, counts)
-    barred = _find_barred(KeptOut.of(receipts), manifest, with_columns(was, source=listed["source"]), changed)
-    barred |= changed & to_bool_mask(last["taken_down"].is_valid())
-    changed &= ~barred
-    failed = []
-    if request.retry_failed:
-        failed = find_failed_clips(dataset, manifest, request.limit)
-    elif to_bool_mask(judged["defect"]).any():
-        failed = find_clips_hit_by_defects(dataset, manifest, request.limit)
-    revision = plan_revision(dataset, listed["source"].filter(changed).to_pylist(), failed)
-    numbers[changed] = len(revisions) + 1
-
-    is_missing = to_bool_mask(pc.equal(listed["size"], MISSING_SIZE))
-    is_judged = to_bool_mask(was["source"].is_valid())
-    is_settled = counts & ~unread & ~barred & ~(is_missing & to_bool_mask(last["source"].is_valid()))
-    now = _describe(with_columns(listed, revision=numbers), was, last, is_settled)
-    seen = _merge(now.filter(counts | is_judged), seen)
-    missing = _find_missing(judged, seen, keep_rows(listed, np.flatnonzero(~is_missing)))
-    seen = _note_unread_photos(request, _mark_missing(seen, missing))
-    again = "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY"
-    lines += format_source_note(listed.filter(changed & is_judged), again)
-    lines += format_source_note(
-        listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown"
+    # Restore the known names, and align the dataset's tables with the listing.
+    manifest, listed, lines = _rename_sources(
+        path, [*reused_tables, (_add_forgotten_sources(request, curated), listing)], receipts, checksum_reader
     )
-    lines += format_source_note(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
-    lines += _tell_missing(request, missing)
-    lines += _tell_unsearched(receipts, listed.filter(changed | (to_bool_mask(was["failed"]) & bool(failed))))
-    for origin, own in zip(reused, theirs, strict=True):
-        omitted = ~is_in_array(own["source"], listed["source"].filter(~is_missing)) & ~is_in_array(
-            own["source"], judged["source"]
+    curated_rows = look_up_sources(curated, listed["source"])
+    last_seen = look_up_sources(listing, listed["source"])
+    revision_numbers = RevisionIndex(revisions).get_source_revisions(np.asarray(listed["source"]))
+
+    # Find the sources and clips to curate again.
+    is_within_limit = np.asarray(listed["row"]) < manifest.count(request.limit)
+
+    to_check = with_columns(listed, revision=revision_numbers, stamp=null_unless(is_within_limit, listed["stamp"]))
+    is_changed, is_unreadable = find_changed(dataset, to_check, curated_rows, last_seen, checksum_reader)
+    _refuse_namesakes(request, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
+    is_barred = _find_barred(
+        KeptOut.of(receipts), manifest, with_columns(curated_rows, source=listed["source"]), is_changed
+    )
+    is_barred |= is_changed & to_bool_mask(last_seen["taken_down"].is_valid())
+    is_changed &= ~is_barred
+    retried_clips = []
+    if request.retry_failed:
+        retried_clips = find_failed_clips(dataset, manifest, request.limit)
+    elif to_bool_mask(curated["defect"]).any():
+        retried_clips = find_clips_hit_by_defects(dataset, manifest, request.limit)
+    revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_clips)
+    revision_numbers[is_changed] = len(revisions) + 1
+
+    # Build the new `sources.parquet`.
+    is_missing = to_bool_mask(pc.equal(listed["size"], MISSING_SIZE))
+    is_curated = to_bool_mask(curated_rows["source"].is_valid())
+    is_settled = (
+        is_within_limit & ~is_unreadable & ~is_barred & ~(is_missing & to_bool_mask(last_seen["source"].is_valid()))
+    )
+    new_rows = _make_listing_rows(with_columns(listed, revision=revision_numbers), curated_rows, last_seen, is_settled)
+    listing = _merge_listings(new_rows.filter(is_within_limit | is_curated), listing)
+    missing = _find_missing(curated, listing, keep_rows(listed, np.flatnonzero(~is_missing)))
+    listing = _note_unread_photos(request, _mark_missing(listing, missing))
+
+    # Collect the notes for the user.
+    changed_message = (
+        "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY"
+    )
+    lines += format_source_note(listed.filter(is_changed & is_curated), changed_message)
+    lines += format_source_note(
+        listed.filter(is_barred & is_curated), "the file has changed, but is not decided again after a takedown"
+    )
+    lines += format_source_note(
+        listed.filter(is_unreadable), "the file cannot be read, so it may have changed unnoticed"
+    )
+    lines += _describe_missing(request, missing)
+    lines += _describe_unsearched(
+        receipts, listed.filter(is_changed | (to_bool_mask(curated_rows["failed"]) & bool(retried_clips)))
+    )
+    for origin, origin_sources in zip(reused, reused_sources, strict=True):
+        is_omitted = ~is_in_array(origin_sources["source"], listed["source"].filter(~is_missing)) & ~is_in_array(
+            origin_sources["source"], curated["source"]
         )
-        omitted &= ~to_bool_mask(own["failed"]) & to_bool_mask(own["duplicate_of"].is_null())
-        # A video that has lost its name to the joining is not read to look for it.
-        omitted &= is_in_array(own["source"], known[0][0]["source"]) | ~is_in_array(
-            parse_sizes(own["checksum"]), listed["size"]
+        is_omitted &= ~to_bool_mask(origin_sources["failed"]) & to_bool_mask(origin_sources["duplicate_of"].is_null())
+        # A video whose name is ambiguous between the reused builds is not read. Any listed file of its size may be that
+        # video.
+        is_omitted &= is_in_array(origin_sources["source"], reused_tables[0][0]["source"]) | ~is_in_array(
+            parse_sizes(origin_sources["checksum"]), listed["size"]
         )
         lines += format_source_note(
-            own.filter(omitted), f"not in this footage, so only {origin} has its clips; keep that build"
+            origin_sources.filter(is_omitted), f"not in this footage, so only {origin} has its clips; keep that build"
         )
-    if request.retry_failed or failed:
-        lines.append(f"trying {pluralize(len(failed), 'failed clip', grouped=True)} again")
-    continues = not is_missing.all() and (_continues(listed, judged, missing) or _lists_more(request, listed, judged))
-    tally = {"new": (counts & ~is_judged).sum(), "changed": (changed & is_judged).sum(), "gone": len(missing)}
-    reads_analysis = bool(to_bool_mask(judged["older"]).any())
+    if request.retry_failed or retried_clips:
+        lines.append(f"trying {pluralize(len(retried_clips), 'failed clip', grouped=True)} again")
+
+    continues = not is_missing.all() and (
+        _is_next_download(listed, curated, missing) or _is_list_from_same_folders(request, listed, curated)
+    )
+    source_counts = {
+        "new": (is_within_limit & ~is_curated).sum(),
+        "changed": (is_changed & is_curated).sum(),
+        "gone": len(missing),
+    }
+    reads_analysis = bool(to_bool_mask(curated["older"]).any())
     by_manifest = {
         part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
     }
-    return SourceComparison(dataset, revision, continues, lines, tally, stored, seen, reads_analysis, by_manifest)
+    return SourceComparison(
+        dataset, revision, continues, lines, source_counts, stored, listing, reads_analysis, by_manifest
+    )
 
 
 def describe_missing_files(request: BuildRequest) -> list[str]:
-    """A note on the files that the dataset misses, if nothing could be listed. Their disk may only be unmounted."""
+    """Return notes on the dataset's source files that are missing, for when the footage could not be listed.
+
+    Their disk may merely be unmounted.
+    """
     dataset = request.dataset
-    judged = read_curated_sources(dataset, read_revisions(dataset))
-    seen = read_sources(dataset)
-    return [*_tell_missing(request, _find_missing(judged, seen, seen[:0]))]
+    curated = read_curated_sources(dataset, read_revisions(dataset))
+    last_listing = read_sources(dataset)
+    return [*_describe_missing(request, _find_missing(curated, last_listing, last_listing[:0]))]
 
 
 def rename_for_repair(request: BuildRequest, path: Path, join: Callable[[], object]) -> None:
-    """Give the sources of the manifest at ``path`` the names that they have in the damaged dataset."""
+    """Rewrite the manifest at ``path`` so that its sources have the names that they have in the damaged dataset.
+
+    Args:
+        join: Joins a running cluster, which can help to compute checksums.
+    """
     dataset = request.dataset
     tables = []
     with suppress(UserError):
         tables.append(read_curated_sources(dataset, read_revisions(dataset)))
-    with suppress(UserError):  # the sources of a lost fragment are recognised by their stamps
-        last = list_sources(open_manifest(request.manifest)).select([*SOURCE_NAME_COLUMNS, "source", "path"])
-        last = last.filter(~is_in_array(last["source"], tables[0]["source"])) if tables else last
-        tables.append(with_columns(last, checksum=pa.nulls(len(last), pa.string()), failed=np.zeros(len(last), bool)))
+    with suppress(UserError):  # Sources whose ledger rows are lost are recognised by their stamps.
+        last_sources = list_sources(open_manifest(request.manifest)).select([*SOURCE_NAME_COLUMNS, "source", "path"])
+        last_sources = (
+            last_sources.filter(~is_in_array(last_sources["source"], tables[0]["source"])) if tables else last_sources
+        )
+        tables.append(
+            with_columns(
+                last_sources,
+                checksum=pa.nulls(len(last_sources), pa.string()),
+                failed=np.zeros(len(last_sources), bool),
+            )
+        )
     if tables:
-        known = pa.concat_tables(tables, promote_options="default"), read_sources(dataset)
-        _rename(path, [known], read_receipts(dataset), SourceChecksumReader(join))
+        known_tables = pa.concat_tables(tables, promote_options="default"), read_sources(dataset)
+        _rename_sources(path, [known_tables], read_receipts(dataset), SourceChecksumReader(join))
 
 
-def _with_forgotten(request: BuildRequest, judged: pa.Table) -> pa.Table:
-    """``judged`` and the sources of emptied blocks. They must return under the names that their decisions have."""
+def _add_forgotten_sources(request: BuildRequest, curated: pa.Table) -> pa.Table:
+    """Add the sources of the last manifest that the ledger lacks, if the dataset was ever repaired.
+
+    A repair may have emptied their blocks. They must return under the names that their review decisions use.
+    """
     with suppress(UserError):
-        if any(each.cause == "repair" for each in DatasetRecord.load(request.dataset).history):
-            last = list_sources(open_manifest(request.manifest)).select([*SOURCE_NAME_COLUMNS, "source", "path"])
-            forgotten = last.filter(~is_in_array(last["source"], judged["source"]))
-            return pa.concat_tables([judged, forgotten], promote_options="default")
-    return judged
+        if any(change.cause == "repair" for change in DatasetRecord.load(request.dataset).history):
+            last_sources = list_sources(open_manifest(request.manifest)).select(
+                [*SOURCE_NAME_COLUMNS, "source", "path"]
+            )
+            forgotten_sources = last_sources.filter(~is_in_array(last_sources["source"], curated["source"]))
+            return pa.concat_tables([curated, forgotten_sources], promote_options="default")
+    return curated
 
 
-def _rename(
-    path: Path, known: list[tuple[pa.Table, pa.Table]], receipts: list[Receipt], contents: SourceChecksumReader
+def _rename_sources(
+    path: Path,
+    known_tables: list[tuple[pa.Table, pa.Table]],
+    receipts: list[Receipt],
+    checksum_reader: SourceChecksumReader,
 ) -> tuple[Manifest, pa.Table, list[str]]:
-    """Rewrite the manifest, if need be. ``known`` has what each dataset has judged and seen; the last one decides."""
+    """Restore the known names in the manifest at ``path``, and drop files that were taken down under another name.
+
+    The file is rewritten only if something changes.
+
+    Args:
+        known_tables: For each dataset, its curated sources and its last listing. The last dataset's names win.
+
+    Returns:
+        The manifest, its table of sources, and the lines to print. The table's column ``given`` has each source's hash
+        from before the renaming.
+
+    Raises:
+        UserError: If no source is left.
+    """
     manifest = open_manifest(path)
-    given = list_sources(manifest)
-    listed = with_columns(given, given=given["source"])
-    for judged, seen in known:
-        listed = restore_known_names(listed, judged, seen, contents)
-    returned = find_taken_down_files(listed, known, receipts, contents)
+    original_sources = list_sources(manifest)
+    listed = with_columns(original_sources, given=original_sources["source"])
+    for curated, last_seen in known_tables:
+        listed = restore_known_names(listed, curated, last_seen, checksum_reader)
+
+    is_taken_down = find_taken_down_files(listed, known_tables, receipts, checksum_reader)
     lines = [
         *format_source_note(
-            given.filter(returned), "left out, because clips of this file were taken down under another name"
+            original_sources.filter(is_taken_down),
+            "left out, because clips of this file were taken down under another name",
         )
     ]
-    if returned.all():
+    if is_taken_down.all():
         raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
-    if returned.any() or not listed["source"].equals(given["source"]):
+    if is_taken_down.any() or not listed["source"].equals(original_sources["source"]):
         write_renamed_manifest(
-            manifest, with_columns(listed.select(SOURCE_NAME_COLUMNS), source=given["source"]).filter(~returned), path
+            manifest,
+            with_columns(listed.select(SOURCE_NAME_COLUMNS), source=original_sources["source"]).filter(~is_taken_down),
+            path,
         )
         manifest = open_manifest(path)
-        listed = listed.filter(~returned)
+        listed = listed.filter(~is_taken_down)
         listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(hash_manifest_sources(manifest))))
-    judged, seen = (look_up_sources(table, listed["source"]) for table in known[-1])
-    if moved := int(to_bool_mask(pc.not_equal(listed["path"], get_latest_paths(judged, seen))).sum()):
-        lines.append(f"recognised {pluralize(moved, 'moved or renamed video', grouped=True)}")
-    is_namesake = to_bool_mask(listed["namesake"]) & to_bool_mask(seen["source"].is_null())
+
+    curated, last_seen = (look_up_sources(table, listed["source"]) for table in known_tables[-1])
+    if num_moved := int(to_bool_mask(pc.not_equal(listed["path"], get_latest_paths(curated, last_seen))).sum()):
+        lines.append(f"recognised {pluralize(num_moved, 'moved or renamed video', grouped=True)}")
+    is_namesake = to_bool_mask(listed["namesake"]) & to_bool_mask(last_seen["source"].is_null())
     lines += format_source_note(
         listed.filter(is_namesake), "a new source, because its name stood for other footage before"
     )
@@ -227,119 +325,164 @@ def _rename(
 
 
 def _refuse_namesakes(
-    request: BuildRequest, paths: pa.ChunkedArray, before: pa.ChunkedArray, changed: Flags, counts: Flags
+    request: BuildRequest, paths: pa.ChunkedArray, old_paths: pa.ChunkedArray, is_changed: Flags, is_within_limit: Flags
 ) -> None:
-    """``tuesday/clips/1.mp4`` has the dataset and the key of ``monday/clips/1.mp4``, but must not replace it."""
-    known = counts & to_bool_mask(before.is_valid())
-    if not known.any() or not changed[known].all():
+    """Raise :class:`UserError` if the footage looks like another folder whose files merely have the same names.
+
+    ``tuesday/clips/1.mp4`` has the corpus and the key of ``monday/clips/1.mp4``, but must not replace it. This is
+    assumed if every known source has changed and lies in another folder now, while all the old files still exist.
+    """
+    is_known = is_within_limit & to_bool_mask(old_paths.is_valid())
+    if not is_known.any() or not is_changed[is_known].all():
         return
-    paths, before = paths.filter(known), before.filter(known)
-    folders = (pc.replace_substring_regex(each, "[^/]+$", "") for each in (paths, before))
-    if to_bool_mask(pc.not_equal(*folders)).all() and (stamp_paths(before)["size"] != MISSING_SIZE).all():
+    paths = paths.filter(is_known)
+    old_paths = old_paths.filter(is_known)
+    folders = (pc.replace_substring_regex(column, "[^/]+$", "") for column in (paths, old_paths))
+    if to_bool_mask(pc.not_equal(*folders)).all() and (stamp_paths(old_paths)["size"] != MISSING_SIZE).all():
         raise UserError(
-            f"{request.dataset} has other videos under the same names, such as {before[0]} for {paths[0]}; to add the new "
+            f"{request.dataset} has other videos under the same names, such as {old_paths[0]} for {paths[0]}; to add the new "
             f"ones, give a folder that has both; to replace the old ones, move these away"
         )
 
 
-def _find_barred(taken_down: KeptOut, manifest: Manifest, judged: pa.Table, changed: Flags) -> Flags:
-    """Which ``changed`` sources have lost anything in a takedown. Under new ids, that would come back."""
-    barred = np.zeros(len(judged), bool)
-    if changed.any() and taken_down:
-        barred[changed] = [bool(row["path"]) and taken_down.may_show(row) for row in judged.filter(changed).to_pylist()]
-        sources = np.asarray(judged["source"])
-        of_clips = hash_manifest_sources(manifest)
-        barred |= np.isin(sources, of_clips[find_taken_down(manifest, np.isin(of_clips, sources[changed]), taken_down)])
-    return barred
+def _find_barred(taken_down: KeptOut, manifest: Manifest, curated: pa.Table, is_changed: Flags) -> Flags:
+    """Return a mask of the changed sources from which anything was taken down.
+
+    They must not be curated again, because the removed footage would come back under new ids.
+    """
+    is_barred = np.zeros(len(curated), bool)
+    if is_changed.any() and taken_down:
+        is_barred[is_changed] = [
+            bool(row["path"]) and taken_down.may_show(row) for row in curated.filter(is_changed).to_pylist()
+        ]
+        sources = np.asarray(curated["source"])
+        clip_sources = hash_manifest_sources(manifest)
+        is_barred |= np.isin(
+            sources, clip_sources[find_taken_down(manifest, np.isin(clip_sources, sources[is_changed]), taken_down)]
+        )
+    return is_barred
 
 
-def _describe(listed: pa.Table, judged: pa.Table, last: pa.Table, is_settled: Flags) -> pa.Table:
-    """The new rows of ``sources.parquet``. A source keeps its ``last`` stamp until its content is settled."""
-    has_moved = to_bool_mask(judged["scattered"])
+def _make_listing_rows(listed: pa.Table, curated: pa.Table, last_seen: pa.Table, is_settled: Flags) -> pa.Table:
+    """Return the new rows of ``sources.parquet`` for the listed sources. The three tables are aligned row by row.
+
+    Paths are stored only for sources that have moved.
+
+    Args:
+        is_settled: Whether the state of each source is known. The others keep their last revision, size and stamp.
+    """
+    has_moved = to_bool_mask(curated["scattered"])
     for name in PATH_COLUMNS:
-        has_moved |= to_bool_mask(pc.not_equal(listed[name], judged[name]))
-    columns = {name: pc.if_else(is_settled, listed[name], last[name]) for name in ("revision", "size", "stamp")}
+        has_moved |= to_bool_mask(pc.not_equal(listed[name], curated[name]))
+    columns = {name: pc.if_else(is_settled, listed[name], last_seen[name]) for name in ("revision", "size", "stamp")}
     columns |= {name: null_unless(has_moved, listed[name]) for name in PATH_COLUMNS}
-    return with_columns(last, source=listed["source"], missing=np.zeros(len(last), bool), **columns)
+    return with_columns(last_seen, source=listed["source"], missing=np.zeros(len(last_seen), bool), **columns)
 
 
-def _list_taken_down(seen: pa.Table) -> pa.Table:
-    lost = seen.filter(seen["taken_down"].is_valid())
-    return with_columns(lost, **{name: pa.nulls(len(lost), pa.string()) for name in PATH_COLUMNS})
+def _list_taken_down(listing: pa.Table) -> pa.Table:
+    """Return the rows of a ``sources.parquet`` that record a takedown, without their paths."""
+    taken_down_rows = listing.filter(listing["taken_down"].is_valid())
+    return with_columns(taken_down_rows, **{name: pa.nulls(len(taken_down_rows), pa.string()) for name in PATH_COLUMNS})
 
 
-def _merge(rows: pa.Table, older: pa.Table) -> pa.Table:
-    others = older.filter(~is_in_array(older["source"], rows["source"]))
-    return pa.concat_tables([rows.cast(SCHEMA), others]).sort_by("source")
+def _merge_listings(rows: pa.Table, older_rows: pa.Table) -> pa.Table:
+    """Merge two versions of ``sources.parquet``, sorted by source. If both have a source, the row from ``rows`` wins."""
+    kept_rows = older_rows.filter(~is_in_array(older_rows["source"], rows["source"]))
+    return pa.concat_tables([rows.cast(SCHEMA), kept_rows]).sort_by("source")
 
 
-def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.Table) -> pa.Table:
-    """The judged sources whose files are gone, or are other sources now. A source that is merely not listed is not."""
-    others = judged.filter(~is_in_array(judged["source"], present["source"]))
-    last = look_up_sources(seen, others["source"])
-    paths = get_latest_paths(others, last)
-    # A list may give one file several names.
+def _find_missing(curated: pa.Table, listing: pa.Table, present: pa.Table) -> pa.Table:
+    """Return the curated sources whose files are gone, or whose paths now hold other sources.
+
+    A source that is merely not listed is not missing.
+
+    Args:
+        present: The listed sources whose files exist.
+    """
+    unlisted = curated.filter(~is_in_array(curated["source"], present["source"]))
+    last_seen = look_up_sources(listing, unlisted["source"])
+    paths = get_latest_paths(unlisted, last_seen)
+    # A list may give one file several names, so a path counts as taken only if the checksums differ.
     present = present.filter(is_in_array(present["path"], paths))
-    heirs = look_up_sources(judged, present["source"].take(pc.index_in(paths, present["path"])))
-    is_taken = to_bool_mask(
-        pc.not_equal(strip_audio_checksums(heirs["checksum"]), strip_audio_checksums(others["checksum"]))
+    successors = look_up_sources(curated, present["source"].take(pc.index_in(paths, present["path"])))
+    is_path_taken = to_bool_mask(
+        pc.not_equal(strip_audio_checksums(successors["checksum"]), strip_audio_checksums(unlisted["checksum"]))
     )
-    return others.filter((stamp_paths(paths)["size"] == MISSING_SIZE) | to_bool_mask(last["missing"]) | is_taken)
+    return unlisted.filter(
+        (stamp_paths(paths)["size"] == MISSING_SIZE) | to_bool_mask(last_seen["missing"]) | is_path_taken
+    )
 
 
-def _mark_missing(seen: pa.Table, missing: pa.Table) -> pa.Table:
-    return with_columns(seen, missing=to_bool_mask(seen["missing"]) | is_in_array(seen["source"], missing["source"]))
+def _mark_missing(listing: pa.Table, missing: pa.Table) -> pa.Table:
+    """Return ``listing`` with its flag ``missing`` also set for the sources in ``missing``."""
+    return with_columns(
+        listing, missing=to_bool_mask(listing["missing"]) | is_in_array(listing["source"], missing["source"])
+    )
 
 
-def _note_unread_photos(request: BuildRequest, seen: pa.Table) -> pa.Table:
-    """A takedown must say that it has not searched them."""
+def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
+    """Update the special row of ``sources.parquet`` that counts the photos which a build without ``--stills`` skips.
+
+    A takedown uses it to report that it has not searched these photos.
+    """
     if request.stills is not None:
-        return seen.filter(seen["unread_photos"].is_null())
-    photos = sum(get_listing_cache().unread_photos.values())
+        return listing.filter(listing["unread_photos"].is_null())
+    num_photos = sum(get_listing_cache().unread_photos.values())
     footage = _escape_unprintable(str(request.footage.absolute()))
-    if not photos or is_clip_list(request.footage):
-        return seen.filter(~to_bool_mask(pc.equal(seen["unread_photos"], footage)))
-    return _merge(pa.Table.from_pylist([{"source": 0, "size": photos, "unread_photos": footage}], SCHEMA), seen)
+    if not num_photos or is_clip_list(request.footage):
+        return listing.filter(~to_bool_mask(pc.equal(listing["unread_photos"], footage)))
+    return _merge_listings(
+        pa.Table.from_pylist([{"source": 0, "size": num_photos, "unread_photos": footage}], SCHEMA), listing
+    )
 
 
-def _tell_unsearched(receipts: list[Receipt], again: pa.Table) -> Iterator[str]:
+def _describe_unsearched(receipts: list[Receipt], retried_sources: pa.Table) -> Iterator[str]:
+    """Return a note on the sources that are curated again, but could not be searched when a person was taken down."""
     unsearched = KeptOut(frozenset(key for receipt in receipts for key in receipt.unsearched))
-    names = pc.binary_join_element_wise(*again.select(SOURCE_NAME_COLUMNS).columns, "/")
-    what = "could not be searched when a person was taken down; look for them with `faceloom people`"
-    return format_source_note(again.filter(unsearched.among("source", names)), what)
+    names = pc.binary_join_element_wise(*retried_sources.select(SOURCE_NAME_COLUMNS).columns, "/")
+    message = "could not be searched when a person was taken down; look for them with `faceloom people`"
+    return format_source_note(retried_sources.filter(unsearched.among("source", names)), message)
 
 
-def _lists_more(request: BuildRequest, listed: pa.Table, judged: pa.Table) -> bool:
-    """Whether the footage is a list of other clips from the dataset's folders."""
-    if not len(judged):
+def _is_list_from_same_folders(request: BuildRequest, listed: pa.Table, curated: pa.Table) -> bool:
+    """Return whether the footage is a list of clips with files in a folder that the dataset already uses."""
+    if not len(curated):
         return False
-    ours, theirs = (pc.replace_substring_regex(each["path"], "[^/]+$", "").unique() for each in (listed, judged))
-    return bool(is_in_array(ours, theirs).any()) and is_clip_list(request.footage)
+    listed_folders, curated_folders = (
+        pc.replace_substring_regex(table["path"], "[^/]+$", "").unique() for table in (listed, curated)
+    )
+    return bool(is_in_array(listed_folders, curated_folders).any()) and is_clip_list(request.footage)
 
 
-def _continues(listed: pa.Table, judged: pa.Table, missing: pa.Table) -> bool:
-    """People download one part of a dataset after the other, and delete the last to make room."""
+def _is_next_download(listed: pa.Table, curated: pa.Table, missing: pa.Table) -> bool:
+    """Return whether the footage looks like the next part of a corpus that the dataset already has.
+
+    People download one part after the other, and delete the last one to make room. So this holds if sources of the same
+    corpus are missing, or if the first listed file is in an archive whose folder has archives that were already
+    curated.
+    """
     if is_in_array(missing["dataset"], listed["dataset"]).any():
         return True
     archive, is_member, _ = (listed["path"][0].as_py() or "").partition("!/")
-    members = judged["path"].filter(pc.match_substring(judged["path"], "!/"))
+    members = curated["path"].filter(pc.match_substring(curated["path"], "!/"))
     return bool(is_member and to_bool_mask(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())
 
 
-def _tell_missing(request: BuildRequest, missing: pa.Table) -> Iterator[str]:
+def _describe_missing(request: BuildRequest, missing: pa.Table) -> Iterator[str]:
+    """Yield notes on the missing sources, with advice on removing the clips of those that did not fail."""
     has_failed = to_bool_mask(missing["failed"])
     yield from format_source_note(missing.filter(has_failed), "the file is missing")
-    if len(gone := missing.filter(~has_failed)):
-        key = gone["source_key"][0].as_py() if len(gone) == 1 else "KEY"
+    if len(gone_sources := missing.filter(~has_failed)):
+        key = gone_sources["source_key"][0].as_py() if len(gone_sources) == 1 else "KEY"
         command = format_command("takedown", request.out, "--source", key)
         yield from format_source_note(
-            gone,
+            gone_sources,
             f"the file is missing, but its clips stay; drop them in `faceloom review`, or for good with: {command}",
         )
 
 
-def format_source_note(rows: pa.Table, what: str) -> Iterator[str]:
-    """A note that names the sources of ``rows``, if there are any."""
+def format_source_note(rows: pa.Table, message: str) -> Iterator[str]:
+    """Yield one note that names the sources in ``rows`` and ends with ``message``, or nothing if there are no rows."""
     if len(keys := rows["source_key"].unique()):
-        more = f", … {len(keys):,} in all" if len(keys) > _NAMED else ""
-        yield f"note: {', '.join(map(_escape_unprintable, keys[:_NAMED].to_pylist()))}{more}: {what}"
+        total_text = f", … {len(keys):,} in all" if len(keys) > _MAX_NAMED_SOURCES else ""
+        yield f"note: {', '.join(map(_escape_unprintable, keys[:_MAX_NAMED_SOURCES].to_pylist()))}{total_text}: {message}"
