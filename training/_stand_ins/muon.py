@@ -1,6 +1,6 @@
-"""An optimizer for stand-in models, which have only minutes to learn.
+"""The Muon optimizer for the small stand-in models, which have only minutes on a CPU to learn.
 
-``torch.optim.Muon`` refuses convolutions, and computes in bfloat16, which is slow on most CPUs.
+``torch.optim.Muon`` is not used because it refuses convolutions, and computes in bfloat16, which is slow on most CPUs.
 """
 
 from collections.abc import Iterable
@@ -11,33 +11,37 @@ from torch import Tensor, nn
 
 from faceloom.training.config import OptimizerConfig
 
-_MOST_ENTRIES = 2**16
+_MAX_MUON_ELEMENTS = 2**16
+"""The size of the largest weight that Muon trains. Larger ones are left to AdamW."""
 
 
 class Muon(torch.optim.AdamW):
-    """Muon (Jordan et al., 2024) for small matrices and convolutions, at the step size of AdamW, which trains the rest."""
+    """Muon (Jordan et al., 2024) for small matrices and convolutions, combined with AdamW for all other parameters.
+
+    Muon's updates are scaled to the step size of AdamW, so both use one learning rate.
+    """
 
     def __init__(self, parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> None:
         super().__init__(list(parameters), 0.0, config.betas, config.eps, config.weight_decay, fused=True)
 
     @torch.no_grad()
     def step(self, closure: Any = None) -> Any:
-        """Update all parameters. This uses up the gradients of the matrices."""
+        """Update all parameters. The gradients of those that Muon trains are set to None, so that AdamW skips them."""
         (group,) = self.param_groups
-        rate = group["lr"]
+        learning_rate = group["lr"]
         beta = group["betas"][0]
         for weight in group["params"]:
-            if weight.dim() > 1 and weight.numel() <= _MOST_ENTRIES and weight.grad is not None:
+            if weight.dim() > 1 and weight.numel() <= _MAX_MUON_ELEMENTS and weight.grad is not None:
                 momentum = self.state[weight].setdefault("momentum", torch.zeros_like(weight))
                 update = _orthogonalise(weight.grad.lerp(momentum.lerp_(weight.grad, 1 - beta), beta).flatten(1))
-                weight.mul_(1 - rate * group["weight_decay"])
-                weight.sub_(update.reshape(weight.shape), alpha=0.2 * rate * max(update.shape) ** 0.5)
+                weight.mul_(1 - learning_rate * group["weight_decay"])
+                weight.sub_(update.reshape(weight.shape), alpha=0.2 * learning_rate * max(update.shape) ** 0.5)
                 weight.grad = None
         return super().step(closure)
 
 
 def _orthogonalise(matrix: Tensor) -> Tensor:
-    """Newton-Schulz steps that bring the singular values near 1."""
+    """Approximately orthogonalise a matrix, with Newton-Schulz steps that bring its singular values near 1."""
     if matrix.shape[0] > matrix.shape[1]:
         return _orthogonalise(matrix.T).T
     matrix = matrix / (matrix.norm() + 1e-12)

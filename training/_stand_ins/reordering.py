@@ -1,4 +1,7 @@
-"""Plays samples of the codec ``pixels`` in another order, for stand-in models with few clips."""
+"""Augment samples by playing their frames in another order, so that a small model cannot memorise a few clips.
+
+This works only with the codec ``pixels``, whose latent channels belong to individual video frames.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -14,22 +17,35 @@ from faceloom.training.encoding.pixels import ACROSS, DOWN, GREEN, LUMA, ORANGE
 if TYPE_CHECKING:
     from faceloom.training.batches.prepared import Prepared
 
-_BACKWARDS = [at for part in (LUMA, ORANGE, GREEN, ACROSS, DOWN) for at in reversed(range(CHANNELS)[part])]
-"""The channels of a latent whose frames are reversed."""
+_REVERSED_CHANNELS = [
+    channel
+    for channel_slice in (LUMA, ORANGE, GREEN, ACROSS, DOWN)
+    for channel in reversed(range(CHANNELS)[channel_slice])
+]
+"""The order of channels that reverses the four video frames within a latent frame."""
 
 
 def reorder_frames(batch: "Prepared", choose: Callable[[int, int, str], int], positions: Sequence[int]) -> "Prepared":
-    """After frame 0, each sample begins at a random latent, and goes round forwards or backwards."""
+    """Return a batch in which each sample is rolled in time by a random number of latent frames, and possibly reversed.
+
+    Frame 0 stays in place. The video, the landmarks and the loss weights are reordered alike.
+
+    Args:
+        choose: Takes a sample's position, a count and the name of a random stream, and returns a random integer below
+            the count.
+        positions: The position of each sample in the run's order of samples.
+    """
     choices = [divmod(choose(position, 2 * (LATENT_FRAMES - 1), "order"), 2) for position in positions]
 
     def play(samples: Tensor, stride: int, is_latent: bool = False) -> Tensor:
-        played = []
-        for sample, (start, backwards) in zip(samples, choices, strict=True):
-            rest = sample[1:].roll(stride * start, 0)
-            if backwards:
-                rest = rest.flip(0)[:, _BACKWARDS] if is_latent else rest.flip(0)
-            played.append(torch.cat([sample[:1], rest]))
-        return torch.stack(played)
+        """Reorder ``[B, T, ...]`` in time, where ``stride`` entries make one latent frame."""
+        reordered = []
+        for sample, (start, is_reversed) in zip(samples, choices, strict=True):
+            later_frames = sample[1:].roll(stride * start, 0)
+            if is_reversed:
+                later_frames = later_frames.flip(0)[:, _REVERSED_CHANNELS] if is_latent else later_frames.flip(0)
+            reordered.append(torch.cat([sample[:1], later_frames]))
+        return torch.stack(reordered)
 
     def play_latents(latents: Tensor) -> Tensor:
         return play(latents.transpose(1, 2), 1, is_latent=True).transpose(1, 2)

@@ -1,4 +1,4 @@
-"""Batches for stand-in models, whose steps take less time than drawing and shrinking a sample."""
+"""Downsample and cache batches for the small stand-in models, whose steps take less time than preparing a sample."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -14,33 +14,39 @@ if TYPE_CHECKING:
     from faceloom.training.batches.randomness import Draws
 
 PrepareBatchFn = Callable[[Mapping[str, Any], "Draws"], "Prepared"]
+"""A function that turns the loader's raw fields and the batch's random draws into a training batch."""
 
-_KEPT_BYTES = 2**30
+_MAX_CACHE_BYTES = 2**30
 
 
 def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBatchFn:
-    """Like ``prepare``, but with shrunk drawings. The first GiB of batches is prepared only once."""
-    kept: dict[str, Prepared] = {}
-    # Latents that are not shrunk lie in the loader's buffers, and a reference of pixels may differ each time.
-    can_keep = recipe.data.shrink > 1 and not recipe.reference.of_pixels
+    """Wrap ``prepare`` so that it also downsamples the landmark drawings, and caches the first GiB of batches.
+
+    A cached batch gets new random draws and face tokens each time. Nothing is cached unless the latents are shrunk and
+    the reference is read from the dataset without noise.
+    """
+    cached_batches: dict[str, Prepared] = {}
+    # Latents that are not shrunk still lie in the loader's buffers, and a reference that is encoded during training may
+    # differ each time.
+    can_cache = recipe.data.shrink > 1 and not recipe.reference.of_pixels
 
     def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "Prepared":
         key = repr(raw["meta.json"])  # two datasets may have different cuts of one clip
-        if key in kept:
-            return replace(kept[key], draws=draws, face_tokens=raw["face_tokens.npy"])
+        if key in cached_batches:
+            return replace(cached_batches[key], draws=draws, face_tokens=raw["face_tokens.npy"])
         batch = prepare(raw, draws)
         if batch.renders is not None:
             batch = replace(batch, renders=shrink_drawings(batch.renders, recipe.data.shrink))
-        size = sum(each.nbytes for each in (vars(batch) | vars(draws)).values() if isinstance(each, Tensor))
-        if can_keep and (len(kept) + 1) * size <= _KEPT_BYTES:
-            kept[key] = replace(batch, face_tokens=torch.empty(0))
+        batch_bytes = sum(value.nbytes for value in (vars(batch) | vars(draws)).values() if isinstance(value, Tensor))
+        if can_cache and (len(cached_batches) + 1) * batch_bytes <= _MAX_CACHE_BYTES:
+            cached_batches[key] = replace(batch, face_tokens=torch.empty(0))
         return batch
 
     return prepare_once
 
 
 def shrink_drawings(drawings: Tensor, shrink: int) -> Tensor:
-    """Means over squares: uint8 [B, T, H, W, 3] → [B, T, H / shrink, W / shrink, 3]."""
+    """Downsample uint8 drawings ``[B, T, H, W, 3]`` to ``[B, T, H / shrink, W / shrink, 3]`` by averaging over squares."""
     if shrink == 1:
         return drawings
     size = drawings.shape[3] // shrink, drawings.shape[2] // shrink
