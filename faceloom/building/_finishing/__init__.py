@@ -1,1 +1,1 @@
-"""The steps that follow curation. ``update.py`` has their order."""
+"""The steps of a build that follow curation. ``update.py`` runs them in order."""

@@ -1,4 +1,11 @@
-"""Keeps the audit page of a build up to date, and lets it see the export beside the dataset."""
+"""Keep the audit page of a build up to date, and give it access to the export beside the dataset.
+
+The *audit page* is an HTML report on why footage was rejected. It contains a *stamp*, a hash of its inputs, and is
+rewritten only when that changes. The dataset and the export are divided into *blocks* (or *parts*) of clips. The export
+has one *fragment* file of outcomes per block, and the dataset's *catalogue* caches such small tables. A *twin* is a
+sample that the export has under an earlier id, from before a reviewer cut a neighbouring clip. A *lease* is a write
+lock.
+"""
 
 import hashlib
 from collections.abc import Iterator, Sequence
@@ -35,17 +42,24 @@ from faceloom.storage._versions import read_file_versions
 from faceloom.storage._whole_files import map_parts, read_bytes
 from faceloom.storage.location import is_remote
 
-_IDS = pa.schema([("clip_id", pa.string())])
+_CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
 
 
 def find_build_export(dataset: Path) -> ExportLookup | None:
-    """The export of the build that made ``dataset``, if there is one. Raises :class:`UserError` if there is no dataset."""
+    """Return the audit page's access to the export of the build that made ``dataset``, or None if there is no export.
+
+    Raises:
+        UserError: If there is no dataset.
+    """
     folder = BuildOutputs.from_dataset(dataset).export
     return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
 
 
 def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
-    """``count`` commands that build ``dataset`` again, each in another folder. Empty unless it is a finished build's."""
+    """Return ``count`` commands that build ``dataset`` again with ``--reuse``, each in another folder.
+
+    The list is empty if the dataset does not come from a build, or if the build's options cannot be recovered yet.
+    """
     if (manifest := BuildOutputs.from_dataset(dataset).manifest) is None:
         return []
     try:
@@ -57,7 +71,13 @@ def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
 
 @contextmanager
 def update_page_on_exit(request: BuildRequest, console: Console) -> Iterator[None]:
-    """Update the page after the block, which exports. Also if that is refused, since the page helps to find out why."""
+    """Update the audit page after the ``with`` block, which runs the export.
+
+    The page is also updated if the block raises :class:`UserError`, because it helps to find out why.
+
+    Raises:
+        UserError: On entry, if all clips of the dataset were taken down.
+    """
     if not DatasetRecord.load(request.dataset).manifest.clips:
         raise UserError(f"all clips of {request.footage_names} were taken down; add other footage")
     try:
@@ -71,43 +91,59 @@ def update_page_on_exit(request: BuildRequest, console: Console) -> Iterator[Non
 
 
 def update_audit_page(dataset: Path, page: Path) -> None:
-    """Write the ``page`` of ``dataset``, unless it was made from the same files. Raises :class:`UserError`."""
+    """Write the audit page of ``dataset`` to ``page``, unless that was made from the same inputs.
+
+    Raises:
+        UserError: If the dataset is in use, for example.
+    """
     with lease_for_writing(dataset, "build", "build"):
-        # Before the page reads them: a decision that is made meanwhile must leave it outdated.
+        # Compute the stamp before the page reads its inputs. A review decision that is made meanwhile must leave the
+        # page outdated.
         folder = BuildOutputs.from_dataset(dataset).export
         ledger = DatasetRecord.load(dataset).ledger
         export = None if folder is None else _ExportFiles(dataset, folder)
-        stamp = _stamp(dataset, export)
+        stamp = _compute_page_stamp(dataset, export)
         catalogue_measures(dataset, map_tasks)
         if export is not None:
             export.update_catalogue()
         if page.is_file() and stamp.encode() in read_bytes(page):
             return
-        shown = export.for_page(dataset) if export else None
-        cuts = partial(list_rebuild_commands, dataset)
-        written = write_page(
-            dataset, page, export=shown, stamp=stamp, _on_cluster=True, _sparing=True, _second_cuts=cuts
+
+        export_lookup = export.for_page(dataset) if export else None
+        list_commands = partial(list_rebuild_commands, dataset)
+        page_result = write_page(
+            dataset,
+            page,
+            export=export_lookup,
+            stamp=stamp,
+            _on_cluster=True,
+            _sparing=True,
+            _second_cuts=list_commands,
         )
-    if written._account is not None:
-        cache_time_breakdown(dataset, ledger, written._account)
+    if page_result._account is not None:
+        cache_time_breakdown(dataset, ledger, page_result._account)
 
 
 def add_tried_changes(request: BuildRequest, tried: Sequence[TriedChange]) -> None:
-    """Add the settings that the build has ``tried`` to its page, if that is possible. The summary has them anyway."""
-    # Under the lease, or this could bring back a page that a takedown has just deleted.
+    """Add the settings that the build has tried to its audit page. Failures are ignored, since the summary has them, too."""
+    # Without the lease, this could bring back a page that a takedown has just deleted.
     with suppress(OSError, ValueError, UserError), lease_for_writing(request.dataset, "build", "build"):
         write_tried_changes(request.audit, tried)
 
 
 class _ExportFiles:
-    """The export of ``dataset`` in ``folder``. ``versions`` has its fragments by name."""
+    """Reads the clips, prompts and videos of a dataset's export for the audit page.
+
+    Attributes:
+        versions: The storage version of each of the export's fragments, by file name.
+    """
 
     def __init__(self, dataset: Path, folder: Path) -> None:
         self.folder = folder.absolute()
         self._catalogue = Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
         self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
-        self._extract = CatalogueTable(
+        self._catalogue_table = CatalogueTable(
             "exported",
             1,
             partial(_read_ids, self.folder),
@@ -115,47 +151,64 @@ class _ExportFiles:
         )
 
     def update_catalogue(self) -> None:
-        self._catalogue.update([self._extract], map_tasks)
+        """Cache the ids of each block's exported clips in the dataset's catalogue."""
+        self._catalogue.update([self._catalogue_table], map_tasks)
 
     def for_page(self, dataset: Path) -> ExportLookup:
+        """Find the export's twins, and return the functions through which the page reads the export."""
         with suppress(UserError):
             self._twins = find_exported_twins(dataset, self.folder)
         return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
 
     def _find_video(self, clip: str, part: int) -> Path | None:
+        """Return the exported video of a clip in block ``part``, or None if there is none. A twin is found by its
+        earlier id.
+        """
         twin = self._twins.get(clip, {})
         return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", part))
 
     def _read_prompts(self, part: int) -> dict[str, str]:
-        # A part may not be exported yet. The export's own command reports one that is damaged.
+        """Return the prompts of a block's exported clips by id, including its twins. The result is empty if they cannot
+        be read.
+        """
+        # The block may not be exported yet. If it is damaged, the export's own command reports that.
         with suppress(UserError):
-            twins = {new: old for new, old in self._twins.items() if old["own_part"] == part}
-            prompts = dict(exported_clips(self.folder, {part, *(old["part"] for old in twins.values())}))
-            return prompts | {new: prompts[old["clip_id"]] for new, old in twins.items()}
+            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["own_part"] == part}
+            prompts = dict(exported_clips(self.folder, {part, *(twin["part"] for twin in twins.values())}))
+            return prompts | {new_id: prompts[twin["clip_id"]] for new_id, twin in twins.items()}
         return {}
 
     def _read_clips(self, parts: Sequence[int]) -> pa.ChunkedArray:
-        read_each = partial(map_parts, self.folder, lambda part: pa.table([list(self._read_prompts(part))], _IDS))
-        tables = self._catalogue.read_blocks(self._extract, parts, otherwise=read_each)
-        return pa.concat_tables([pa.table([list(self._twins)], _IDS), *tables])["clip_id"]
+        """Return the ids of the exported clips in the blocks ``parts``, and the ids of all twins."""
+        read_uncached = partial(
+            map_parts, self.folder, lambda part: pa.table([list(self._read_prompts(part))], _CLIP_ID_SCHEMA)
+        )
+        tables = self._catalogue.read_blocks(self._catalogue_table, parts, otherwise=read_uncached)
+        return pa.concat_tables([pa.table([list(self._twins)], _CLIP_ID_SCHEMA), *tables])["clip_id"]
 
 
 def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table:
-    return pa.table([[clip for clip, _ in exported_clips(export, [part] if version else [])]], _IDS)
+    """Return the ids of one block's exported clips as a table. An empty ``version`` means that the block is not
+    exported yet.
+    """
+    return pa.table([[clip for clip, _ in exported_clips(export, [part] if version else [])]], _CLIP_ID_SCHEMA)
 
 
-def _stamp(dataset: Path, export: _ExportFiles | None) -> str:
-    """A hash of what the page is made from. Records stand for the files whose checksums they have."""
+def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:
+    """Return a hash of everything that the page is made from.
+
+    Data files are not read if a record with their checksums can stand for them.
+    """
     names = [kind.name for kind in DATASET_FILE_KINDS if kind.affects and kind.name != MEASURES_FOLDER]
     if is_remote(dataset):
-        files = read_file_versions(dataset)
-    else:  # the user may keep large files in the folder
-        files = {
+        file_versions = read_file_versions(dataset)
+    else:  # Hash only the known files, because the user may keep large ones in the folder.
+        file_versions = {
             name: hashlib.sha256(read_bytes(dataset / name)).hexdigest() for name in names if (dataset / name).is_file()
         }
     return fingerprint(
         page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
         export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],
-        measures=[each.checksum for each in read_measures(dataset)],
-        files={name: files.get(name) or read_file_versions(dataset / name) for name in names},
+        measures=[measure.checksum for measure in read_measures(dataset)],
+        files={name: file_versions.get(name) or read_file_versions(dataset / name) for name in names},
     )

@@ -1,4 +1,8 @@
-"""The step of a build that looks for copies, and what it says of them."""
+"""The step of a build that looks for copies, and the notes that it prints.
+
+A *copy* is the same footage in another place, such as a proxy or a re-upload. Exports and training use only the best
+version, and leave out the samples of the *worse copies*.
+"""
 
 from collections import Counter
 from pathlib import Path
@@ -6,36 +10,45 @@ from pathlib import Path
 from faceloom.host._plural import pluralize
 from faceloom.shards._side_tables.worse_copies import select_worse_copies
 
-_NAMED = 5
+_MAX_NAMED_PAIRS = 5
+"""How many pairs of sources the note lists by name."""
 
 
 def describe_copies(pairs: Counter[tuple[str, str]]) -> list[str]:
-    """Tell of the worse copies, if any. ``pairs`` counts their samples by their source and the better source."""
+    """Return the lines of a note on the worse copies, or an empty list if there are none.
+
+    Args:
+        pairs: The number of worse samples for each pair of their source and the better source.
+    """
     if not pairs:
         return []
-    named = sorted(pairs, key=lambda pair: (-pairs[pair], pair))[:_NAMED]
+    largest_pairs = sorted(pairs, key=lambda pair: (-pairs[pair], pair))[:_MAX_NAMED_PAIRS]
     lines = [
-        f"{source} {'repeats itself' if source == better else 'is a copy of ' + better} ({_samples(pairs[source, better])})"
-        for source, better in named
+        f"{source} {'repeats itself' if source == better_source else 'is a copy of ' + better_source} "
+        f"({_format_sample_count(pairs[source, better_source])})"
+        for source, better_source in largest_pairs
     ]
-    if rest := pairs.total() - sum(map(pairs.__getitem__, named)):
-        lines.append(f"and {rest:,} more; `faceloom explain` names the better copy of each")
+    if num_unlisted := pairs.total() - sum(map(pairs.__getitem__, largest_pairs)):
+        lines.append(f"and {num_unlisted:,} more; `faceloom explain` names the better copy of each")
     lines.append("to keep them all, build into a new folder with --reuse and --set copies.keep=all")
-    holder = "another sample" if any(source == better for source, better in pairs) else "a better video"
+    better_label = (
+        "another sample" if any(source == better_source for source, better_source in pairs) else "a better video"
+    )
     return [
-        f"note: exports and training leave out {_samples(pairs.total())} that {holder} has too:",
+        f"note: exports and training leave out {_format_sample_count(pairs.total())} that {better_label} has too:",
         *(f"      {line}" for line in lines),
     ]
 
 
 def mark_worse_copies(dataset: Path) -> list[str]:
-    """Mark the worse copies in ``dataset``, if its settings ask for that. Returns lines that tell of them."""
+    """Mark the worse copies in ``dataset`` if its settings ask for that, and return the lines of a note on them."""
     from faceloom.managing._copies.best_copies import choose_best_copies  # imports SciPy
 
-    worse = select_worse_copies(choose_best_copies(dataset, "build"))
-    pairs = zip(worse["source_key"].to_pylist(), worse["better_source"].to_pylist(), strict=True)
+    worse_copies = select_worse_copies(choose_best_copies(dataset, "build"))
+    pairs = zip(worse_copies["source_key"].to_pylist(), worse_copies["better_source"].to_pylist(), strict=True)
     return describe_copies(Counter(pairs))
 
 
-def _samples(number: int) -> str:
+def _format_sample_count(number: int) -> str:
+    """Return a count such as ``1,200 samples``."""
     return pluralize(number, "sample", grouped=True)

@@ -1,4 +1,8 @@
-"""The step of a build that sorts faces into people, and what it says of them."""
+"""The step of a build that clusters faces by identity, and the line that it prints.
+
+A *lane* is one face tracked through one shot, a *track* is a lane that has samples, and a *person* is a cluster of
+lanes. The *sides* record who was held out of earlier splits, and who was trained on.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,7 +20,12 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def run_people_step(dataset: Path, command: str, reused: Sequence[Path]) -> list[str]:
-    """Find the people in ``dataset``, if its settings ask for that. Returns a line if there are any."""
+    """Cluster the faces in ``dataset`` if its settings ask for that, and return a line on the people if there are any.
+
+    Args:
+        command: The name of the command, which is recorded while it locks the dataset.
+        reused: The datasets of ``--reuse``, whose person ids and sides are inherited.
+    """
     from faceloom.managing._people.run import find_people  # imports SciPy
 
     for origin in reused:
@@ -25,21 +34,26 @@ def run_people_step(dataset: Path, command: str, reused: Sequence[Path]) -> list
     people = read_replaced(dataset).drop_replaced(find_people(dataset, command, reused, columns))
     if not len(people):
         return []
-    found = pluralize(len(people["person"].unique()), "person", "people", grouped=True)
-    if pc.max(people["t1_s"]).as_py() != PHOTO_DURATION_S:  # photos give no samples
-        sampled = people["person"].filter(people["track"].is_valid())
-        found += f", {len(sampled.unique()):,} with samples"
-    return [f"found {found}; to list them: faceloom people {quote_path(dataset)}"]
+    summary = pluralize(len(people["person"].unique()), "person", "people", grouped=True)
+    # Skip this count if there are only photos, which give no samples.
+    if pc.max(people["t1_s"]).as_py() != PHOTO_DURATION_S:
+        people_with_samples = people["person"].filter(people["track"].is_valid())
+        summary += f", {len(people_with_samples.unique()):,} with samples"
+    return [f"found {summary}; to list them: faceloom people {quote_path(dataset)}"]
 
 
 def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
-    """People inherit their sides with their ids."""
+    """Copy the sides of the dataset ``reused`` to ``dataset``, whose people and tracks inherit its ids.
+
+    Tracks whose files were overwritten with footage of other people are skipped, because their ids now mean somebody
+    else.
+    """
     from faceloom.managing._people.overwritten import COLUMNS, find_overwritten_lanes
     from faceloom.managing._people.run import get_max_distance
 
     if len(sides := read_split_sides(reused)):
         people = read_people(reused, [*COLUMNS, "track"])
-        gone = hash_ids(
+        overwritten_keys = hash_ids(
             people["track"]
             .filter(
                 find_overwritten_lanes(
@@ -48,4 +62,4 @@ def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
             )
             .combine_chunks()
         )
-        add_split_sides(dataset, sides.filter(pc.invert(pc.is_in(sides["key"], gone))), command)
+        add_split_sides(dataset, sides.filter(pc.invert(pc.is_in(sides["key"], overwritten_keys))), command)

@@ -1,4 +1,7 @@
-"""The step of a build that gives new samples their vectors, once ``faceloom add`` has stored any."""
+"""The step of a build that computes the search vectors of new samples, once ``faceloom add`` has stored any.
+
+The vectors are stored like a *measure*: as added columns, with a record of the model that made them.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -20,13 +23,18 @@ from faceloom.shards.dataset import DatasetRecord
 def embed_new_samples(
     dataset: Path, reused: Sequence[Path], config: CurationConfig, console: Console, address: str | None
 ) -> list[str]:
-    """Embed the samples that lack a vector. The export does not need them, so an error is returned as a note."""
+    """Embed the samples that lack a search vector, if ``dataset`` or one of the ``reused`` datasets has vectors.
+
+    Returns:
+        A note if that fails with a :class:`UserError`, or else an empty list. The error is not raised, because the
+        export does not need the vectors.
+    """
     try:
-        if (earlier := next(filter(None, map(find_vectors_record, reused)), None)) and find_measure(
+        if (reused_record := next(filter(None, map(find_vectors_record, reused)), None)) and find_measure(
             dataset, SEARCH_MEASURE
         ) is None:
             with measure_lease(dataset, SEARCH_MEASURE):
-                begin_measure(dataset, earlier, keep=False)  # for its model and its phrases
+                begin_measure(dataset, reused_record, keep=False)  # Inherit its model and its phrases.
         record = find_vectors_record(dataset)
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
             from faceloom.managing.adding._columns.api import run_measure_plans  # imports DuckDB

@@ -1,4 +1,9 @@
-"""The steps that follow curation, in order. A build and the review's update both take them."""
+"""Run the steps that follow curation, in order. Both a build and the review page's update of an export use them.
+
+A *decision* is something that a reviewer did, such as dropping a clip. A *cut* is a decision that defines a clip's time
+or crop, and so makes new samples. *Neighbours* are the sidecar files beside the videos, such as captions. *Copies* are
+near-duplicates, and *stills* are single images of a person. A *lease* is a write lock.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -38,7 +43,13 @@ from faceloom.shards.dataset import DatasetRecord
 
 @dataclass(frozen=True)
 class FinishingResults:
-    """What the steps have returned, in their order. The first three are lines for the summary."""
+    """The results of the finishing steps, in their order.
+
+    Attributes:
+        file_notes: The summary's lines on the sidecar files.
+        people: The summary's lines on the people that were found and chosen.
+        copies: The summary's lines on near-duplicates.
+    """
 
     file_notes: list[str]
     people: list[str]
@@ -52,29 +63,41 @@ def run_finishing_steps(
     request: BuildRequest,
     setup: BuildSetup | None,
     steps: StepDisplay,
-    say: Callable[[list[str]], None],
+    print_lines: Callable[[list[str]], None],
     export: Callable[[], ExportSummary],
 ) -> FinishingResults:
-    """Bring all that depends on the samples of ``dataset`` up to date, and ``export``. Raises :class:`UserError`.
+    """Bring everything that depends on the samples of ``dataset`` up to date, and then export.
 
-    The review has no ``setup``: it leaves the choice of people, the prompts and the audit page as they are.
+    Any step may raise :class:`UserError`.
+
+    Args:
+        setup: The build's setup, or None for a review's update. That leaves the choice of people, the prompts and the
+            audit page as they are.
+        print_lines: Receives the notes that should be shown at once.
+        export: Updates the export.
     """
     reused, console = (setup.reused, setup.console) if setup else ([], None)
-    say(steps.run(BuildStep.DECISIONS, _inherit, dataset, reused))  # now, because a run that resumes takes nothing over
-    say(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
+
+    # Print these notes at once. If this run is interrupted, the next one has nothing left to inherit or report.
+    print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions_and_captions, dataset, reused))
+    print_lines(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
+
     # In a review, only cuts give new samples. An earlier run may have been killed after it made them.
-    may_have_grown = setup is not None or any(last.recut for last in DatasetRecord.load(dataset).revisions[-1:])
+    may_have_grown = setup is not None or any(revision.recut for revision in DatasetRecord.load(dataset).revisions[-1:])
     file_notes = []
     choice = None
-    wishes = StillsRequest()
+    stills_request = StillsRequest()
     if may_have_grown:
         config = setup.config if setup else request.recipe.make_config(begun=read_settings(dataset))
-        shown = console or Console(quiet=True)
+        step_console = console or Console(quiet=True)
         if transcripts := setup.transcripts if setup else LateTranscripts.split_off(request)[1]:
-            steps.run(BuildStep.TRANSCRIPTS, transcripts.transcribe_missing, config, shown, request.address)
-        say(steps.run(BuildStep.SEARCH, embed_new_samples, dataset, reused, config, shown, request.address))
+            steps.run(BuildStep.TRANSCRIPTS, transcripts.transcribe_missing, config, step_console, request.address)
+        print_lines(
+            steps.run(BuildStep.SEARCH, embed_new_samples, dataset, reused, config, step_console, request.address)
+        )
         file_notes = steps.run(BuildStep.NEIGHBOURS, _read_neighbours, dataset, config, setup)
-    # Also without new samples: a review may have ended between a merge and its effect.
+
+    # This runs even without new samples, because a review may have ended before a merge of two people took effect.
     people = steps.run(BuildStep.PEOPLE, run_people_step, dataset, "build" if setup else "export", reused)
     if setup is not None:
         choice = steps.run(BuildStep.CHOICE, choose_people, request, setup.wanted, setup.config)
@@ -85,69 +108,101 @@ def run_finishing_steps(
             setup.console,
         )
         ask_again = request.captioner is not None
-        wishes = StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+        stills_request = StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+
     with _auditing_afterwards(setup, steps) if setup else nullcontext():
         if choice is not None:
-            people += choice.get_lines_or_raise()  # raises a refusal, which the page helps to understand
+            people += choice.get_lines_or_raise()  # The audit page helps to understand a refusal here.
         copies = steps.run(BuildStep.COPIES, mark_worse_copies, dataset) if may_have_grown else []
-        stills = steps.run(BuildStep.STILLS, update_stills, dataset, wishes, request.address, console)
-        with allow_cluster(request.address):  # for packing, if no clip must be cut
+        stills = steps.run(BuildStep.STILLS, update_stills, dataset, stills_request, request.address, console)
+        with allow_cluster(request.address):  # Packing may use the cluster even if no clip must be cut.
             return FinishingResults(file_notes, people, copies, stills, steps.run(BuildStep.EXPORT, export))
 
 
 def update_export(dataset: Path, export: Path, address: str | None = None) -> list[str]:
-    """Make ``export`` follow the decisions and captions of ``dataset``. Returns lines; the first says what has changed.
+    """Make an export follow the review decisions and captions of its dataset.
 
-    Only if a clip must be cut is Ray started, or joined at ``address``. Raises :class:`UserError` while another command
-    writes to either, and if the export needs something that its record does not have.
+    Ray is started, or joined at ``address``, only if a clip must be cut.
+
+    Returns:
+        The lines to print. The first summarises the changes.
+
+    Raises:
+        UserError: If another command is writing to the dataset or the export, or if the export needs something that its
+            record does not have.
     """
-    for share in (None, "build", "captions"):
-        with lease_for_writing(dataset, "export", share):
-            pass  # only taking a lease tells a driver that is at work from one that has died
+    for scope in (None, "build", "captions"):
+        with lease_for_writing(dataset, "export", scope):
+            pass  # Only taking a lease can tell a running command from one that has died.
     if not (export / RECORD).is_file():
         command = f"faceloom export-clips {quote_path(dataset)} --for TRAINER --out {quote_path(export)}"
         raise UserError(f"{export} is not an export; make one with: {command}")
-    request = BuildRequest(dataset, dataset.parent, address=address)
-    before = DatasetRecord.load(dataset).revisions
 
-    def follow() -> ExportSummary:
+    request = BuildRequest(dataset, dataset.parent, address=address)
+    revisions_before = DatasetRecord.load(dataset).revisions
+
+    def update_clips() -> ExportSummary:
         moved = "the export's lists now have the paths of this folder"
         unchanged = moved if is_moved(export) else "the export was up to date"
         return ExportSummary(None, finish_export(_plan_resumed_export(dataset, export), address, unchanged))
 
-    unseen = StepDisplay(Console(quiet=True), hidden=set(BuildStep))
+    silent_steps = StepDisplay(Console(quiet=True), hidden=set(BuildStep))
     with record_review_update(dataset, export):
         lines = resume_cuts(dataset, request)
-        updated = run_finishing_steps(dataset, request, None, unseen, lines.extend, follow)
+        results = run_finishing_steps(dataset, request, None, silent_steps, lines.extend, update_clips)
         remove_ended_job(job_path(export, EXPORT_JOB_NAME))
-    if DatasetRecord.load(dataset).revisions != before and (prompts := read_prompts(dataset)) and prompts.captioner:
+    if (
+        DatasetRecord.load(dataset).revisions != revisions_before
+        and (prompts := read_prompts(dataset))
+        and prompts.captioner
+    ):
         lines.append(
             "note: the captioner was not asked about the clips that you have cut; to ask it, run `build` again"
         )
-    return [*updated.exported.report, *lines]
+    return [*results.exported.report, *lines]
 
 
-def _inherit(dataset: Path, reused: Sequence[Path]) -> list[str]:
+def _inherit_decisions_and_captions(dataset: Path, reused: Sequence[Path]) -> list[str]:
+    """Carry the dataset's decisions over to its new footage, and inherit the decisions and captions of ``reused``
+    datasets.
+
+    Returns:
+        The lines to print.
+    """
     if not reused:
         return sync_decisions(dataset, None)
-    return [line for each in reused for line in (*sync_decisions(dataset, each), *inherit_captions(dataset, each))]
+    return [
+        line
+        for reused_dataset in reused
+        for line in (*sync_decisions(dataset, reused_dataset), *inherit_captions(dataset, reused_dataset))
+    ]
 
 
 def _read_neighbours(dataset: Path, config: CurationConfig, setup: BuildSetup | None) -> list[str]:
+    """Apply the sidecar files beside the videos to the dataset, and return the summary's lines on them.
+
+    Without a ``setup``, as in a review's update, only captions are read and no lines are returned.
+    """
     if setup is not None:
         setup.neighbours.apply(dataset)
         return list(setup.neighbours.format_lines())
     from faceloom._takedown.beside import BuildOutputs
 
-    if config.beside.captions and (listed := BuildOutputs.from_dataset(dataset).manifest):
-        beside = SidecarFiles(listed, listed, config.beside, is_manifest=True, dataset=dataset, listing=config.listing)
-        beside.add_captions(dataset)
+    if config.beside.captions and (manifest := BuildOutputs.from_dataset(dataset).manifest):
+        sidecar_files = SidecarFiles(
+            manifest, manifest, config.beside, is_manifest=True, dataset=dataset, listing=config.listing
+        )
+        sidecar_files.add_captions(dataset)
     return []
 
 
 @contextmanager
 def _auditing_afterwards(setup: BuildSetup, steps: StepDisplay) -> Iterator[None]:
-    """Write the audit page after the block. After a refusal it is written unannounced, so as not to seem the cause."""
+    """Run the ``with`` block, and then update the audit page and the overview.
+
+    If the block raises :class:`UserError`, only the page is written. That step is then not announced, so that it does
+    not seem to be the cause.
+    """
     from faceloom.building._finishing.audit_page import update_page_on_exit
     from faceloom.building._overview.run import update_overview
 
