@@ -1,4 +1,8 @@
-"""Animates a portrait with the preview, frame by frame. That needs neither noise nor windows."""
+"""Animate a portrait frame by frame with the preview, the small model that learns only how lips and eyes move.
+
+Unlike the diffusion model, it needs neither noise nor overlapping windows of frames. A *drawing* is an image of facial
+landmarks on black.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 
@@ -12,50 +16,66 @@ from faceloom.training._stand_ins.preview.moving import move_portrait
 from faceloom.training._stand_ins.preview.views import find_drawn_face
 from faceloom.training.encoding.pixels import QUARTER
 
-_AT_A_TIME = 16
-_MOST_TILT = np.radians(60)
+_FRAMES_PER_BATCH = 16
+_MAX_TILT_RAD = np.radians(60)
+"""The largest in-plane rotation of a drawn face against the portrait's that is still followed."""
 _SMEARED_PX = 5
-"""Enlarging a picture darkens the columns next to its bars."""
+"""The number of columns beside a black bar that are replaced too, because enlarging the image has darkened them."""
 
 
 def animate_portrait(
     model: PreviewModel,
     canvas: np.ndarray,
-    own_drawing: np.ndarray | None,
+    portrait_drawing: np.ndarray | None,
     drawings: Sequence[np.ndarray] | np.ndarray,
     on_step: Callable[[int, int], None] | None,
 ) -> Iterator[np.ndarray]:
-    """Yield a frame for each of ``drawings``. All pictures are uint8 [480, 720, 3].
+    """Yield one animated frame for each landmark drawing. All images are uint8 ``[480, 720, 3]``.
 
-    ``own_drawing`` shows the face of ``canvas``; without it, the first drawing does. Where a drawing lacks an eye or the
-    nose, or is turned away, the face holds still. Raises :class:`UserError` if that is so in the portrait.
+    Where a drawing lacks an eye or the nose, or is turned away, the face holds still.
+
+    Args:
+        canvas: The portrait, possibly with black bars at its sides.
+        portrait_drawing: The drawing of the portrait's own face. By default, the first drawing is taken for it.
+        on_step: Called after each batch with the number of finished frames and the total.
+
+    Raises:
+        UserError: If the portrait's drawing lacks an eye or the nose or is in profile, or if the model's output is not
+            finite.
     """
-    own = last = find_drawn_face(np.asarray(drawings[:1])[0] if own_drawing is None else own_drawing)
-    if own is None or last is None:
+    portrait_face = last_face = find_drawn_face(
+        np.asarray(drawings[:1])[0] if portrait_drawing is None else portrait_drawing
+    )
+    if portrait_face is None or last_face is None:
         raise UserError(
             "the preview needs both eyes and the nose of the portrait; give a picture that shows them from the front"
         )
     portrait = _fill_bars(canvas)
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
-    for start in range(0, len(drawings), _AT_A_TIME):
-        found = map(find_drawn_face, drawings[start : start + _AT_A_TIME])
+    for start in range(0, len(drawings), _FRAMES_PER_BATCH):
+        detected_faces = map(find_drawn_face, drawings[start : start + _FRAMES_PER_BATCH])
         # Beyond the profile, the eyes change places, as if the head stood upside down.
         faces = [
-            last := face if face and abs(np.angle(face.scale / own.scale)) < _MOST_TILT else last for face in found
+            last_face := face if face and abs(np.angle(face.scale / portrait_face.scale)) < _MAX_TILT_RAD else last_face
+            for face in detected_faces
         ]
         with repeatable_inference():
-            changes = model.change_face(quarters, own, faces)
+            changes = model.change_face(quarters, portrait_face, faces)
         if not np.isfinite(changes).all():
             raise UserError("the preview computed NaN or infinity; its weights are damaged, so export it again")
         for face, change in zip(faces, changes, strict=True):
-            yield move_portrait(portrait, own, face, change)
+            yield move_portrait(portrait, portrait_face, face, change)
         if on_step is not None:
             on_step(start + len(faces), len(drawings))
 
 
 def _fill_bars(canvas: np.ndarray) -> np.ndarray:
-    """Repeat the picture's outer columns over its black bars, or a head that moves would pull these in."""
-    columns = canvas.max(axis=(0, 2)) > 0
-    left, right = (bar and bar + _SMEARED_PX for bar in (int(columns.argmax()), int(columns[::-1].argmax())))
-    shown = canvas[:, left : len(columns) - right]
-    return np.pad(shown, ((0, 0), (left, right), (0, 0)), "edge") if shown.size else canvas
+    """Fill the black bars at an image's sides by repeating its outer columns, so that a moving head does not pull them
+    in.
+    """
+    is_lit_column = canvas.max(axis=(0, 2)) > 0
+    left, right = (
+        bar_px and bar_px + _SMEARED_PX for bar_px in (int(is_lit_column.argmax()), int(is_lit_column[::-1].argmax()))
+    )
+    content = canvas[:, left : len(is_lit_column) - right]
+    return np.pad(content, ((0, 0), (left, right), (0, 0)), "edge") if content.size else canvas

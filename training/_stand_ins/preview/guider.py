@@ -1,4 +1,7 @@
-"""The preview's landmark guider."""
+"""The landmark guider of the preview, the small model that learns only how lips and eyes move.
+
+A *guider* encodes drawings of facial landmarks. This one takes their *views*, which are small aligned crops of the face.
+"""
 
 from itertools import pairwise
 
@@ -11,7 +14,7 @@ from faceloom.training.encoding.latents import CHANNELS
 
 
 class PreviewGuider(DeviceAndDtype):
-    """A U-Net that encodes the view of each drawing by itself. Its output starts at zero."""
+    """A U-Net that encodes the view of each drawing independently. Its output starts at zero."""
 
     def __init__(self, channels: int) -> None:
         super().__init__()
@@ -19,17 +22,17 @@ class PreviewGuider(DeviceAndDtype):
         widths = 3, channels, 3 * channels // 2, 2 * channels
         self.down = nn.ModuleList(nn.Conv2d(*pair, 4, stride=2, padding=1) for pair in pairwise(widths))
         self.middle = nn.Conv2d(widths[3], widths[3], 3, padding=1)
-        self.up = nn.ModuleList(nn.Conv2d(widths[at + 1], widths[at], 1) for at in (2, 1))
-        self.mix = nn.ModuleList(nn.Conv2d(widths[at], widths[at], 3, padding=1) for at in (2, 1))
+        self.up = nn.ModuleList(nn.Conv2d(widths[level + 1], widths[level], 1) for level in (2, 1))
+        self.mix = nn.ModuleList(nn.Conv2d(widths[level], widths[level], 3, padding=1) for level in (2, 1))
         self.out = nn.Conv2d(channels, CHANNELS, 3, padding=1, bias=False)
         nn.init.zeros_(self.out.weight)
 
     def forward(self, pixels: Tensor) -> Tensor:
-        """Views of drawings [B, 3, T, 2h, 2w], from 0 to 1 → [B, 16, T, h, w]."""
-        cells = 8 * pixels.to(self.dtype).transpose(1, 2).flatten(0, 1)
-        levels = [cells := functional.silu(down(cells)) for down in self.down]
-        cells = cells + functional.silu(self.middle(cells))
+        """Encode views of drawings ``[B, 3, T, 2h, 2w]``, with values from 0 to 1, into latents ``[B, 16, T, h, w]``."""
+        features = 8 * pixels.to(self.dtype).transpose(1, 2).flatten(0, 1)
+        levels = [features := functional.silu(down(features)) for down in self.down]
+        features = features + functional.silu(self.middle(features))
         for up, mix, level in zip(self.up, self.mix, levels[1::-1], strict=True):
-            cells = level + functional.interpolate(up(cells), scale_factor=2.0, mode="bilinear")
-            cells = cells + functional.silu(mix(cells))
-        return torch.unflatten(self.out(cells), 0, (len(pixels), -1)).transpose(1, 2)
+            features = level + functional.interpolate(up(features), scale_factor=2.0, mode="bilinear")
+            features = features + functional.silu(mix(features))
+        return torch.unflatten(self.out(features), 0, (len(pixels), -1)).transpose(1, 2)

@@ -1,4 +1,9 @@
-"""Makes a frame from the portrait: a rule shifts, tilts and scales the head, and the learnt changes move the face."""
+"""Make one frame of the preview from the portrait: a fixed rule moves the head, and the predicted change moves the face.
+
+The rule shifts, tilts and scales the head. A *view* is an aligned crop of the face, and a *change* gives each of its
+pixels a flow (two channels) and a *cover*: how much of it shows the dark of the mouth, and teeth. Points are complex
+numbers x + iy, in pixels.
+"""
 
 import cv2
 import numpy as np
@@ -6,37 +11,58 @@ import numpy as np
 from faceloom.training._stand_ins.preview.views import DrawnFace
 
 MOUTH_COLOURS = np.array([[45, 12, 14], [215, 185, 168]], np.float32)
-"""The dark of the mouth, and teeth. The skin always comes from the portrait, so its colour need not be in the data."""
+"""The RGB colours of the dark of the mouth and of teeth. Skin always comes from the portrait, so its colour need not
+occur in the training data.
+"""
 
-_MIDDLE, _HEAD_PX, _BLEND_PX = 23.5 + 20j, 46, 36
-"""In a view: the middle of the head, how far it reaches with its hair, and the ring in which the motion ends."""
-_COARSE = 6
-"""The head's motion is smooth, so it is computed for squares of so many px."""
+_HEAD_CENTRE = 23.5 + 20j
+"""The centre of the head in a view."""
+_HEAD_RADIUS_PX = 46
+"""The radius of the head with its hair, in pixels of a view."""
+_BLEND_PX = 36
+"""The minimum width of the ring around the head in which its motion fades out, in pixels of a view."""
+_MOTION_GRID_PX = 6
+"""The side length of the squares for which the head's motion is computed. The motion is smooth, so a coarse grid is
+enough.
+"""
 
 
-def move_portrait(portrait: np.ndarray, own: DrawnFace, face: DrawnFace, change: np.ndarray) -> np.ndarray:
-    """Move the head of ``portrait`` uint8 [H, W, 3] from ``own`` to ``face``, with the ``change`` [*SIZE, 4] of its view."""
+def move_portrait(portrait: np.ndarray, portrait_face: DrawnFace, face: DrawnFace, change: np.ndarray) -> np.ndarray:
+    """Warp a portrait, uint8 ``[H, W, 3]``, to a new head position and expression, and paint the inside of the mouth.
+
+    Args:
+        portrait_face: Where the face lies in the portrait.
+        face: Where it should lie in the result.
+        change: The predicted flow and cover of the view, ``[*VIEW_SIZE, 4]``.
+    """
     height, width = portrait.shape[:2]
-    flow = own.scale * (change[..., 0] + 1j * change[..., 1])
-    sources = cv2.warpAffine(np.dstack([flow.real, flow.imag]), face.matrix, (width, height))
-    sources += cv2.resize(_move_head(own, face, height, width), (width, height))
-    x = sources[..., 0] + np.arange(width, dtype="f")
-    y = sources[..., 1] + np.arange(height, dtype="f")[:, None]
+    flow = portrait_face.scale * (change[..., 0] + 1j * change[..., 1])
+    source_offsets = cv2.warpAffine(np.dstack([flow.real, flow.imag]), face.matrix, (width, height))
+    source_offsets += cv2.resize(_compute_head_offsets(portrait_face, face, height, width), (width, height))
+    x = source_offsets[..., 0] + np.arange(width, dtype="f")
+    y = source_offsets[..., 1] + np.arange(height, dtype="f")[:, None]
     frame = cv2.remap(portrait, x, y, cv2.INTER_CUBIC, borderMode=cv2.BORDER_REPLICATE)
     cover = cv2.warpAffine(change[..., 2:].copy(), face.matrix, (width, height))
-    left, top, across, down = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))
-    mouth, cover = (each[top : top + down, left : left + across] for each in (frame, cover))
+    left, top, box_width, box_height = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))
+    mouth, cover = (image[top : top + box_height, left : left + box_width] for image in (frame, cover))
     mouth[:] = np.rint(mouth * (1 - cover[..., :1] - cover[..., 1:]) + cover @ MOUTH_COLOURS).clip(0, 255)
     return np.asarray(frame)
 
 
-def _move_head(own: DrawnFace, face: DrawnFace, height: int, width: int) -> np.ndarray:
-    """How far away each coarse square's source in the portrait lies, as x and y in px: float32 [h, w, 2]."""
-    y, x = np.ogrid[:height:_COARSE, :width:_COARSE]
-    squares = x + 1j * y + (_COARSE - 1) * (0.5 + 0.5j)
-    in_view = (squares - face.origin) / face.scale
-    # A narrow ring would fold the background over itself when the head moves far.
-    travel_px = abs(own.origin - face.origin + (own.scale - face.scale) * _MIDDLE) / abs(face.scale)
-    outside = ((np.abs(in_view - _MIDDLE) - _HEAD_PX) / (_BLEND_PX + 2 * travel_px)).clip(0, 1)
-    shifts = (1 - outside * outside * (3 - 2 * outside)) * (own.scale * in_view + own.origin - squares)
+def _compute_head_offsets(portrait_face: DrawnFace, face: DrawnFace, height: int, width: int) -> np.ndarray:
+    """Return the offset from each coarse square of the frame to its source in the portrait, as float32 ``[h, w, 2]``.
+
+    The offsets are x and y in pixels. They move the head from ``portrait_face`` to ``face``, and fade to zero around it.
+    """
+    y, x = np.ogrid[:height:_MOTION_GRID_PX, :width:_MOTION_GRID_PX]
+    square_centres = x + 1j * y + (_MOTION_GRID_PX - 1) * (0.5 + 0.5j)
+    in_view = (square_centres - face.origin) / face.scale
+    # Widen the ring with the distance that the head moves, because a narrow one would fold the background over itself.
+    travel_px = abs(portrait_face.origin - face.origin + (portrait_face.scale - face.scale) * _HEAD_CENTRE) / abs(
+        face.scale
+    )
+    fade = ((np.abs(in_view - _HEAD_CENTRE) - _HEAD_RADIUS_PX) / (_BLEND_PX + 2 * travel_px)).clip(0, 1)
+    shifts = (1 - fade * fade * (3 - 2 * fade)) * (
+        portrait_face.scale * in_view + portrait_face.origin - square_centres
+    )
     return np.dstack([shifts.real, shifts.imag]).astype(np.float32)

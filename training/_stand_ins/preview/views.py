@@ -1,6 +1,10 @@
-"""A view is the upright face from the brows to the chin, in one size, whatever the framing.
+"""Locate the face in a landmark drawing, and cut aligned views of it for the preview model.
 
-Points are complex numbers x + iy, in px. The centre of a picture's first pixel is 0.
+A *view* shows the upright face from the brows to the chin, in a fixed size, whatever the framing. The face is located
+from the colours of the drawn lines alone.
+
+Points are complex numbers x + iy, in pixels, so multiplying by a complex number scales and rotates them. The centre of
+an image's first pixel is 0.
 """
 
 from typing import NamedTuple
@@ -11,14 +15,17 @@ import numpy as np
 from faceloom.landmarks import drawing
 
 VIEW_SIZE = (64, 48)
-"""Height and width of a view in px. One px is about 3 mm of a face."""
-_SPAN_PX, _ANCHOR = 30, 23.5 + 20j
-"""In a view: the distance of the eyes' outer corners, and a point between the eyes and the tip of the nose."""
+"""The height and width of a view in pixels. One pixel is about 3 mm of a face."""
+_EYE_SPAN_PX = 30
+"""The distance between the outer corners of the eyes in a view."""
+_ANCHOR = 23.5 + 20j
+"""The position in a view of the point that lies a third of the way from the eyes to the tip of the nose."""
 _SPAN_PER_NOSE = 2.2
-"""That distance over how far the tip of the nose stands out."""
-_PROFILE = 0.3
-"""The cosine of a turn of the head beyond which the eyes say little about its tilt."""
-_FINER = 4
+"""The distance between the outer corners of the eyes, divided by how far the tip of the nose stands out."""
+_MIN_YAW_COSINE = 0.3
+"""The cosine of the head's yaw beyond which the eyes say little about its tilt."""
+_SUPERSAMPLING = 4
+"""The factor by which a view is enlarged while it is drawn."""
 
 _RIGHT_EYE = 1
 _LEFT_EYE = 2
@@ -32,78 +39,90 @@ _PARTS = {
     **dict.fromkeys(dict(drawing._OUTER_LOWER_LIP + drawing._OUTER_UPPER_LIP), (2, 0)),
     **dict.fromkeys((drawing._RIGHT_PUPIL_COLOUR, drawing._LEFT_PUPIL_COLOUR), (2, 0)),
 }
-"""For each colour of a drawing: its channel in a view, which is the same on both sides, and what it helps to locate."""
-_PACK = np.array([1 << 16, 1 << 8, 1])
-_COLOURS = np.array(sorted(_PARTS)) @ _PACK
-_MEANINGS = np.array([_PARTS[colour] for colour in sorted(_PARTS)])
+"""Maps each colour of a drawing to its channel in a view, and to the part of the face that it helps to locate (0 for
+none). Both sides of the face use the same channel.
+"""
+_RGB_TO_INT = np.array([1 << 16, 1 << 8, 1])
+"""The factors that pack an RGB colour into one integer."""
+_PACKED_COLOURS = np.array(sorted(_PARTS)) @ _RGB_TO_INT
+"""The colours of :data:`_PARTS` as sorted integers."""
+_CHANNEL_AND_PART = np.array([_PARTS[colour] for colour in sorted(_PARTS)])
+"""The channel and the part for each of :data:`_PACKED_COLOURS`."""
 
 
 class DrawnFace(NamedTuple):
-    """A drawn face. The point u of its view lies at ``scale`` · u + ``origin`` in the drawing."""
+    """A face that was found in a drawing. The point u of its view lies at ``scale`` · u + ``origin`` in the drawing."""
 
     scale: complex
     origin: complex
     points: np.ndarray
-    """The drawn pixels, complex [N]."""
+    """The positions of the drawn pixels, complex ``[N]``."""
     channels: np.ndarray
-    """Their channels in a view, int [N]."""
+    """The channel that each drawn pixel has in a view, int ``[N]``."""
 
     def shrink(self, factor: int) -> "DrawnFace":
-        """The same view in a picture that is ``factor`` times smaller."""
+        """Return the face with its view placed in an image that is ``factor`` times smaller. The drawn points stay
+        unchanged.
+        """
         return self._replace(scale=self.scale / factor, origin=(self.origin - (factor - 1) * (0.5 + 0.5j)) / factor)
 
     @property
     def matrix(self) -> np.ndarray:
-        """The affine map [2, 3] from the view to the drawing."""
+        """The affine map ``[2, 3]`` from the view to the drawing."""
         columns = np.array([self.scale, 1j * self.scale, self.origin])
         return np.array([columns.real, columns.imag])
 
 
-def find_drawn_face(drawn: np.ndarray) -> DrawnFace | None:
-    """Find the face in a drawing uint8 [H, W, 3] of SkyReels-A1's styles. None in profile, or without eyes and nose.
+def find_drawn_face(image: np.ndarray) -> DrawnFace | None:
+    """Locate the face in a landmark drawing, uint8 ``[H, W, 3]``, in one of SkyReels-A1's styles.
 
-    Only the corners of the eyes and the tip of the nose place it, so that neither lips nor lids move the head.
+    Only the corners of the eyes and the tip of the nose place the face, so that neither lips nor lids move the head.
+
+    Returns:
+        The face, or None if it is in profile or lacks an eye or the nose.
     """
-    y, x = np.divmod(np.flatnonzero(drawn[..., 1] > 0), drawn.shape[1])
-    colours = drawn[y, x] @ _PACK
-    at = _COLOURS.searchsorted(colours).clip(max=len(_COLOURS) - 1)
-    known = _COLOURS[at] == colours
-    points = (x + 1j * y)[known]
-    (channels, parts) = _MEANINGS[at[known]].T
-    right, left, nose = (points[parts == part] for part in (_RIGHT_EYE, _LEFT_EYE, _NOSE))
-    if not (len(right) and len(left) and len(nose)) or left.mean() == right.mean():
+    y, x = np.divmod(np.flatnonzero(image[..., 1] > 0), image.shape[1])
+    colours = image[y, x] @ _RGB_TO_INT
+    colour_index = _PACKED_COLOURS.searchsorted(colours).clip(max=len(_PACKED_COLOURS) - 1)
+    is_known = _PACKED_COLOURS[colour_index] == colours
+    points = (x + 1j * y)[is_known]
+    (channels, parts) = _CHANNEL_AND_PART[colour_index[is_known]].T
+    right_eye, left_eye, nose = (points[parts == part] for part in (_RIGHT_EYE, _LEFT_EYE, _NOSE))
+    if not (len(right_eye) and len(left_eye) and len(nose)) or left_eye.mean() == right_eye.mean():
         return None
-    along = np.sign(left.mean() - right.mean())
-    first, *inner, last = (_find_end(eye, side * along) for eye in (right, left) for side in (-1, 1))
-    middle = np.mean([first, *inner, last])
-    along = (last - first) / abs(last - first)
-    # A turn of the head shortens the eyes' span, and moves the nose aside. Together, they keep their length.
-    span = np.hypot(abs(last - first), _SPAN_PER_NOSE * ((nose.mean() - middle) / along).real)
-    if abs(last - first) < _PROFILE * span:
+    eye_axis = np.sign(left_eye.mean() - right_eye.mean())
+    right_corner, *inner_corners, left_corner = (
+        _find_line_end(eye, side * eye_axis) for eye in (right_eye, left_eye) for side in (-1, 1)
+    )
+    eye_centre = np.mean([right_corner, *inner_corners, left_corner])
+    eye_axis = (left_corner - right_corner) / abs(left_corner - right_corner)
+    # Turning the head shortens the span of the eyes and moves the nose aside. Combining both gives a size that does not
+    # depend on the turn.
+    span = np.hypot(abs(left_corner - right_corner), _SPAN_PER_NOSE * ((nose.mean() - eye_centre) / eye_axis).real)
+    if abs(left_corner - right_corner) < _MIN_YAW_COSINE * span:
         return None
-    scale = complex(along * span / _SPAN_PX)
-    return DrawnFace(scale, complex((2 * middle + nose.mean()) / 3 - scale * _ANCHOR), points, channels)
+    scale = complex(eye_axis * span / _EYE_SPAN_PX)
+    return DrawnFace(scale, complex((2 * eye_centre + nose.mean()) / 3 - scale * _ANCHOR), points, channels)
 
 
 def draw_face_view(face: DrawnFace) -> np.ndarray:
-    """Draw ``face`` into its view, uint8 [*SIZE, 3]. Lines are equally bright for faces of any size."""
-    fine = np.zeros((_FINER * VIEW_SIZE[0], _FINER * VIEW_SIZE[1], 3), np.float32)
-    at = np.rint(_FINER * (face.points - face.origin) / face.scale)
-    y = at.imag.astype(int)
-    x = at.real.astype(int)
-    inside = (y >= 0) & (y < fine.shape[0]) & (x >= 0) & (x < fine.shape[1])
-    np.add.at(fine, (y[inside], x[inside], face.channels[inside]), 255 * _FINER**2 / abs(face.scale))
-    return np.asarray(cv2.pyrDown(cv2.pyrDown(fine)).clip(max=255), np.uint8)
+    """Draw the lines of a face into its view, uint8 ``[*VIEW_SIZE, 3]``. They are equally bright for faces of any size."""
+    canvas = np.zeros((_SUPERSAMPLING * VIEW_SIZE[0], _SUPERSAMPLING * VIEW_SIZE[1], 3), np.float32)
+    positions = np.rint(_SUPERSAMPLING * (face.points - face.origin) / face.scale)
+    y = positions.imag.astype(int)
+    x = positions.real.astype(int)
+    is_inside = (y >= 0) & (y < canvas.shape[0]) & (x >= 0) & (x < canvas.shape[1])
+    np.add.at(canvas, (y[is_inside], x[is_inside], face.channels[is_inside]), 255 * _SUPERSAMPLING**2 / abs(face.scale))
+    return np.asarray(cv2.pyrDown(cv2.pyrDown(canvas)).clip(max=255), np.uint8)
 
 
-def crop_face_view(picture: np.ndarray, face: DrawnFace) -> np.ndarray:
-    """Cut the view [*SIZE, 3] of ``face`` from ``picture`` float32 [H, W, 3]."""
+def crop_face_view(image: np.ndarray, face: DrawnFace) -> np.ndarray:
+    """Cut the view of a face, ``[*VIEW_SIZE, 3]``, from a float32 image ``[H, W, 3]``."""
     flags = cv2.INTER_CUBIC | cv2.WARP_INVERSE_MAP
-    return np.asarray(
-        cv2.warpAffine(picture, face.matrix, VIEW_SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE)
-    )
+    return np.asarray(cv2.warpAffine(image, face.matrix, VIEW_SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE))
 
 
-def _find_end(line: np.ndarray, direction: complex) -> complex:
-    reach = (line / direction).real
-    return complex(line[reach > reach.max() - 1.5].mean())
+def _find_line_end(line: np.ndarray, direction: complex) -> complex:
+    """Return the mean of the points of a line that lie within 1.5 px of its far end along the unit vector ``direction``."""
+    projections = (line / direction).real
+    return complex(line[projections > projections.max() - 1.5].mean())
