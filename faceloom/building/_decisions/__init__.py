@@ -1,1 +1,4 @@
-"""How the decisions of a review reach a build: from an earlier one, and in new copies of their footage."""
+"""Apply the decisions of reviewers in a build.
+
+Decisions are inherited from earlier builds and carried over to new copies of their footage, and reviewers' cuts are made.
+"""

@@ -1,4 +1,10 @@
-"""Gives the samples of a piece that is cut again the captions that they had."""
+"""Preserve the captions of samples whose piece is curated again because of a reviewer's cut.
+
+A *piece* is a clip of the manifest, often a part of a long video. A *cut* is a reviewer's choice of a sample's time or
+crop. Applying it gives all samples of the piece new ids, so their captions are found by lane and time instead. A *lane*
+is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome. Rows come from the
+*ledger*, the table of outcomes, which is stored in *blocks* (or *parts*).
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -22,51 +28,73 @@ from faceloom.shards._side_tables.analysis import ClipTables
 from faceloom.shards._side_tables.captions import Caption, StoredCaptions, by_clip
 from faceloom.shards._side_tables.prompts import read_prompts
 
-_OF_LANE = ("dataset", "source_key", "lane")
-_COLUMNS = [*_OF_LANE, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
-_Known = Mapping[tuple[object, ...], Sequence[tuple[Row, Caption]]]
-"""The earlier samples by :data:`_OF_LANE`, oldest first."""
+_LANE_COLUMNS = ("dataset", "source_key", "lane")
+"""The columns that, together with a time, identify a lane."""
+_COLUMNS = [*_LANE_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
+_CaptionsByLane = Mapping[tuple[object, ...], Sequence[tuple[Row, Caption]]]
+"""The earlier samples and their captions, oldest first, keyed by the values of :data:`_LANE_COLUMNS`."""
 
 
-def carry_captions(dataset: Path, pieces: Sequence[Row], view: ClipFormat) -> BlockCaptioning:
-    """For the writers of these ``pieces``. A clip that an undo brings back has its caption in an even earlier block."""
+def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat) -> BlockCaptioning:
+    """Return the captioning with which the new samples of ``pieces`` get the captions of the samples that they replace.
+
+    Args:
+        pieces: The ledger rows of the pieces that are curated again.
+        clip_format: Is used to generate a caption for a sample that has no earlier one.
+    """
+    # Also read the blocks that earlier cuts replaced. A clip that an undo brings back has its caption there.
     parts = sorted(read_replaced(dataset).recut_parts.union(row["part"] for row in pieces))
-    keys = pa.array({row["source_key"] for row in pieces})
-    known = defaultdict(list)
-    for rows, stored in zip(
+    source_keys = pa.array({row["source_key"] for row in pieces})
+    earlier_captions = defaultdict(list)
+    for rows, stored_captions in zip(
         ClipTable(dataset, parts).iter_samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
     ):
-        captions = by_clip(stored)
-        for row in rows.filter(pc.is_in(rows["source_key"], keys)).to_pylist():
+        captions = by_clip(stored_captions)
+        for row in rows.filter(pc.is_in(rows["source_key"], source_keys)).to_pylist():
             if caption := captions.get(row["clip_id"]):
-                known[tuple(map(row.get, _OF_LANE))].append((_with_own_time(row), caption))
+                earlier_captions[tuple(map(row.get, _LANE_COLUMNS))].append((_with_sample_time(row), caption))
+
     prompts = read_prompts(dataset)
-    describe = None if prompts is None else partial(caption_sample, view, prompts.caption)
-    return BlockCaptioning(partial(_find_caption, known, describe), ())
+    describe = None if prompts is None else partial(caption_sample, clip_format, prompts.caption)
+    return BlockCaptioning(partial(_find_caption, earlier_captions, describe), ())
 
 
-def _with_own_time(row: Row) -> Row:
-    """The row of a piece's first sample has the time of the whole piece."""
-    own = next((each for each in row.get("stretches") or () if each["sample"] == row["clip_id"]), row)
-    return row | {"t0_s": own["t0_s"], "t1_s": own["t1_s"] or own["t0_s"], "stretches": None}
+def _with_sample_time(row: Row) -> Row:
+    """Return a copy of a sample's ledger row with the sample's own time span, and without its stretches.
+
+    This is needed because the row of a piece's first sample has the time of the whole piece.
+    """
+    sample_span = next((stretch for stretch in row.get("stretches") or () if stretch["sample"] == row["clip_id"]), row)
+    return row | {"t0_s": sample_span["t0_s"], "t1_s": sample_span["t1_s"] or sample_span["t0_s"], "stretches": None}
 
 
 def _find_caption(
-    known: _Known,
+    earlier_captions: _CaptionsByLane,
     describe: CaptionFunction | None,
     decision: ledger.Decision,
     fields: EncodedFields,
     analysis: Callable[[], ClipTables],
 ) -> Caption | None:
-    """The user's words also hold for a clip that was moved. The build's words were true of another crop and time."""
-    new = _with_own_time(ledger.row(decision, None))
-    earlier = reversed(known.get(tuple(map(new.get, _OF_LANE)), ()))
-    middle_s = (new["t0_s"] + new["t1_s"]) / 2
-    moved = None
-    for old, caption in earlier:
-        if old.get("file_checksum") in (None, new["file_checksum"]) and old["t0_s"] <= middle_s < old["t1_s"]:
-            if old.get(CUT_COLUMN) == new.get(CUT_COLUMN):
+    """Return the caption for a new sample, preferably that of an earlier sample of its lane that covers its midpoint.
+
+    The earlier caption is kept if both samples come from the same cut, or both from none. Otherwise, the clip was
+    moved. A user's caption then still applies, but a generated one does not, because it described another crop and
+    time.
+
+    Args:
+        describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
+    """
+    new_row = _with_sample_time(ledger.row(decision, None))
+    candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
+    middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2
+    user_caption = None
+    for old_row, caption in candidates:
+        if (
+            old_row.get("file_checksum") in (None, new_row["file_checksum"])
+            and old_row["t0_s"] <= middle_s < old_row["t1_s"]
+        ):
+            if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN):
                 return caption
             if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
-                moved = moved or caption
-    return moved or (describe(decision, fields, analysis) if describe else None)
+                user_caption = user_caption or caption
+    return user_caption or (describe(decision, fields, analysis) if describe else None)

@@ -1,4 +1,10 @@
-"""Makes and undoes the cuts of reviewers: their pieces are decided again, from the dataset's own stored analysis."""
+"""Apply and undo the cuts that reviewers have made.
+
+A *cut* is a review decision that defines a sample's time or crop, whatever the filters say. Its *places* are the time
+spans that it refers to. To apply or undo it, its *piece* (the clip of the manifest that contains it) is curated again
+from the dataset's own stored analysis. The new rows form a *revision*, which replaces the piece's old rows in the
+*ledger*, the table of outcomes. The ledger is stored in *blocks* (or *parts*).
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
@@ -37,70 +43,95 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, _Revision
 from faceloom.shards.layers import layer_command, layer_names
 from faceloom.storage.transfers import current
 
-_CLIP = [each.name for each in fields(Clip)]
-_NAMED = 10
+_CLIP_FIELDS = [field.name for field in fields(Clip)]
+_MAX_NOTES = 10
+"""How many notes on cuts are printed before the rest are merely counted."""
 
 
 def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
-    """Finish a run of :func:`make_cuts` that was interrupted, if there is one. Returns notes."""
+    """Finish an interrupted run of :func:`make_cuts`, if there is one, and return notes on the new samples.
+
+    Raises:
+        UserError: If one of the source files cannot be read or has changed.
+    """
     if not (dataset / RECORD_NAME).exists():
         return []
     record = DatasetRecord.load(dataset)
-    begun = record.in_work(dataset).revisions[len(record.revisions) :]
-    if len(begun) == 1 and begun[0].recut and (rows := _read_pieces(dataset, set(begun[0].replaced), begun[0].parts)):
+    unfinished_revisions = record.in_work(dataset).revisions[len(record.revisions) :]
+    if (
+        len(unfinished_revisions) == 1
+        and unfinished_revisions[0].recut
+        and (rows := _read_pieces(dataset, set(unfinished_revisions[0].replaced), unfinished_revisions[0].parts))
+    ):
         if fault := next(filter(None, _check_sources(dataset, rows)), None):
             raise UserError(f"the cuts from the review cannot be finished: {fault}")
-        return _decide(dataset, rows, None, request)
+        return _curate_pieces(dataset, rows, None, request)
     return []
 
 
 def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
-    """Make ``dataset`` follow its cuts. Returns lines that tell of it, and of every cut that could not be made.
+    """Apply the new cuts of ``dataset``, and revert those that were undone. This may raise :class:`UserError`.
 
-    Ray is started, or joined, only if there is work. ``request`` says how, and may have settings for the workers.
-    Raises :class:`UserError`.
+    Ray is started, or joined, only if there is work.
+
+    Args:
+        request: Provides the cluster's address, and any settings for the workers.
+
+    Returns:
+        Lines on what was done, and on the cuts that could not be made.
     """
     decisions = read_decisions(dataset)
     lines = []
-    before = after = read_cuts(dataset, decisions)
-    if before.outdated:
+    cuts_before = cuts_after = read_cuts(dataset, decisions)
+    if cuts_before.outdated:
         if not DatasetRecord.load(dataset).in_work(dataset).complete:
             return ["note: the cuts from the review wait for an unfinished build; run its command again"]
-        rows = _read_pieces(dataset, before.outdated, before.outdated.values())
+        rows = _read_pieces(dataset, cuts_before.outdated, cuts_before.outdated.values())
         faults = list(_check_sources(dataset, rows))
         lines = [f"note: a cut from the review has to wait: {fault}" for fault in dict.fromkeys(faults) if fault]
         rows = [row for row, fault in zip(rows, faults, strict=True) if not fault]
         if revision := plan_revision(dataset, clips=[*map(_as_clip, rows)]):
-            lines += _decide(dataset, rows, revision.model_copy(update={"recut": True}), request)
-            after = read_cuts(dataset, decisions)
-    for cut in (each for each in decisions if each.id in after.refused):
-        where = f"{cut.places[0].source} at {cut.places[0].t0_s:.1f} s"
-        lines.append(f"note: your cut of {where} cannot be followed: {after.refused[cut.id]}")
-    if len(lines) > _NAMED:
-        lines[_NAMED:] = [f"note: and {len(lines) - _NAMED:,} more; `faceloom review` shows them"]
-    if unknown := after.without_source:  # one line, because a build of less footage may inherit many
-        place = unknown[-1].places[0]
+            lines += _curate_pieces(dataset, rows, revision.model_copy(update={"recut": True}), request)
+            cuts_after = read_cuts(dataset, decisions)
+
+    for cut in (decision for decision in decisions if decision.id in cuts_after.refused):
+        location = f"{cut.places[0].source} at {cut.places[0].t0_s:.1f} s"
+        lines.append(f"note: your cut of {location} cannot be followed: {cuts_after.refused[cut.id]}")
+    if len(lines) > _MAX_NOTES:
+        lines[_MAX_NOTES:] = [f"note: and {len(lines) - _MAX_NOTES:,} more; `faceloom review` shows them"]
+    if sourceless_cuts := cuts_after.without_source:
+        # One line covers them all, because a build of less footage may inherit many.
+        place = sourceless_cuts[-1].places[0]
         lines.append(
-            f"note: skipped {pluralize(len(unknown), 'cut')} of footage that this build does not have, such as source "
-            f'"{place.source}" of dataset "{place.dataset}"; if that is misspelled, correct it in {dataset / DECISIONS_NAME}'
+            f"note: skipped {pluralize(len(sourceless_cuts), 'cut')} of footage that this build does not have, such as "
+            f'source "{place.source}" of dataset "{place.dataset}"; if that is misspelled, correct it in '
+            f"{dataset / DECISIONS_NAME}"
         )
-    done = {"made": before.waiting - after.waiting - after.refused.keys(), "undid": before.undone - after.undone}
-    return [f"{verb} {pluralize(len(ids), 'cut')} from the review" for verb, ids in done.items() if ids] + lines
+
+    ids_by_verb = {
+        "made": cuts_before.waiting - cuts_after.waiting - cuts_after.refused.keys(),
+        "undid": cuts_before.undone - cuts_after.undone,
+    }
+    return [f"{verb} {pluralize(len(ids), 'cut')} from the review" for verb, ids in ids_by_verb.items() if ids] + lines
 
 
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
-    """Their rows, with today's paths."""
-    found = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP, *COLUMNS]))
-    pieces = [names | row for row in found.values() if not row.get("of_clip")]
+    """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
+    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
+    pieces = [names | row for row in rows_by_id.values() if not row.get("of_clip")]
     return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(pieces)).to_pylist())
 
 
 def _as_clip(row: Row) -> Clip:
-    return Clip(**{name: row[name] for name in _CLIP})
+    """Convert a piece's ledger row to a clip of a manifest."""
+    return Clip(**{name: row[name] for name in _CLIP_FIELDS})
 
 
 def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
-    """What is wrong with the file of each row. A piece that fails would lose the clips that it has."""
+    """Yield for each row why its source file cannot be used, or None if it can.
+
+    This is checked in advance, because a piece that fails would lose the samples that it already has.
+    """
     finder = SourceFinder(dataset)
     faults = dict[str, str | None]()
     for row in rows:
@@ -113,51 +144,72 @@ def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
         yield faults[row["path"]]
 
 
-def _decide(dataset: Path, rows: list[Row], revision: _Revision | None, request: BuildRequest) -> list[str]:
-    """Returns notes on what the new samples lack, and on each row that has failed."""
+def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, request: BuildRequest) -> list[str]:
+    """Curate the pieces ``rows`` again with their cuts.
+
+    Args:
+        revision: The new revision, or None to resume an unfinished one.
+
+    Returns:
+        Notes on what the new samples lack, and on each piece that has failed.
+    """
     resources = connect(request.address)
     config = request.recipe.make_config(ClusterHardware.from_cluster(request.address), read_settings(dataset))
     manifest = current().scratch.file(".parquet")
     write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
     plan = _prepare_plan(config, manifest, dataset, revision=revision, continues=True)
-    earlier = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
-    view = ClipFormat.from_request(request, request.make_export_options(config), config)
-    captioning = carry_captions(dataset, rows, view)
+
+    reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
+    clip_format = ClipFormat.from_request(request, request.make_export_options(config), config)
+    captioning = carry_captions(dataset, rows, clip_format)
     with logs.log_file(logs.default_file(dataset, "curate"), command="curate"):
-        Runner(plan, pool_sizes(config.run, resources, config), lambda _: None, earlier, captioning).run()
+        Runner(plan, pool_sizes(config.run, resources, config), lambda _: None, reusable_analysis, captioning).run()
     update_catalogue(dataset)
-    new = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
+
+    new_blocks = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
     return _describe_lacking(dataset, request) + [
         f"note: {row['source_key']} failed when it was cut again ({row['message']}); run `build` with --retry-failed"
-        for _, table in ClipTable(dataset, new).iter_blocks(["source_key", "outcome", "message"])
+        for _, table in ClipTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])
         for row in table.to_pylist()
         if row["outcome"] == "failed"
     ]
 
 
 def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
-    """What other commands have added stays with the old ids. Only transcripts and vectors follow by themselves."""
+    """Return a note for each added measure or layer that the new samples lack, with how to add it.
+
+    What other commands have added stays with the old sample ids. Only transcripts and search vectors follow by
+    themselves.
+    """
     measures = read_measures(dataset, but=TRANSCRIPT_MEASURE if LateTranscripts.split_off(request)[1] else None)
-    again = "run the same `{}` command again".format
-    of_table = "add their rows, and run `faceloom measure --table` again"
-    added = {
-        f"the measure {each.name}": again("faceloom measure") if each.declaration else of_table
-        for each in measures
-        if not each.has_vectors
+    format_rerun_advice = "run the same `{}` command again".format
+    table_advice = "add their rows, and run `faceloom measure --table` again"
+    advice_by_name = {
+        f"the measure {measure.name}": format_rerun_advice("faceloom measure") if measure.declaration else table_advice
+        for measure in measures
+        if not measure.has_vectors
     }
-    added |= {f"the layer {name}": again(layer_command(dataset, name)) for name in layer_names(dataset)}
-    return [f"note: the clips around your cuts have new ids, and lack {name}; {how}" for name, how in added.items()]
+    advice_by_name |= {
+        f"the layer {name}": format_rerun_advice(layer_command(dataset, name)) for name in layer_names(dataset)
+    }
+    return [
+        f"note: the clips around your cuts have new ids, and lack {name}; {advice}"
+        for name, advice in advice_by_name.items()
+    ]
 
 
 def _assign_cuts(dataset: Path, rows: list[Row]) -> dict[str, list[ReviewDecision]]:
-    """The cuts of each of the pieces ``rows``, by its id without a revision. Each has only its place there."""
+    """Return the active cuts in each of the pieces ``rows``, keyed by the id that the piece has without a revision.
+
+    A cut with several places occurs once per place, each time with only that place.
+    """
     cuts = list_cuts(read_decisions(dataset))
-    found = defaultdict(list)
+    cuts_by_piece = defaultdict(list)
     places = [place for cut in cuts for place in cut.places]
     parts = sorted({row["part"] for row in rows})
     pieces = SourcePieceIndex(dataset, places, parts, ReplacedRows(dataset, DatasetRecord.load(dataset)))
     for cut in cuts:
         for place in cut.places:
             with suppress(UserError):
-                found[pieces.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
-    return {replace(_as_clip(row), revision=None).clip_id: found[row["clip_id"]] for row in rows}
+                cuts_by_piece[pieces.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
+    return {replace(_as_clip(row), revision=None).clip_id: cuts_by_piece[row["clip_id"]] for row in rows}

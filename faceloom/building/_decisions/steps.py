@@ -1,4 +1,9 @@
-"""The steps of a build that concern decisions, and what it says of them."""
+"""The steps of a build that carry over review decisions, and the notes that they print.
+
+A *decision* is something that a reviewer did, such as dropping a clip. It refers to footage by *places*, which are time
+spans in sources. When a dataset grows, its decisions are *traced*: they get further places wherever the new files show
+the same footage. The dataset's *inventory* remembers the first *block* (group of clips) that has not been traced yet.
+"""
 
 from pathlib import Path
 
@@ -28,77 +33,108 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def sync_decisions(dataset: Path, earlier: Path | None) -> list[str]:
-    """Give the curated ``dataset`` the decisions of the ``earlier`` one, and let its own follow their footage.
+    """Trace the decisions of a curated dataset into its new footage, and inherit those of an earlier dataset.
 
-    Returns lines that tell of it. Raises :class:`UserError` if the decisions must change while a review is open.
+    Args:
+        earlier: The dataset to inherit from, or None.
+
+    Returns:
+        The lines to print.
+
+    Raises:
+        UserError: If the decisions must change while a review is open.
     """
-    lines = _follow_footage(dataset)
+    lines = _trace_pending_blocks(dataset)
     if earlier is None:
         return lines
-    theirs = read_decisions(earlier)
-    if not find_decisions_to_inherit(earlier, theirs, dataset, read_decisions(dataset)):
+
+    # Take the lock only if there is something to inherit, and then look again.
+    earlier_decisions = read_decisions(earlier)
+    if not find_decisions_to_inherit(earlier, earlier_decisions, dataset, read_decisions(dataset)):
         return lines
     try:
         with lease_for_decisions(dataset, "build"):
-            own = read_decisions(dataset)
-            new = find_decisions_to_inherit(earlier, theirs, dataset, own)
-            write_decisions(dataset, merge_decisions(own, theirs, new))
+            current_decisions = read_decisions(dataset)
+            inherited = find_decisions_to_inherit(earlier, earlier_decisions, dataset, current_decisions)
+            write_decisions(dataset, merge_decisions(current_decisions, earlier_decisions, inherited))
     except UserError as error:
         raise UserError(f"the new decisions of {earlier} cannot be taken over: {error}") from None
-    count = sum(each.action != "check" for each in new)
-    return [*lines, f"took over {pluralize(count, 'decision', grouped=True)} from {earlier}"] if count else lines
+
+    num_inherited = sum(decision.action != "check" for decision in inherited)
+    return (
+        [*lines, f"took over {pluralize(num_inherited, 'decision', grouped=True)} from {earlier}"]
+        if num_inherited
+        else lines
+    )
 
 
 def mark_dataset_growing(dataset: Path) -> None:
-    """Note that the complete ``dataset`` is about to grow, so that its decisions follow even after a kill."""
+    """Record that a complete dataset is about to grow, so that its decisions are traced even if this run is killed."""
     with lease_for_writing(dataset, "build", "build"):
         if read_inventory(dataset).untraced is None:
             set_first_untraced_block(dataset, DatasetRecord.load(dataset).manifest.blocks)
 
 
-def _follow_footage(dataset: Path) -> list[str]:
-    if (since := read_inventory(dataset).untraced) is None or not DatasetRecord.load(dataset).in_work(dataset).complete:
+def _trace_pending_blocks(dataset: Path) -> list[str]:
+    """Trace the decisions into the blocks that are pending, if the dataset is complete, and return the lines to print."""
+    if (first_block := read_inventory(dataset).untraced) is None or not DatasetRecord.load(dataset).in_work(
+        dataset
+    ).complete:
         return []
     with lease_for_writing(dataset, "build", "build"):
-        lines = _trace(dataset, since, own) if (own := read_decisions(dataset)) else []
+        lines = _trace_decisions(dataset, first_block, decisions) if (decisions := read_decisions(dataset)) else []
         set_first_untraced_block(dataset, None)
     return lines
 
 
-def _trace(dataset: Path, since: int, own: list[ReviewDecision]) -> list[str]:
+def _trace_decisions(dataset: Path, first_block: int, decisions: list[ReviewDecision]) -> list[str]:
+    """Trace ``decisions`` into the blocks from ``first_block`` on, and save them if any has changed.
+
+    Returns:
+        Lines that say how many decisions were carried over, and which reviewed footage was not found again.
+
+    Raises:
+        UserError: If a decision must change while a review is open.
+    """
     from faceloom.managing._copies.tracing import DecisionTracer  # imports SciPy
 
     Catalogue(dataset).update([FILES_CATALOGUE_TABLE], map_tasks)
-    follow = DecisionTracer(SourceRenaming(dataset, dataset, since), own).trace_decision
-    if all(follow(each) == each for each in own):
+    trace = DecisionTracer(SourceRenaming(dataset, dataset, first_block), decisions).trace_decision
+    if all(trace(decision) == decision for decision in decisions):
         return []
     try:
         with lease_for_decisions(dataset, "build"):
-            write_decisions(dataset, map(follow, read_decisions(dataset)))
+            write_decisions(dataset, map(trace, read_decisions(dataset)))
     except UserError as error:
         raise UserError(f"decisions must follow the new footage; end the review, and run this again: {error}") from None
-    pairs = [
-        [set(at.without_overwritten().places) for at in (each, follow(each))] for each in list_active_decisions(own)
+
+    place_pairs = [
+        [set(version.without_overwritten().places) for version in (decision, trace(decision))]
+        for decision in list_active_decisions(decisions)
     ]
     lines = []
-    if carried := sum(bool(now - was) for was, now in pairs):
-        lines.append(f"found the footage of {pluralize(carried, 'decision', grouped=True)} in new files")
-    lost = pa.array(sorted({place.source for was, now in pairs if not now for place in was}), pa.string())
+    if num_carried := sum(bool(new_places - old_places) for old_places, new_places in place_pairs):
+        lines.append(f"found the footage of {pluralize(num_carried, 'decision', grouped=True)} in new files")
+    lost_sources = pa.array(
+        sorted({place.source for old_places, new_places in place_pairs if not new_places for place in old_places}),
+        pa.string(),
+    )
     return [
         *lines,
         *format_source_note(
-            pa.table({"source_key": lost}), "footage that you reviewed was not found in the new file; review it again"
+            pa.table({"source_key": lost_sources}),
+            "footage that you reviewed was not found in the new file; review it again",
         ),
     ]
 
 
 def describe_drops(table: SampleTable) -> list[str]:
-    """Lines that tell of the drops in ``table``."""
+    """Return notes on the samples that reviewers have dropped, and on dropped people whom this build cannot recognise."""
     dataset = table.root
     lines = []
-    if dropped := len(table.sources.dropped):
+    if num_dropped := len(table.sources.dropped):
         lines.append(
-            f"note: exports and training leave out {pluralize(dropped, 'sample', grouped=True)} dropped in review; "
+            f"note: exports and training leave out {pluralize(num_dropped, 'sample', grouped=True)} dropped in review; "
             f"to see them: faceloom review {quote_path(dataset)}"
         )
     if not has_people(dataset) and any(map(_drops_person, list_active_decisions(read_decisions(dataset)))):
@@ -110,4 +146,5 @@ def describe_drops(table: SampleTable) -> list[str]:
 
 
 def _drops_person(decision: ReviewDecision) -> bool:
+    """Return whether ``decision`` drops a whole person."""
     return (decision.action, decision.of) == ("drop", "person")
