@@ -1,1 +1,1 @@
-"""What a dataset is made of, and which of its samples to take."""
+"""Describe the composition of a dataset, and select its samples by quotas or by an SQL condition."""

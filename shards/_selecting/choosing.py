@@ -1,10 +1,13 @@
-"""Chooses samples within the limits of a :class:`SampleQuota`.
+"""Choose samples within the limits of a :class:`SampleQuota`.
 
-The seed and a sample's id give it a place in a random order, so the order of the ledger does not matter. Caps alone take the
-samples in that order while they fit. ``--take`` maximises coverage: the sum, over all categories, of the mean of
-1 + 1/2 + … + 1/n over the category's values, where n samples with that value are chosen. Each further sample of a kind is
-worth less, so the greedy choice is a good one. It goes through the samples in passes, and takes those whose gain reaches a
-threshold that falls from pass to pass. In each pass, clearer faces come first.
+The seed and a sample's id give it a place in a random order, so the order in which the dataset lists its samples does
+not matter. If there are only caps per person or per source, samples are taken in that order while they fit.
+
+``--take`` maximises coverage of the *categories*, such as person, pose and language. Coverage is the sum, over all
+categories, of the mean of 1 + 1/2 + … + 1/n over the category's values, where n samples with that value are chosen. A
+sample's *gain* is the coverage that it adds. Each further sample of a kind gains less, so a greedy choice is a good
+one. It goes through the samples in passes, and takes those whose gain reaches a threshold that falls from pass to pass.
+In each pass, clearer faces come first.
 """
 
 import hashlib
@@ -19,16 +22,23 @@ from faceloom.shards._selecting.traits import SampleTraits
 
 _Mask = npt.NDArray[np.bool_]
 _Numbers = npt.NDArray[np.int64]
-_NEXT_THRESHOLD = 0.97
-_CLEAR_STEP = 1.2
-"""``clear_px`` counts in steps of this ratio. Within a step, the seed decides."""
+_THRESHOLD_RATIO = 0.97
+"""The threshold of a pass, as a fraction of the highest gain that may be left."""
+_CLARITY_STEP_RATIO = 1.2
+"""Samples are ranked by ``clear_px``, the clarity of the face, in steps of this ratio. Within a step, the seed decides."""
 _AT_ONCE = 1024
-"""Samples whose gains are computed together. It affects only the speed."""
+"""The number of samples whose gains are computed together. It affects only the speed."""
 
 
 @dataclass
 class _Limit:
-    """What each sample costs, which group it is charged to, and what each group has ``left``: in samples or microseconds."""
+    """A budget for each group of samples, in samples or in microseconds.
+
+    Attributes:
+        cost: What each sample costs.
+        group: The group to which each sample is charged.
+        left: The remaining budget of each group.
+    """
 
     cost: _Numbers
     group: npt.NDArray[np.int32]
@@ -38,97 +48,128 @@ class _Limit:
     def from_amount(
         cls, amount: QuotaAmount, seconds: npt.NDArray[np.float64], group: npt.NDArray[np.int32]
     ) -> "_Limit":
-        timed = amount.unit == "s"
-        cost = np.round(seconds * 1e6).astype(np.int64) if timed else np.ones(len(seconds), np.int64)
-        allowed = min(round(amount.value * (1e6 if timed else 1)), int(cost.sum()))
-        return cls(cost, group, np.full(group.max(initial=0) + 1, allowed, np.int64))
+        """Create a limit that allows each group the same amount, from the duration and the group of each sample."""
+        is_duration = amount.unit == "s"
+        cost = np.round(seconds * 1e6).astype(np.int64) if is_duration else np.ones(len(seconds), np.int64)
+        budget = min(round(amount.value * (1e6 if is_duration else 1)), int(cost.sum()))
+        return cls(cost, group, np.full(group.max(initial=0) + 1, budget, np.int64))
 
     def fits(self, rows: _Numbers) -> _Mask:
+        """Return for each of the sample indices whether that sample alone still fits the budget of its group."""
         return np.asarray(self.cost[rows] <= self.left[self.group[rows]])
 
 
 def choose_samples(
     traits: SampleTraits, selection: SampleQuota, allowed: _Mask | None = None, before: _Mask | None = None
 ) -> _Mask:
-    """Which samples to take: those that were chosen ``before``, and of the ``allowed`` ones as many as the limits let in.
+    """Return a mask of the samples to take: those chosen earlier, and as many others as the limits permit.
 
-    Raises :class:`UserError` if that is none.
+    Args:
+        allowed: A mask of the samples that may be added. The default is all.
+        before: A mask of the samples that were chosen earlier. They stay, and count towards the limits.
+
+    Raises:
+        UserError: If there are no samples to choose from, or if none was chosen earlier and a limit is shorter than the
+            shortest sample.
     """
     before = np.zeros(len(traits), bool) if before is None else before
     candidates = np.flatnonzero(~before if allowed is None else allowed & ~before)
-    candidates = _shuffled(traits, candidates, selection.seed)
+    candidates = _shuffle_rows(traits, candidates, selection.seed)
     if selection.take is not None:
-        steps = np.log(np.fmax(traits.clear_px[candidates], 1)) // np.log(_CLEAR_STEP)
-        candidates = candidates[np.argsort(-steps, kind="stable")]
+        clarity_steps = np.log(np.fmax(traits.clear_px[candidates], 1)) // np.log(_CLARITY_STEP_RATIO)
+        candidates = candidates[np.argsort(-clarity_steps, kind="stable")]
     rows = np.concatenate([np.flatnonzero(before), candidates])
     if not len(rows):
         raise UserError("the dataset has no kept clips")
-    held = int(np.count_nonzero(before))
-    some = traits.take(rows)
-    if not held:
-        selection.check_fits_one_sample(float(some.seconds.min()))
+    num_chosen_before = int(np.count_nonzero(before))
+    candidate_traits = traits.take(rows)
+    if not num_chosen_before:
+        selection.check_fits_one_sample(float(candidate_traits.seconds.min()))
     groups = (
-        (selection.max_per_person, some.categories["person"].codes),
-        (selection.max_per_source, some.categories["source"].codes),
-        (selection.take, np.zeros(len(some), np.int32)),
+        (selection.max_per_person, candidate_traits.categories["person"].codes),
+        (selection.max_per_source, candidate_traits.categories["source"].codes),
+        (selection.take, np.zeros(len(candidate_traits), np.int32)),
     )
-    limits = [_Limit.from_amount(amount, some.seconds, group) for amount, group in groups if amount is not None]
-    taken = np.arange(len(some)) < held
+    limits = [
+        _Limit.from_amount(amount, candidate_traits.seconds, group) for amount, group in groups if amount is not None
+    ]
+    is_taken = np.arange(len(candidate_traits)) < num_chosen_before
     if selection.take is None:
-        _Choice(limits, [], 1, taken).fill()
+        _GreedyChooser(limits, [], 1, is_taken).fill()
     else:
-        total = limits[-1]
-        expected = max(1, int(total.left[0]) * len(some) // int(total.cost.sum()))
-        # Activity stands in for an unknown expression. So the same options choose what they chose before strength existed.
-        unknown = "expression" if "activity" in some.categories else None
-        codes = [category.codes for name, category in some.categories.items() if name != unknown] + [some.track.codes]
-        _Choice(limits, codes, expected, taken).fill()
-    chosen = np.zeros(len(traits), bool)
-    chosen[rows[taken]] = True
-    return chosen
+        total_limit = limits[-1]
+        num_expected = max(1, int(total_limit.left[0]) * len(candidate_traits) // int(total_limit.cost.sum()))
+        # In a dataset that does not measure the strength of expressions, activity replaces that category. The same
+        # options thus choose the same samples as in versions without that measurement.
+        skipped_category = "expression" if "activity" in candidate_traits.categories else None
+        codes = [
+            category.codes for name, category in candidate_traits.categories.items() if name != skipped_category
+        ] + [candidate_traits.track.codes]
+        _GreedyChooser(limits, codes, num_expected, is_taken).fill()
+    is_chosen = np.zeros(len(traits), bool)
+    is_chosen[rows[is_taken]] = True
+    return is_chosen
 
 
-def _shuffled(traits: SampleTraits, rows: _Numbers, seed: int) -> _Numbers:
+def _shuffle_rows(traits: SampleTraits, rows: _Numbers, seed: int) -> _Numbers:
+    """Return the sample indices in a random order that depends only on the seed and the samples' ids."""
     ids = traits.clip_id.take(rows).to_pylist()
     keys = b"".join(hashlib.blake2b(f"{seed} {clip}".encode(), digest_size=16).digest() for clip in ids)
     return np.asarray(rows[np.argsort(np.frombuffer(keys, "S16"), kind="stable")])
 
 
-class _Choice:
-    """Adds samples to ``taken``. ``codes`` are their values in each category, and about ``expected`` are taken in the end."""
+class _GreedyChooser:
+    """The greedy search that adds samples in the order of their gain until none fits the limits.
 
-    def __init__(self, limits: list[_Limit], codes: list[npt.NDArray[np.int32]], expected: int, taken: _Mask) -> None:
+    Args:
+        limits: The budgets, which are used up in place.
+        codes: For each category, the value of each sample. Without categories, samples are taken in their order.
+        num_expected: Roughly how many samples will be taken in the end.
+        is_taken: The mask of the chosen samples, which is updated in place.
+    """
+
+    def __init__(
+        self, limits: list[_Limit], codes: list[npt.NDArray[np.int32]], num_expected: int, is_taken: _Mask
+    ) -> None:
         self._limits = limits
-        self._taken = taken
+        self._is_taken = is_taken
         for limit in limits:
-            np.subtract.at(limit.left, limit.group[taken], limit.cost[taken])
-        # With these weights, all categories have the same say once their values are level.
+            np.subtract.at(limit.left, limit.group[is_taken], limit.cost[is_taken])
+        # Each category has its codes, the count of each value plus one, and a weight. With these weights, all
+        # categories have the same influence once their values are evenly represented.
         self._categories = [
-            (of, np.bincount(of[taken], minlength=of.max() + 1) + 1.0, 1 / min(len(np.unique(of)), expected))
-            for of in codes
+            (
+                category_codes,
+                np.bincount(category_codes[is_taken], minlength=category_codes.max() + 1) + 1.0,
+                1 / min(len(np.unique(category_codes)), num_expected),
+            )
+            for category_codes in codes
         ]
 
     def fill(self) -> None:
         """Take samples until no other fits."""
-        waiting = np.flatnonzero(~self._taken)
-        at_most = self._gains(waiting)  # gains only fall, so an old one is a bound
-        while len(waiting):
-            threshold = float(at_most.max()) * _NEXT_THRESHOLD
-            due = np.flatnonzero(at_most >= threshold)
-            stays = np.ones(len(waiting), bool)
-            for start in range(0, len(due), _AT_ONCE):
-                places = due[start : start + _AT_ONCE]
-                rows = waiting[places]
-                self._take_rows(rows[self._fits_limits(rows) & (self._gains(rows) >= threshold)], threshold)
-            rows = waiting[due]
-            at_most[due], stays[due] = self._gains(rows), self._fits_limits(rows) & ~self._taken[rows]
-            waiting = waiting[stays]
-            at_most = at_most[stays]
+        waiting_rows = np.flatnonzero(~self._is_taken)
+        gain_bounds = self._compute_gains(waiting_rows)  # Gains only fall, so an old gain is an upper bound.
+        while len(waiting_rows):
+            threshold = float(gain_bounds.max()) * _THRESHOLD_RATIO
+            due_indices = np.flatnonzero(gain_bounds >= threshold)
+            is_still_waiting = np.ones(len(waiting_rows), bool)
+            for start in range(0, len(due_indices), _AT_ONCE):
+                chunk_indices = due_indices[start : start + _AT_ONCE]
+                rows = waiting_rows[chunk_indices]
+                self._take_rows(rows[self._fits_limits(rows) & (self._compute_gains(rows) >= threshold)], threshold)
+            rows = waiting_rows[due_indices]
+            gain_bounds[due_indices] = self._compute_gains(rows)
+            is_still_waiting[due_indices] = self._fits_limits(rows) & ~self._is_taken[rows]
+            waiting_rows = waiting_rows[is_still_waiting]
+            gain_bounds = gain_bounds[is_still_waiting]
 
     def _fits_limits(self, rows: _Numbers) -> _Mask:
+        """Return for each of the sample indices whether that sample alone still fits all limits."""
         return np.asarray(np.logical_and.reduce([limit.fits(rows) for limit in self._limits]))
 
-    def _gains(self, rows: _Numbers) -> npt.NDArray[np.float64]:
+    def _compute_gains(self, rows: _Numbers) -> npt.NDArray[np.float64]:
+        """Return the coverage that each of the given samples would add if it were taken next."""
         gains = np.zeros(len(rows))
         for codes, count, weight in self._categories:
             gains += weight / count[codes[rows]]
@@ -136,7 +177,7 @@ class _Choice:
 
     def _take_rows(self, rows: _Numbers, threshold: float) -> None:
         """Take those of ``rows`` that still fit and still reach the threshold when their turn comes."""
-        # Memory views, because numpy is slow with single numbers.
+        # Use memory views, because NumPy is slow with single numbers.
         limits = [(limit.cost.data, limit.group.data, limit.left.data) for limit in self._limits]
         categories = [(codes.data, count.data, weight) for codes, count, weight in self._categories]
         for row in rows.tolist():
@@ -145,7 +186,7 @@ class _Choice:
                 gain += weight / count[codes[row]]
             if gain < threshold or any(cost[row] > left[group[row]] for cost, group, left in limits):
                 continue
-            self._taken[row] = True
+            self._is_taken[row] = True
             for cost, group, left in limits:
                 left[group[row]] -= cost[row]
             for codes, count, _ in categories:

@@ -1,4 +1,4 @@
-"""A DuckDB that can access only the tables it is given: no files, no network, no extensions, no programs."""
+"""Open a DuckDB database that can access only the tables passed to it: no files, network, extensions or programs."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -6,7 +6,7 @@ from typing import Any
 
 import duckdb
 
-_CLOSED = (
+_LOCKDOWN_SETTINGS = (
     "enable_external_access=false",
     "python_enable_replacements=false",
     "lock_configuration=true",
@@ -14,7 +14,11 @@ _CLOSED = (
 
 
 def hide_progress(connection: duckdb.DuckDBPyConnection) -> None:
-    """In a notebook without ``ipywidgets``, DuckDB shows no bar, and refuses the setting."""
+    """Turn off DuckDB's progress bar.
+
+    In a notebook without ``ipywidgets``, DuckDB refuses the setting. That is ignored, because it shows no bar there
+    anyway.
+    """
     with suppress(duckdb.InvalidInputException):
         connection.execute("SET enable_progress_bar=false")
 
@@ -23,9 +27,11 @@ def hide_progress(connection: duckdb.DuckDBPyConnection) -> None:
 def closed_database(
     tables: Mapping[str, Any], views: Mapping[str, str] | None = None
 ) -> Iterator[duckdb.DuckDBPyConnection]:
-    """Connect to an in-memory database with ``tables`` (Arrow tables or datasets) as views, closed off before any query.
+    """Connect to an in-memory database whose external access is disabled before the caller can run a query.
 
-    ``views`` are further ones, each with its SELECT.
+    Args:
+        tables: The Arrow tables or datasets to register as views, by name.
+        views: The ``SELECT`` statements of further views, by name.
     """
     with duckdb.connect() as connection:
         for name, table in tables.items():
@@ -33,6 +39,6 @@ def closed_database(
         for name, select in (views or {}).items():
             connection.execute(f"CREATE VIEW {name} AS {select}")
         hide_progress(connection)
-        for setting in _CLOSED:
+        for setting in _LOCKDOWN_SETTINGS:
             connection.execute(f"SET {setting}")
         yield connection

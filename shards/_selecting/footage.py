@@ -1,4 +1,11 @@
-"""Lets a condition reach the copies of what it names, and finds the copies that it lets through."""
+"""Implement the SQL function ``with_copies`` for ``--where``, and detect copies that a condition lets through.
+
+A *copy* is the same footage in another file, such as a re-upload. A condition that excludes a video by name would miss
+its copies, so ``with_copies(CONDITION)`` matches all samples that share footage with a row that meets the condition.
+
+The *ledger* is the table of per-clip results, and a *track* is one person in one shot. The names of the helper tables
+and columns begin with ``#``.
+"""
 
 import json
 import re
@@ -15,11 +22,17 @@ from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards._side_tables.worse_copies import read_copies
 
 FUNCTION = "with_copies"
-_CALL = re.compile(rf"""('[^']*'|"[^"]*"|--.*)|\b{FUNCTION}\s*\(""", re.IGNORECASE)
-_NAMING = ("clip_id", "of_clip", "track", "source_key", "path", "dataset", "labels", "person_id")
-_OF_ROWS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
-_SHOWN = 3
-_QUOTES = ("'", "''")
+"""The name of the SQL function."""
+_CALL_PATTERN = re.compile(rf"""('[^']*'|"[^"]*"|--.*)|\b{FUNCTION}\s*\(""", re.IGNORECASE)
+"""Matches the start of a call. It also matches strings, quoted names and comments, in group 1, so that they can be
+skipped.
+"""
+_IDENTIFYING_COLUMNS = ("clip_id", "of_clip", "track", "source_key", "path", "dataset", "labels", "person_id")
+_LINK_COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
+"""The ledger columns from which rows with the same footage are linked."""
+_MAX_EXAMPLES = 3
+_QUOTE_ESCAPE = ("'", "''")
+"""The arguments of ``str.replace`` that escape a text for an SQL string."""
 FOOTAGE_VIEWS = {
     '"#own"': """
         SELECT clip_id, r.dataset, r.source_key, r.duplicate_of,
@@ -34,70 +47,97 @@ FOOTAGE_VIEWS = {
         SELECT DISTINCT a.clip_id, b."#footage", true FROM "#own" AS a
         JOIN "#own" AS b ON a.dataset = b.dataset AND a.duplicate_of = b.source_key""",
 }
-"""``#footage`` is equal for rows of one track, and for tracks that are connected by copies."""
+"""The SQL views that give each ledger row a ``#footage`` id, which is equal within a track and for tracks that are
+connected by copies.
+"""
 SAMPLES_WITH_FOOTAGE_SQL = 'ledger JOIN (SELECT clip_id, "#footage" FROM "#own") USING (clip_id)'
-_CLIPS = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
-"""``#clips`` is the whole ledger, with rejected rows."""
+"""The ``FROM`` clause for the samples with their ``#footage`` id."""
+_CLIPS_SQL = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
+"""The ``FROM`` clause for the whole ledger, including rejected rows, with the ``#footage`` ids that each row stands for."""
 
 
 def read_copy_links(table: SampleTable) -> dict[str, pa.Table]:
-    """The tables behind the :data:`FOOTAGE_VIEWS`."""
-    rows = table.read([name for name in _OF_ROWS if name in table.schema.names], None)
-    for name in set(_OF_ROWS).difference(rows.column_names):
+    """Read the tables on which :data:`FOOTAGE_VIEWS` are defined, and return them by their SQL names."""
+    rows = table.read([name for name in _LINK_COLUMNS if name in table.schema.names], None)
+    for name in set(_LINK_COLUMNS).difference(rows.column_names):
         rows = rows.append_column(name, pa.nulls(len(rows), pa.string()))
     copies = read_copies(table.root).group_by(["track", "footage"]).aggregate([])
-    related = table.sources.relations
+    relation_rows = table.sources.relations
     return {
         "#rows": rows,
         "#copies": copies,
-        "#relations": relations.SCHEMA.empty_table() if related is None else related,
+        "#relations": relations.SCHEMA.empty_table() if relation_rows is None else relation_rows,
     }
 
 
 def has_copies(links: dict[str, pa.Table]) -> bool:
-    """Whether :func:`read_copy_links` has found any."""
+    """Return whether the tables from :func:`read_copy_links` record any copy or identical file."""
     columns = links["#rows"]["duplicate_of"], links["#relations"]["copy_of"], links["#copies"]["track"]
     return any(column.null_count < len(column) for column in columns)
 
 
 def expand_with_copies(where: str) -> str:
-    """Write each ``with_copies(CONDITION)`` as a subquery for :data:`SAMPLES_WITH_FOOTAGE_SQL`. The call's own bracket closes that."""
-    opening = f'"#footage" IN (SELECT "#footage" FROM {_CLIPS} WHERE '  # noqa: S608
-    return _CALL.sub(lambda found: found[1] or opening, where)
+    """Rewrite each ``with_copies(CONDITION)`` as a subquery, for use with :data:`SAMPLES_WITH_FOOTAGE_SQL`.
+
+    Only the start of the call is replaced, and the call's own bracket closes the subquery.
+    """
+    subquery_start = f'"#footage" IN (SELECT "#footage" FROM {_CLIPS_SQL} WHERE '  # noqa: S608
+    return _CALL_PATTERN.sub(lambda match: match[1] or subquery_start, where)
 
 
 def list_identifying_columns(table: SampleTable) -> list[str]:
-    """The columns by which a condition names footage. Measured values and fractions judge the file, not what it shows."""
-    joined = (column for each in table.sources.measures if each.declaration is None for column in each.columns)
-    return [*_NAMING, *(column.name for column in joined if column.kind != "number")]
+    """Return the columns by which a condition can name particular footage.
+
+    These are ids, paths and labels, and the non-numeric columns of tables that the user has added. Measured values and
+    fractions are left out, because they judge a file and not what it shows.
+    """
+    user_columns = (
+        column for measure in table.sources.measures if measure.declaration is None for column in measure.columns
+    )
+    return [*_IDENTIFYING_COLUMNS, *(column.name for column in user_columns if column.kind != "number")]
 
 
-def describe_leaks(connection: duckdb.DuckDBPyConnection, where: str, naming: list[str], taken: pa.Array) -> str | None:
-    """Name the videos whose ``taken`` samples share footage with another video, which ``where`` excludes by ``naming``."""
-    terms = " AND ".join(f"({term})" for term in _split(connection, where) if mentions_columns(term, naming))
+def describe_leaks(
+    connection: duckdb.DuckDBPyConnection, where: str, identifying_columns: list[str], selected_ids: pa.Array
+) -> str | None:
+    """Return a warning if selected samples share footage with another video that the condition excludes by name, or
+    else None.
+
+    Args:
+        connection: A database with ``#clips``, the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
+        identifying_columns: Only the terms of the condition that mention one of these columns count as excluding by name.
+        selected_ids: The clip ids of the samples that the condition selects.
+    """
+    terms = " AND ".join(
+        f"({term})" for term in _split_conjunction(connection, where) if mentions_columns(term, identifying_columns)
+    )
     if not terms:
         return None
-    connection.register("#taken", pa.table({"clip_id": taken}))
-    # A table of samples has no value for a file without any, and does not mean to exclude that.
+    connection.register("#taken", pa.table({"clip_id": selected_ids}))
+    # A user's table of samples has no value for an identical file, which has no samples, and does not mean to exclude
+    # it. So null counts as true for such a file.
     pairs = connection.sql(f"""
         SELECT own.source_key, min(other.source_key) FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
             SELECT DISTINCT "#footage", dataset, source_key FROM (
-                SELECT clip_id, "#footage" FROM {_CLIPS} WHERE NOT coalesce({expand_with_copies(terms)}, "#same_bytes")
+                SELECT clip_id, "#footage" FROM {_CLIPS_SQL} WHERE NOT coalesce({expand_with_copies(terms)}, "#same_bytes")
             ) JOIN "#rows" USING (clip_id)
         ) AS other USING ("#footage") WHERE own.source_key <> other.source_key OR own.dataset <> other.dataset
         GROUP BY own.dataset, own.source_key ORDER BY 1""").fetchall()  # noqa: S608
     if not pairs:
         return None
-    some = "; ".join(f"{copy!r} shares footage with {other!r}" for copy, other in pairs[:_SHOWN])
+    examples = "; ".join(f"{copy!r} shares footage with {other!r}" for copy, other in pairs[:_MAX_EXAMPLES])
     return (
-        f"the condition takes {pluralize(len(pairs), 'copy', 'copies', grouped=True)} of what it leaves out: {some}"
-        f"{'; …' * (len(pairs) > _SHOWN)}; to keep videos out with their copies, name them in {FUNCTION}, as in: "
-        f"NOT {FUNCTION}(source_key = '{pairs[0][1].replace(*_QUOTES)}')"
+        f"the condition takes {pluralize(len(pairs), 'copy', 'copies', grouped=True)} of what it leaves out: {examples}"
+        f"{'; …' * (len(pairs) > _MAX_EXAMPLES)}; to keep videos out with their copies, name them in {FUNCTION}, as in: "
+        f"NOT {FUNCTION}(source_key = '{pairs[0][1].replace(*_QUOTE_ESCAPE)}')"
     )
 
 
-def _split(connection: duckdb.DuckDBPyConnection, where: str) -> Iterator[str]:
-    """The terms that ``where`` joins by AND, so that a limit on quality beside a name does not count as one."""
+def _split_conjunction(connection: duckdb.DuckDBPyConnection, where: str) -> Iterator[str]:
+    """Yield the terms that a condition joins by ``AND``, or the whole condition if DuckDB cannot serialise it.
+
+    This separates a limit on quality from a name beside it, so that the limit does not count as naming footage.
+    """
 
     def call(function: str, text: str) -> str:
         return str(connection.execute(f"SELECT {function}(?::VARCHAR)", [text]).fetchall()[0][0])
@@ -110,7 +150,7 @@ def _split(connection: duckdb.DuckDBPyConnection, where: str) -> Iterator[str]:
     if query["error"]:
         yield f"\n{where}\n"
         return
-    selected = query["statements"][0]["node"]["select_list"]
-    for term in list_terms(selected[0]):
-        selected[:] = [term]
+    select_list = query["statements"][0]["node"]["select_list"]
+    for term in list_terms(select_list[0]):
+        select_list[:] = [term]
         yield call("json_deserialize_sql", json.dumps(query)).removeprefix("SELECT ")

@@ -1,4 +1,9 @@
-"""The :func:`composition` of a ledger that comes in batches, without holding the traits of all its samples."""
+"""Compute the composition of a dataset from batches of its ledger, without holding the traits of all samples in memory.
+
+The *ledger* is the table of per-clip results, and a *fragment* is one of its files. The result has the form of
+:func:`faceloom.shards._selecting.composition.compute_composition`: the duration of the samples by person, pose,
+language and other categories. Intermediate results go to a DuckDB database that can spill to disk.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -26,8 +31,9 @@ from faceloom.shards._side_tables.people_of_samples import iter_people_batches, 
 from faceloom.shards._side_tables.receipts import KeptOut
 from faceloom.shards.dataset import DatasetRecord
 
-# What `_people` of `traits.py` computes in memory. Two joins or groupings in one statement would share the memory.
-_PEOPLE = f"""
+# This computes in SQL what `_assign_people` in `traits.py` computes in memory. Each statement has only one join or
+# grouping, because two would have to share the memory.
+_ASSIGN_PEOPLE_SQL = f"""
 CREATE TABLE seen AS SELECT * FROM samples LEFT JOIN tracks USING (track);
 DROP TABLE samples;
 DROP TABLE tracks;
@@ -54,12 +60,17 @@ CREATE TABLE people AS
         seconds
     FROM units LEFT JOIN only_names USING (unit);
 """  # noqa: S608
-_SUMS = "SELECT {} AS name, count(*) AS samples, sum(seconds) AS seconds{} FROM people GROUP BY 1"
-_NAMED_SECONDS = ", sum(if(named, seconds, 0)) AS named_seconds"
+_PEOPLE_SUMS_SQL = "SELECT {} AS name, count(*) AS samples, sum(seconds) AS seconds{} FROM people GROUP BY 1"
+"""A query template that takes the column to group by, and any further sums."""
+_NAMED_SECONDS_SQL = ", sum(if(named, seconds, 0)) AS named_seconds"
 
 
 class RunningComposition:
-    """``measures`` are those that know languages."""
+    """An accumulator that takes the ledger in batches, and then returns the dataset's composition.
+
+    Attributes:
+        measures: The added measures (stored per-sample results) that give languages. :meth:`add` needs their values.
+    """
 
     def __init__(self, root: Path, record: DatasetRecord, scratch: ScratchDatabase) -> None:
         self._root = root
@@ -71,9 +82,11 @@ class RunningComposition:
         self._seconds = 0.0
 
     def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> LedgerSamples:
-        """Count and return the samples of whole fragments, of which nothing was taken down.
+        """Add a batch of the ledger to the totals, and return its kept samples.
 
-        ``values`` has their rows of ``measures``, by name.
+        Args:
+            batch: The rows of whole fragments. It must hold no footage that was taken down (removed on request).
+            values: The batch's rows of each of :attr:`measures`, by the measure's name.
         """
         languages = [values[measure.name] for measure in self.measures]
         samples = extract_ledger_samples([batch], KeptOut(frozenset()), self._config, languages)
@@ -87,25 +100,31 @@ class RunningComposition:
         return samples
 
     def finish(self, top: int) -> dict[str, Any]:
-        """The result, after at least one batch. Raises :class:`UserError` if relations or people cannot be read."""
+        """Return the composition with the ``top`` values of each category. At least one batch must have been added.
+
+        Raises:
+            UserError: If the dataset's tables of relations or people cannot be read.
+        """
         scratch = self._scratch
         columns = ["clip_id", "person_group"]
         scratch.append("relations", relations.SCHEMA.empty_table().select(columns))
         for rows in relations.iter_relation_batches(self._root, columns):
             scratch.append("relations", rows)
-        reviewed = read_reviewed_tracks(self._root)
+        reviewed_tracks = read_reviewed_tracks(self._root)
         for rows in iter_people_batches(self._root, ["track", "person", "person_name"]):
-            marked = rows.append_column("reviewed", pc.is_in(rows["track"], reviewed))
-            scratch.append("tracks", marked.filter(rows["track"].is_valid()))
+            marked_rows = rows.append_column("reviewed", pc.is_in(rows["track"], reviewed_tracks))
+            scratch.append("tracks", marked_rows.filter(rows["track"].is_valid()))
         (tracks,) = scratch.select("SELECT count(*) AS tracks FROM (SELECT DISTINCT track FROM samples)")
-        scratch.run(_PEOPLE)
-        queries = {"person": _SUMS.format("person", _NAMED_SECONDS)} | {
+        scratch.run(_ASSIGN_PEOPLE_SQL)
+        queries = {"person": _PEOPLE_SUMS_SQL.format("person", _NAMED_SECONDS_SQL)} | {
             name: f"SELECT name, sum(samples)::BIGINT AS samples, sum(seconds) AS seconds FROM by_{name} GROUP BY 1"  # noqa: S608
             for name in self._categories
         }
-        known = compute_category_fractions(scratch.select(_SUMS.format("known", "")), self._seconds, 5)["values"]
-        unnamed = (
-            [describe_unnamed_people(self._root)] if any(each["name"] == UNNAMED_IN_SOURCE for each in known) else []
+        known = compute_category_fractions(scratch.select(_PEOPLE_SUMS_SQL.format("known", "")), self._seconds, 5)[
+            "values"
+        ]
+        unnamed_notes = (
+            [describe_unnamed_people(self._root)] if any(value["name"] == UNNAMED_IN_SOURCE for value in known) else []
         )
         return {
             "samples": self._samples,
@@ -113,8 +132,8 @@ class RunningComposition:
             "tracks": tracks["tracks"][0].as_py(),
             "known": known,
             "categories": {
-                name: compute_category_fractions(scratch.select(each), self._seconds, top)
-                for name, each in queries.items()
+                name: compute_category_fractions(scratch.select(query), self._seconds, top)
+                for name, query in queries.items()
             },
-            "notes": [*unnamed, *self._notes],
+            "notes": [*unnamed_notes, *self._notes],
         }

@@ -1,4 +1,7 @@
-"""Shows the table of samples to DuckDB, for ``audit sql`` and ``--where``."""
+"""Expose a dataset's table of samples to DuckDB, for ``audit sql`` and ``--where``.
+
+A *scope* says which samples a reader gets, and a *measure* is a plug-in that adds columns of per-sample results.
+"""
 
 import re
 from collections.abc import Sequence
@@ -16,9 +19,13 @@ from faceloom.shards._side_tables.people_of_samples import has_people
 
 
 class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no types
-    """These ``columns`` of ``table``, of which a query reads only what it needs.
+    """An Arrow dataset over some columns of a :class:`SampleTable`, from which a query reads only the columns that it
+    needs.
 
-    If the view is the right side of a left join ``on`` some columns, a query that needs no others reads nothing.
+    Args:
+        scope: Which samples are included. With None, all rows are, including rejected clips.
+        on: The key columns, if the view is the right side of a left join. They are added to ``columns``, and a query
+            that needs no others reads no rows.
     """
 
     def __init__(self, table: SampleTable, columns: Sequence[str], scope: Scope | None, on: Sequence[str] = ()) -> None:
@@ -27,11 +34,12 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
         self._scope = scope
         self._on = set(on)
         self.error: UserError | None = None
-        """Why reading has failed. DuckDB would bury it in an error of its own."""
+        """The error with which reading has failed, if any. DuckDB would bury it in an error of its own."""
 
     def scanner(self, columns: list[str] | None = None, **options: Any) -> ds.Scanner:
-        """What DuckDB reads from."""
-        # Arrow has no call for the columns of a filter. If one were missed here, the scan would fail.
+        """Read the columns that a query needs, and return a scanner over them. DuckDB calls this."""
+        # Arrow cannot list the columns of a filter, so search its text for them. If one were missed here, the scan
+        # would fail.
         condition = str(options.get("filter"))
         names = [
             name for name in self.schema.names if not columns or name in columns or mentions_columns(condition, [name])
@@ -45,19 +53,23 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
 
 
 def list_visible_columns(table: SampleTable, sql: str = "") -> list[str]:
-    """The columns that ``sql`` sees. Raises :class:`UserError` if it names one of an unfinished measure.
+    """Return the columns that an SQL text may see.
 
-    ``*`` stays what it was in released versions, so later columns exist only where they are named.
+    ``*`` keeps the meaning that it had in released versions, so the columns for the prompt and for why a sample is left
+    out exist only if the text names them. The columns about people exist only once people have been identified.
+
+    Raises:
+        UserError: If the text names a column of an unfinished measure.
     """
     table.require_complete_measures(re.findall(r"\w+", sql))  # a condition would drop every sample that lacks its value
-    hidden = {name for name in (LEFT_OUT_COLUMN, PROMPT) if not mentions_columns(sql, [name])}
-    hidden.update(() if has_people(table.root) else people.COLUMNS)
-    hidden &= {name for name, columns in table.added_columns.items() if not columns.override}
-    return [name for name in table.schema.names if name not in hidden]
+    hidden_columns = {name for name in (LEFT_OUT_COLUMN, PROMPT) if not mentions_columns(sql, [name])}
+    hidden_columns.update(() if has_people(table.root) else people.COLUMNS)
+    hidden_columns &= {name for name, columns in table.added_columns.items() if not columns.override}
+    return [name for name in table.schema.names if name not in hidden_columns]
 
 
 def format_people_hint(table: SampleTable, sql: str) -> str:
-    """A line for the error of ``sql``, if that may be about people who are not known; else empty."""
+    """Return a line to append to an SQL error if the query mentions people before they were identified, or else ``""``."""
     if has_people(table.root) or not mentions_columns(sql, ["people", *people.COLUMNS]):
         return ""
     return f"\npeople, person and person_name exist once the people are known; run: faceloom people {quote_path(table.root)}"

@@ -1,4 +1,4 @@
-"""A DuckDB for intermediate results that may not fit into memory."""
+"""A temporary DuckDB database for intermediate results that may not fit into memory."""
 
 import tempfile
 from collections.abc import Iterator
@@ -10,12 +10,13 @@ import pyarrow as pa
 from faceloom.errors import UserError
 from faceloom.shards._selecting.closed_sql import hide_progress
 
-_MEMORY = "512MiB"
+_MEMORY_LIMIT = "512MiB"
 _ROWS = 65_536
+"""The number of rows per batch of a query's result."""
 
 
 class ScratchDatabase:
-    """Tables that are filled in batches and then queried."""
+    """A database whose tables are filled in batches and then queried."""
 
     def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
         self._connection = connection
@@ -32,7 +33,7 @@ class ScratchDatabase:
         self._connection.execute(statement)
 
     def select(self, query: str) -> Iterator[pa.Table]:
-        """The result in batches. Read all of them before the next call."""
+        """Yield the result of a query in batches. Read all of them before the next call to the database."""
         try:
             for batch in self._connection.sql(query).to_arrow_reader(_ROWS):
                 yield pa.Table.from_batches([batch])
@@ -42,11 +43,17 @@ class ScratchDatabase:
 
 @contextmanager
 def open_scratch_database() -> Iterator[ScratchDatabase]:
-    """What exceeds 512 MiB lies in a temporary folder. Raises :class:`UserError` if it cannot be written there."""
+    """Open a temporary database that spills to a temporary folder when it exceeds 512 MiB.
+
+    Raises:
+        UserError: If DuckDB runs out of memory or cannot write to that folder during the block.
+    """
     with tempfile.TemporaryDirectory(prefix="faceloom-scratch-") as folder:
         try:
             # With one thread, sums are added up in the same order every time.
-            with duckdb.connect(config={"memory_limit": _MEMORY, "threads": 1, "temp_directory": folder}) as connection:
+            with duckdb.connect(
+                config={"memory_limit": _MEMORY_LIMIT, "threads": 1, "temp_directory": folder}
+            ) as connection:
                 hide_progress(connection)
                 yield ScratchDatabase(connection)
         except (duckdb.IOException, duckdb.OutOfMemoryException, duckdb.TransactionException) as error:

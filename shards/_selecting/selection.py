@@ -1,4 +1,4 @@
-"""What ``--max-per-person``, ``--max-per-source``, ``--take`` and ``--seed`` ask for, as it is recorded."""
+"""Parse the quota options ``--max-per-person``, ``--max-per-source``, ``--take`` and ``--seed`` into a storable record."""
 
 import re
 from typing import Literal
@@ -6,17 +6,17 @@ from typing import Literal
 from faceloom.errors import UserError
 from faceloom.shards._format.record import Record
 
-_AMOUNT = re.compile(r"(\d{1,12}(?:\.\d*)?|\.\d+) *([a-z]*)", re.ASCII)
-_SECONDS = {
+_AMOUNT_PATTERN = re.compile(r"(\d{1,12}(?:\.\d*)?|\.\d+) *([a-z]*)", re.ASCII)
+_SECONDS_PER_UNIT = {
     **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
     **dict.fromkeys(("min", "minute", "minutes"), 60),
     **dict.fromkeys(("h", "hour", "hours"), 3600),
 }
-_SAMPLES = ("sample", "samples", "clip", "clips")
+_SAMPLE_UNITS = ("sample", "samples", "clip", "clips")
 
 
 class QuotaAmount(Record):
-    """So many seconds or samples."""
+    """An amount of footage, in seconds or in samples."""
 
     value: float
     unit: Literal["s", "samples"]
@@ -26,13 +26,20 @@ class QuotaAmount(Record):
             return "1sample"
         if self.unit == "s":
             for unit in ("h", "min"):
-                if self.value >= _SECONDS[unit] and self.value * 100 % _SECONDS[unit] == 0:
-                    return f"{self.value / _SECONDS[unit]:.12g}{unit}"
+                if self.value >= _SECONDS_PER_UNIT[unit] and self.value * 100 % _SECONDS_PER_UNIT[unit] == 0:
+                    return f"{self.value / _SECONDS_PER_UNIT[unit]:.12g}{unit}"
         return f"{self.value:.12g}{self.unit}"
 
 
 class SampleQuota(Record):
-    """Caps for each person and each source, and how much to ``take`` in all."""
+    """Limits on the samples to select.
+
+    Attributes:
+        max_per_person: The cap for each person.
+        max_per_source: The cap for each source video.
+        take: The total amount to select.
+        seed: The seed of the random order in which samples are considered.
+    """
 
     max_per_person: QuotaAmount | None = None
     max_per_source: QuotaAmount | None = None
@@ -41,15 +48,19 @@ class SampleQuota(Record):
 
     @property
     def limits(self) -> dict[str, QuotaAmount]:
-        """The amounts that are given, by their options."""
-        given = {"--max-per-person": self.max_per_person, "--max-per-source": self.max_per_source, "--take": self.take}
-        return {option: amount for option, amount in given.items() if amount is not None}
+        """The amounts that are set, by the name of their command-line option."""
+        amounts = {
+            "--max-per-person": self.max_per_person,
+            "--max-per-source": self.max_per_source,
+            "--take": self.take,
+        }
+        return {option: amount for option, amount in amounts.items() if amount is not None}
 
     def __str__(self) -> str:
         return " ".join([*(f"{option} {amount}" for option, amount in self.limits.items()), f"--seed {self.seed}"])
 
     def check_fits_one_sample(self, seconds: float) -> None:
-        """Raise :class:`UserError` if a limit has no room for one sample of so many ``seconds``."""
+        """Raise :class:`UserError` if a time limit is shorter than one sample of the given duration."""
         for option, amount in self.limits.items():
             if amount.unit == "s" and amount.value < round(seconds, 6):
                 raise UserError(f"{option} {amount} is less than one sample, which lasts {seconds:.4g} s; allow more")
@@ -61,13 +72,17 @@ def parse_sample_quota(
     take: str | None = None,
     seed: int | None = None,
 ) -> SampleQuota | None:
-    """The selection for the options of these names; None without any. Raises :class:`UserError` if one is not valid."""
+    """Parse the values of the quota options, such as ``10min`` or ``200samples``. Return None if no limit is set.
+
+    Raises:
+        UserError: If a value is invalid, or if a seed is passed without a limit.
+    """
     if seed is not None and (not isinstance(seed, int) or isinstance(seed, bool) or seed < 0):
         raise UserError(f"--seed {seed}: give a whole number, 0 or more")
     selection = SampleQuota(
-        max_per_person=_amount("--max-per-person", max_per_person),
-        max_per_source=_amount("--max-per-source", max_per_source),
-        take=_amount("--take", take),
+        max_per_person=_parse_amount("--max-per-person", max_per_person),
+        max_per_source=_parse_amount("--max-per-source", max_per_source),
+        take=_parse_amount("--take", take),
         seed=seed or 0,
     )
     if seed is not None and not selection.limits:
@@ -75,15 +90,18 @@ def parse_sample_quota(
     return selection if selection.limits else None
 
 
-def _amount(option: str, text: str | None) -> QuotaAmount | None:
+def _parse_amount(option: str, text: str | None) -> QuotaAmount | None:
+    """Parse a positive number with a unit, or return None for None. Raise :class:`UserError`, naming ``option``, if it
+    is invalid.
+    """
     if text is None:
         return None
-    found = _AMOUNT.fullmatch(str(text).strip().lower())
-    if found is None or found[2] not in (*_SECONDS, *_SAMPLES):
+    match = _AMOUNT_PATTERN.fullmatch(str(text).strip().lower())
+    if match is None or match[2] not in (*_SECONDS_PER_UNIT, *_SAMPLE_UNITS):
         raise UserError(f"{option} {text}: give a positive number with a unit, such as 90s, 10min, 1.5h or 200samples")
-    value = float(found[1]) if found[2] in _SAMPLES else round(float(found[1]) * _SECONDS[found[2]], 6)
+    value = float(match[1]) if match[2] in _SAMPLE_UNITS else round(float(match[1]) * _SECONDS_PER_UNIT[match[2]], 6)
     if not value:
         raise UserError(f"{option} {text} would select nothing; for no limit, leave the option out")
-    if found[2] in _SAMPLES and not value.is_integer():
+    if match[2] in _SAMPLE_UNITS and not value.is_integer():
         raise UserError(f"{option} {text}: give a whole number of samples")
-    return QuotaAmount(value=value, unit="samples" if found[2] in _SAMPLES else "s")
+    return QuotaAmount(value=value, unit="samples" if match[2] in _SAMPLE_UNITS else "s")

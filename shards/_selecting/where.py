@@ -1,4 +1,7 @@
-"""``--where``: SQL conditions on the table of samples."""
+"""Evaluate ``--where``, an SQL condition on a dataset's table of samples.
+
+A *copy* is the same footage in another file, and a *scope* says which samples a reader gets.
+"""
 
 from functools import cache
 from logging import getLogger
@@ -22,46 +25,59 @@ logger = getLogger("faceloom.shards.where")
 
 
 def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.Array:
-    """The clip ids of the stored samples that meet the condition.
+    """Return the clip ids of the stored samples that meet an SQL condition.
 
-    It warns if the ``scope`` includes copies of a video that the condition excludes by name. Raises :class:`UserError` if
-    the condition is not valid, or reads columns that are not complete.
+    Args:
+        scope: This does not restrict the result. A warning is logged if the selected samples in this scope include
+            copies of a video that the condition excludes by name.
+
+    Raises:
+        UserError: If the condition is invalid, or reads columns that are incomplete or out of date.
     """
     if mentions_columns(where, relations.COLUMNS):
         remedy = f"run: faceloom copies {quote_path(table.root)}"
-        if (found := table.sources.relations) is None:
+        if (relation_rows := table.sources.relations) is None:
             for name in relations.COLUMNS:
                 if mentions_columns(where, [name]) and not (name == "copy_of" and has_file(table.root, COPIES_NAME)):
                     logger.warning("%s is null until copies are looked for; %s", name, remedy)
-        elif get_base_checksum(found) != table.record.checksum:
+        elif get_base_checksum(relation_rows) != table.record.checksum:
             raise UserError(f"{table.root} has changed since copies were looked for; {remedy}")
     columns = list_visible_columns(table, where)
-    naming = footage.list_identifying_columns(table)
-    expanded = footage.expand_with_copies(where)
+    identifying_columns = footage.list_identifying_columns(table)
+    expanded_where = footage.expand_with_copies(where)
     views = {"ledger": SampleView(table, columns, "stored"), "#clips": SampleView(table, columns, None)}
-    links = footage.read_copy_links(table) if expanded != where or mentions_columns(where, naming) else {}
+    links = (
+        footage.read_copy_links(table)
+        if expanded_where != where or mentions_columns(where, identifying_columns)
+        else {}
+    )
     try:
         with closed_database(views | links, footage.FOOTAGE_VIEWS if links else None) as connection:
-            rows = "ledger" if expanded == where else footage.SAMPLES_WITH_FOOTAGE_SQL
-            found = connection.sql(f"SELECT clip_id FROM {rows} WHERE (\n{expanded}\n)").to_arrow_table()  # noqa: S608
-            clips = found["clip_id"].combine_chunks()
+            from_clause = "ledger" if expanded_where == where else footage.SAMPLES_WITH_FOOTAGE_SQL
+            result = connection.sql(f"SELECT clip_id FROM {from_clause} WHERE (\n{expanded_where}\n)").to_arrow_table()  # noqa: S608
+            clip_ids = result["clip_id"].combine_chunks()
             if links and footage.has_copies(links):
-                taken = clips.filter(pc.invert(pc.is_in(clips, table.read_left_out(scope)["clip_id"])))
-                if note := footage.describe_leaks(connection, where, naming, taken):
+                ids_in_scope = clip_ids.filter(pc.invert(pc.is_in(clip_ids, table.read_left_out(scope)["clip_id"])))
+                if note := footage.describe_leaks(connection, where, identifying_columns, ids_in_scope):
                     logger.warning("%s", note)
     except (duckdb.Error, KeyError) as error:
-        failed = next((view.error for view in views.values() if view.error), None)
-        raise failed or UserError(f"--where {where}: {error}{format_people_hint(table, where)}") from None
-    return clips
+        read_error = next((view.error for view in views.values() if view.error), None)
+        raise read_error or UserError(f"--where {where}: {error}{format_people_hint(table, where)}") from None
+    return clip_ids
 
 
 def quote_identifier(column: str) -> str:
-    """A column's name of letters, digits and ``_``, with quotes if SQL needs them."""
-    return column if column.isascii() and column.isidentifier() and column not in _keywords() else f'"{column}"'
+    """Return a column name, which consists of letters, digits and ``_``, with double quotes if SQL needs them."""
+    return (
+        column
+        if column.isascii() and column.isidentifier() and column not in _list_reserved_keywords()
+        else f'"{column}"'
+    )
 
 
 @cache
-def _keywords() -> frozenset[str]:
+def _list_reserved_keywords() -> frozenset[str]:
+    """Return DuckDB's keywords, except for the unreserved ones."""
     with duckdb.connect() as connection:
-        found = connection.sql("SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category != 'unreserved'")
-        return frozenset(name for (name,) in found.fetchall())
+        result = connection.sql("SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category != 'unreserved'")
+        return frozenset(name for (name,) in result.fetchall())
