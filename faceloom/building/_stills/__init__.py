@@ -1,1 +1,1 @@
-"""``build --stills``: the option, its step, and what the summary says of it."""
+"""The implementation of ``build --stills``, which adds single images of each person to the export."""

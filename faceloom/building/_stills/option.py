@@ -1,4 +1,7 @@
-"""Remembers ``--stills``, and refuses it where it cannot work."""
+"""Validate the option ``--stills``, and restore its value from earlier runs.
+
+*Stills* are single images of a person, which some trainers accept beside clips. The option is their number per person.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,10 +18,13 @@ from faceloom.shards._decisions.stills import STILLS_NAME, get_stills_per_person
 from faceloom.shards._format.inventory import has_file
 
 MAX_STILLS_PER_PERSON = 1000
+"""The largest valid value of ``--stills``."""
 
 
 def validate_stills_option(request: BuildRequest, config: CurationConfig) -> None:
-    """Raise :class:`UserError` if the build cannot give the stills that ``request`` names."""
+    """Raise :class:`UserError` if ``--stills`` is out of range, or conflicts with the trainer, other options or the
+    settings.
+    """
     stills = request.stills
     if stills is not None and (type(stills) is not int or not 0 <= stills <= MAX_STILLS_PER_PERSON):
         raise UserError(
@@ -26,14 +32,16 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
         )
     if not stills:
         return
-    before = read_record(request.export) if (request.export / RECORD).is_file() else None
-    trainer = request.target or (before.trainer if before else None)
+    export_record = read_record(request.export) if (request.export / RECORD).is_file() else None
+    trainer = request.target or (export_record.trainer if export_record else None)
     if trainer is None or not target_of(trainer, None)._takes_stills:
-        others = ", ".join(name for name, each in TARGETS.items() if each._takes_stills)
-        raise UserError(f"--stills needs a trainer that takes pictures beside clips; give --for with one of {others}")
-    if request.voice_references or (before and before.voice_references):
+        stills_trainers = ", ".join(name for name, target in TARGETS.items() if target._takes_stills)
+        raise UserError(
+            f"--stills needs a trainer that takes pictures beside clips; give --for with one of {stills_trainers}"
+        )
+    if request.voice_references or (export_record and export_record.voice_references):
         raise UserError("--stills and --voice-references cannot be combined, because a picture has no voice")
-    control = parse_control(request.control) or (before.control if before else ())
+    control = parse_control(request.control) or (export_record.control if export_record else ())
     if not add_control_videos(trainer, target_of(trainer, None), control)._takes_stills:
         raise UserError("--stills and --control cannot be combined, because a picture has no control video")
     for name, is_on in {"people.find": config.people.find, "run.store_analysis": config.run.store_analysis}.items():
@@ -43,11 +51,18 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
 
 
 def restore_stills_option(request: BuildRequest, reused: Sequence[Path], *, is_begun: bool) -> BuildRequest:
-    """``request`` with the ``stills`` of its last run, or else of the ``reused`` datasets, unless it names some."""
+    """Return ``request`` with ``stills`` filled in, if it was not passed.
+
+    The value is that of the build's last run, or else the largest among the ``reused`` datasets. A value of 0 becomes
+    None unless the dataset already has a table of stills.
+
+    Args:
+        is_begun: Whether the build's dataset already exists.
+    """
     if is_begun and has_file(request.dataset, STILLS_NAME):
-        last = get_stills_per_person(read_stills(request.dataset))
-        return replace(request, stills=last if request.stills is None else request.stills)
+        stored_count = get_stills_per_person(read_stills(request.dataset))
+        return replace(request, stills=stored_count if request.stills is None else request.stills)
     if request.stills is None:
-        counts = (get_stills_per_person(read_stills(each)) for each in reused if has_file(each, STILLS_NAME))
+        counts = (get_stills_per_person(read_stills(dataset)) for dataset in reused if has_file(dataset, STILLS_NAME))
         return replace(request, stills=max(counts, default=0) or None)
-    return replace(request, stills=request.stills or None)  # there is nothing to take back
+    return replace(request, stills=request.stills or None)  # There are no stills that 0 could turn off.

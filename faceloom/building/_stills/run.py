@@ -1,4 +1,13 @@
-"""The step of a build that brings the stills of its dataset up to date. The export copies them from there."""
+"""The step of a build that brings the stills of its dataset up to date. The export copies them from there.
+
+A *still* is a single image of a person, from a photo or a video frame. The dataset has a table of stills, with rows for
+kept, rejected and failed candidates, and for photos that have not been tried yet. A *lane* is one face tracked through
+one shot, or one face in a photo. A *shortfall* is a person who needs more stills. A still is *approved* if a reviewer
+has kept it, which overrides the filters for a photo.
+
+Each update searches for stills until no person has near-duplicates, and then captions them. *Stamps* (short hashes) in
+the table's metadata remember which searches and comparisons need not be repeated.
+"""
 
 import time
 from collections import defaultdict
@@ -53,44 +62,66 @@ from faceloom.shards._format.photos import are_photos
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import file_names
 
-_SEARCHED, _COMPARED = b"searched", b"compared"
-"""In the table's metadata: the stamps of the needs for which nothing more was found, and of the stills that differ."""
-_FAILED_WITH = b"failed_with"
-"""There, too: the id of the installation, if a row has failed by a defect in the code. Another installation tries again."""
-_SAVE_EVERY_S, _SAVE_GROWTH = 60, 1.5
-"""Each save writes all rows. So the pauses grow with the search, and all saves cost a few times the last."""
+_SEARCHED_KEY = b"searched"
+"""The metadata key for the stamps of the shortfalls for which a search found nothing more."""
+_COMPARED_KEY = b"compared"
+"""The metadata key for the stamps of the sets of stills that have already been checked for near-duplicates."""
+_FAILED_WITH_KEY = b"failed_with"
+"""The metadata key for the installation's id, if a row failed because of a defect. Another installation tries again."""
+_MIN_SAVE_INTERVAL_S = 60
+"""The minimum time between two saves during a search."""
+_SAVE_GROWTH = 1.5
+"""The factor by which the elapsed time must grow between two saves.
+
+Each save writes all rows. With growing pauses, all saves together cost only a few times as much as the last.
+"""
 
 
 @dataclass(frozen=True)
 class StillsRequest:
-    """What a build adds to what its dataset remembers. A photo that is not in ``photo_captions`` keeps its caption."""
+    """What one run asks of the stills, in addition to what the dataset remembers.
+
+    Attributes:
+        stills: The number per person, or None to keep the stored number.
+        photo_captions: The user's caption of each photo, by corpus name and source key. None removes the user's
+            caption, and a photo that is not listed keeps its caption.
+        retry_failed: Whether to try the failed candidates again.
+    """
 
     stills: int | None = None
     photo_captions: Mapping[tuple[str, str], Caption | None] = field(default_factory=dict)
     retry_failed: bool = False
     ask_again: bool = False
-    """Whether the captioner is asked where it has failed."""
+    """Whether the captioner is asked again about stills on which it has failed."""
 
 
 @dataclass(frozen=True)
 class StillsSummary:
-    """The ``count`` of the stills that exports get, and the ``lines`` that tell of them."""
+    """The result of :func:`update_stills`.
+
+    Attributes:
+        count: The number of stills that exports get.
+        lines: The summary's lines on them.
+    """
 
     count: int = 0
     lines: Sequence[str] = ()
 
 
 def update_stills(
-    dataset: Path, wishes: StillsRequest, address: str | None, console: Console | None = None
+    dataset: Path, request: StillsRequest, address: str | None, console: Console | None = None
 ) -> StillsSummary:
-    """Cut and caption the stills that are lacking. Raises :class:`UserError`; the same call resumes.
+    """Find, crop and caption the stills that the dataset lacks.
 
-    Only for more than a little work is Ray started, or joined at ``address``.
+    Ray is started, or joined at ``address``, only if there is more than a little work.
+
+    Raises:
+        UserError: If the step cannot finish. The same call resumes it.
     """
-    if wishes.stills is None and not has_file(dataset, STILLS_NAME):
+    if request.stills is None and not has_file(dataset, STILLS_NAME):
         return StillsSummary()
     try:
-        with lease_for_writing(dataset, "build", "stills"), closing(_Update(dataset, wishes)) as update:
+        with lease_for_writing(dataset, "build", "stills"), closing(_StillsUpdate(dataset, request)) as update:
             update.search(address)
             while update.reject_alike():
                 update.search(address)
@@ -100,173 +131,233 @@ def update_stills(
         raise make_write_error(dataset, error) from None
 
 
-class _Update:
-    """The rows of the table while they change."""
+class _StillsUpdate:
+    """Holds the rows of the table of stills while they are updated. :meth:`close` saves them.
 
-    def __init__(self, dataset: Path, wishes: StillsRequest) -> None:
+    Attributes:
+        _wishes: What this run asks for.
+        _stored: The table as it was last read or written.
+        _wanted: The number of stills per person.
+        _cast: Knows the dataset's people and review decisions, and finds who lacks stills.
+        _searched: The stamps of the shortfalls for which a search found nothing more.
+        _compared: The stamps of the sets of stills that have been checked for near-duplicates.
+    """
+
+    def __init__(self, dataset: Path, request: StillsRequest) -> None:
         self._dataset = dataset
-        self._wishes = wishes
+        self._wishes = request
         self._stored = read_stills(dataset)
-        self._wanted = get_stills_per_person(self._stored) if wishes.stills is None else wishes.stills
+        self._wanted = get_stills_per_person(self._stored) if request.stills is None else request.stills
         self._cast = StillsPlanner(dataset, self._wanted)
-        notes = self._stored.schema.metadata or {}
-        is_spoilt = _has_defects(self._stored) and notes.get(_FAILED_WITH) != identify_installation().encode()
-        retries = wishes.retry_failed or is_spoilt
-        notes = {} if retries or not self._wanted else notes
-        self._searched, self._compared = (set(notes.get(key, b"").decode().split()) for key in (_SEARCHED, _COMPARED))
-        current = read_replaced(dataset).drop_replaced(self._cast.people)
-        files = file_names(dataset / STILLS_FOLDER)
+
+        # Forget the earlier searches if failures are retried, or if no stills are wanted.
+        metadata = self._stored.schema.metadata or {}
+        has_outdated_defects = (
+            _has_defects(self._stored) and metadata.get(_FAILED_WITH_KEY) != identify_installation().encode()
+        )
+        should_retry = request.retry_failed or has_outdated_defects
+        metadata = {} if should_retry or not self._wanted else metadata
+        self._searched, self._compared = (
+            set(metadata.get(key, b"").decode().split()) for key in (_SEARCHED_KEY, _COMPARED_KEY)
+        )
+
+        # Keep the rows whose image exists. A row without an image is kept while stills are wanted, unless it is
+        # retried.
+        current_lanes = read_replaced(dataset).drop_replaced(self._cast.people)
+        image_files = file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
-            for row in self._follow_sources(current)  # pictures outlast --stills 0, because their footage may not
-            if (row["file"] in files if row["file"] else self._wanted and not (retries and row["outcome"] == "failed"))
+            for row in self._iter_valid_rows(current_lanes)  # Images survive --stills 0, because their footage may not.
+            if (
+                row["file"] in image_files
+                if row["file"]
+                else self._wanted and not (should_retry and row["outcome"] == "failed")
+            )
         ]
+
+        # A photo that fails a filter was kept only because it was approved. Reject it if the approval was withdrawn.
         for row in self._rows:
             if row["file"] and row["rule"] and row["still_id"] not in self._cast.approved:
                 row |= reject_still(row, row["rule"], row["reason"])
-        self._list_photos(current)
+        self._register_photos(current_lanes)
 
     def search(self, address: str | None) -> None:
-        """Try frames and photos for everybody who needs some."""
-        needs = [need for need in self._cast.find_shortfalls(self._table()) if need.stamp not in self._searched]
-        if not needs:
+        """Try photos and frames for each person who needs stills, unless the same search has already been made."""
+        shortfalls = [
+            shortfall
+            for shortfall in self._cast.find_shortfalls(self._table())
+            if shortfall.stamp not in self._searched
+        ]
+        if not shortfalls:
             return
-        photos = {row["lane_id"]: row for row in self._rows if row["time_s"] is None and not row["file"]}
-        known = {row["still_id"] for row in self._rows}
-        begun_s = time.monotonic()
-        due_s = float(_SAVE_EVERY_S)
-        for rows in run_stills_jobs(self._dataset, self._plan_jobs(needs), len(needs), address):
+
+        pending_photos = {row["lane_id"]: row for row in self._rows if row["time_s"] is None and not row["file"]}
+        known_ids = {row["still_id"] for row in self._rows}
+        start_s = time.monotonic()
+        next_save_s = float(_MIN_SAVE_INTERVAL_S)
+        for rows in run_stills_jobs(self._dataset, self._plan_jobs(shortfalls), len(shortfalls), address):
             for row in rows:
-                if (old := photos.get(row["lane_id"])) is not None:
-                    self._rows.append(row | {name: old[name] for name in ("caption", "caption_source")})
-                    old["outcome"] = UNUSED_OUTCOME  # the new row takes its place in the table
-                elif row["still_id"] not in known:
+                if (photo_row := pending_photos.get(row["lane_id"])) is not None:
+                    self._rows.append(row | {name: photo_row[name] for name in ("caption", "caption_source")})
+                    photo_row["outcome"] = UNUSED_OUTCOME  # The new row takes its place in the table.
+                elif row["still_id"] not in known_ids:
                     self._rows.append(row)
-            if time.monotonic() - begun_s > due_s:
+            if time.monotonic() - start_s > next_save_s:
                 self._save()
-                due_s = _SAVE_GROWTH * (time.monotonic() - begun_s) + _SAVE_EVERY_S
-        self._searched = {need.stamp for need in self._cast.find_shortfalls(self._table())}
+                next_save_s = _SAVE_GROWTH * (time.monotonic() - start_s) + _MIN_SAVE_INTERVAL_S
+
+        self._searched = {shortfall.stamp for shortfall in self._cast.find_shortfalls(self._table())}
 
     def reject_alike(self) -> bool:
-        """A merge or a new photo brings together stills that no search has compared. Returns whether any had to go."""
-        of_people = defaultdict[str, list[StillRow]](list)
-        alike = set()
-        compared = set()
-        for row in self._choose():
-            of_people[row["person"]].append(row)
-        for rows in of_people.values():
-            if _stamp(held := rows) not in self._compared:
-                held = [row for row in rows if row["still_id"] in self._cast.approved]
-                for row in (each for each in rows if each["still_id"] not in self._cast.approved):
-                    # Keeping a second photo of a burst must not cost the first.
+        """Reject the chosen stills that are near-duplicates of another still of the same person, and return whether
+        there were any.
+
+        A merge of two people, or a new photo, brings together stills that no search has compared. Approved stills
+        always stay.
+        """
+        rows_by_person = defaultdict[str, list[StillRow]](list)
+        duplicate_ids = set()
+        compared_stamps = set()
+        for row in self._list_chosen():
+            rows_by_person[row["person"]].append(row)
+        for rows in rows_by_person.values():
+            if _hash_still_ids(kept_rows := rows) not in self._compared:
+                kept_rows = [row for row in rows if row["still_id"] in self._cast.approved]
+                for row in (candidate for candidate in rows if candidate["still_id"] not in self._cast.approved):
+                    # Approving a second photo of a burst must not cause the first one to be rejected.
                     if any(
-                        are_near_duplicates(row, other) for other in held if other["rule"] != NEAR_DUPLICATE_REASON[0]
+                        are_near_duplicates(row, other)
+                        for other in kept_rows
+                        if other["rule"] != NEAR_DUPLICATE_REASON[0]
                     ):
-                        alike.add(row["still_id"])
+                        duplicate_ids.add(row["still_id"])
                     else:
-                        held.append(row)
-            compared.add(_stamp(held))
-        self._compared = compared
+                        kept_rows.append(row)
+            compared_stamps.add(_hash_still_ids(kept_rows))
+        self._compared = compared_stamps
         self._rows = [
-            reject_still(row, *NEAR_DUPLICATE_REASON) if row["file"] and row["still_id"] in alike else row
+            reject_still(row, *NEAR_DUPLICATE_REASON) if row["file"] and row["still_id"] in duplicate_ids else row
             for row in self._rows
         ]
-        return bool(alike)
+        return bool(duplicate_ids)
 
     def caption(self, address: str | None, console: Console | None) -> list[str]:
-        """Describe the chosen stills that have no caption of the user's. Returns notes."""
-        self._save()  # a captioner may take long
-        chosen = {row["still_id"] for row in self._choose()}
-        rows = [row for row in self._rows if row["file"] and row["still_id"] in chosen and not _has_own_caption(row)]
+        """Generate captions for the chosen stills that have none from the user, and return the notes to print."""
+        self._save()  # Save first, because a captioner may take long.
+        chosen_ids = {row["still_id"] for row in self._list_chosen()}
+        rows = [
+            row for row in self._rows if row["file"] and row["still_id"] in chosen_ids and not _has_user_caption(row)
+        ]
         return caption_stills(self._dataset, rows, console, address, again=self._wishes.ask_again)
 
     def report(self, notes: Sequence[str]) -> StillsSummary:
-        """The result, with these ``notes``."""
+        """Return the number of chosen stills and the summary's lines, which include ``notes``."""
         if not self._wanted:
             return StillsSummary()
-        chosen = self._choose()
+        chosen_rows = self._list_chosen()
         table = self._table()
-        cast = self._cast
-        table = table.filter(is_among(table["lane_id"], cast.lane_ids))
-        lines = [*describe_stills(self._dataset, table, chosen, cast.served), *notes]
-        if cast.unserved:
+        planner = self._cast
+        table = table.filter(is_among(table["lane_id"], planner.lane_ids))
+        lines = [*describe_stills(self._dataset, table, chosen_rows, planner.served), *notes]
+        if planner.unserved:
             lines.append(
                 f"note: a build has at most {MAX_STILLS:,} stills, so none were looked for of the "
-                f"{pluralize(cast.unserved, 'person', 'people', grouped=True)} in the fewest shots; choose with --person"
+                f"{pluralize(planner.unserved, 'person', 'people', grouped=True)} in the fewest shots; choose with --person"
             )
-        return StillsSummary(len(chosen), lines)
+        return StillsSummary(len(chosen_rows), lines)
 
     def close(self) -> None:
-        """Store the rows, also after an error."""
+        """Save the rows, and delete the images that they do not name. This also runs after an error."""
         self._save()
         remove_unlisted_images(self._dataset, self._stored)
 
     def _save(self) -> None:
+        """Write the table if its rows or its metadata have changed."""
         if not (table := self._table()).equals(self._stored) or table.schema.metadata != self._stored.schema.metadata:
             write_stills(self._dataset, table)
             self._stored = table
 
     def _table(self) -> pa.Table:
-        tried = {row["lane_id"] for row in self._rows if row["outcome"] != UNUSED_OUTCOME}
-        rows = [row for row in self._rows if row["outcome"] != UNUSED_OUTCOME or row["lane_id"] not in tried]
-        notes = {
+        """Return the current rows as a table with its metadata. Placeholder rows of lanes that have been tried are
+        omitted.
+        """
+        tried_lanes = {row["lane_id"] for row in self._rows if row["outcome"] != UNUSED_OUTCOME}
+        rows = [row for row in self._rows if row["outcome"] != UNUSED_OUTCOME or row["lane_id"] not in tried_lanes]
+        metadata = {
             STILLS_PER_PERSON_KEY: str(self._wanted),
-            _SEARCHED: " ".join(sorted(self._searched)),
-            _COMPARED: " ".join(sorted(self._compared)),
+            _SEARCHED_KEY: " ".join(sorted(self._searched)),
+            _COMPARED_KEY: " ".join(sorted(self._compared)),
         }
         if _has_defects(table := pa.Table.from_pylist(rows, SCHEMA)):
-            notes[_FAILED_WITH] = identify_installation()
-        return table.replace_schema_metadata(notes)
+            metadata[_FAILED_WITH_KEY] = identify_installation()
+        return table.replace_schema_metadata(metadata)
 
-    def _choose(self) -> list[StillRow]:
+    def _list_chosen(self) -> list[StillRow]:
+        """Return the rows of the stills that exports get, with their ``person``, after applying the review decisions."""
         return [row for row in self._cast.judge(self._table()) if not row["left_out"]]
 
-    def _follow_sources(self, current: pa.Table) -> Iterator[StillRow]:
-        """The stored rows of the ``current`` lanes. If a source was decided again, they stay as long as its bytes do."""
-        rows = remap_still_lanes(self._stored, self._cast.people, current)
-        moved = pc.and_not(*(pc.is_in(current["lane_id"], each["lane_id"]) for each in (rows, self._stored)))
-        lanes = current.filter(moved)
-        sources = find_sources(self._dataset, SourceFinder(self._dataset), lanes) if len(lanes) else {}
+    def _iter_valid_rows(self, current_lanes: pa.Table) -> Iterator[StillRow]:
+        """Yield the stored rows whose lanes still exist, with the lanes' current ids.
+
+        If a source was curated again, its rows stay only if the file's bytes are the same.
+        """
+        rows = remap_still_lanes(self._stored, self._cast.people, current_lanes)
+        has_new_id = pc.and_not(
+            *(pc.is_in(current_lanes["lane_id"], table["lane_id"]) for table in (rows, self._stored))
+        )
+        renamed_lanes = current_lanes.filter(has_new_id)
+        sources = find_sources(self._dataset, SourceFinder(self._dataset), renamed_lanes) if len(renamed_lanes) else {}
         for row in rows.to_pylist():
             if row["lane_id"] not in sources or compute_still_id(sources[row["lane_id"]], row) == row["still_id"]:
                 yield row
 
-    def _list_photos(self, current: pa.Table) -> None:
-        """Each gets a row with its caption, so that a review can take the next one without listing the footage."""
-        known = {row["lane_id"] for row in self._rows}
-        photos = current.filter(pc.and_(current["chosen"], are_photos(current["source_key"])))
+    def _register_photos(self, current_lanes: pa.Table) -> None:
+        """Add a placeholder row for each new photo of a chosen person, and apply the user's photo captions to the rows.
+
+        With these rows, a review can move on to the next photo without listing the footage.
+        """
+        known_lanes = {row["lane_id"] for row in self._rows}
+        photos = current_lanes.filter(pc.and_(current_lanes["chosen"], are_photos(current_lanes["source_key"])))
         for lane in photos.slice(0, MAX_STILLS if self._wanted else 0).to_pylist():
-            if lane["lane_id"] not in known:
+            if lane["lane_id"] not in known_lanes:
                 self._rows.append(make_blank_still(lane) | {"outcome": UNUSED_OUTCOME})
         captions = self._wishes.photo_captions
         for row in self._rows:
             if caption := captions.get(source := (row["dataset"], row["source_key"])):
                 row |= {"caption": caption.text, "caption_source": caption.source}
-            elif source in captions and _has_own_caption(row):
+            elif source in captions and _has_user_caption(row):
                 row |= {"caption": None, "caption_source": None}
 
-    def _plan_jobs(self, needs: Sequence[StillsShortfall]) -> Iterator[StillsJob]:
+    def _plan_jobs(self, shortfalls: Sequence[StillsShortfall]) -> Iterator[StillsJob]:
+        """Yield one search job for each shortfall, with the rows that were already tried and the reviewers' decisions."""
         ledger = DatasetRecord.load(self._dataset).ledger
-        tried = defaultdict[str, list[StillRow]](list)
+        tried_rows = defaultdict[str, list[StillRow]](list)
         for row in self._rows:
             if row["outcome"] != UNUSED_OUTCOME:
-                tried[row["lane_id"]].append(row)
-        verdicts = (each for each in self._cast.decisions if each.of == "still" and each.action != "caption")
-        last = {place.sample: each.action for each in verdicts for place in each.places}
-        dropped = frozenset(still for still, action in last.items() if still and action == "drop")
-        for need in needs:
-            rows = [row for lane in need.lanes["lane_id"].to_pylist() for row in tried.get(lane, ())]
-            ledgers = {part: ledger[part] for part in need.lanes["part"].to_pylist() if part < len(ledger)}
-            yield StillsJob(self._wanted, need.lanes, ledgers, need.kept, rows, dropped, self._cast.approved)
+                tried_rows[row["lane_id"]].append(row)
+        still_decisions = (
+            decision for decision in self._cast.decisions if decision.of == "still" and decision.action != "caption"
+        )
+        last_actions = {place.sample: decision.action for decision in still_decisions for place in decision.places}
+        dropped_ids = frozenset(still_id for still_id, action in last_actions.items() if still_id and action == "drop")
+        for shortfall in shortfalls:
+            rows = [row for lane in shortfall.lanes["lane_id"].to_pylist() for row in tried_rows.get(lane, ())]
+            ledgers = {part: ledger[part] for part in shortfall.lanes["part"].to_pylist() if part < len(ledger)}
+            yield StillsJob(
+                self._wanted, shortfall.lanes, ledgers, shortfall.kept, rows, dropped_ids, self._cast.approved
+            )
 
 
 def _has_defects(rows: pa.Table) -> bool:
+    """Return whether any row has failed because of a defect in the code."""
     return any(map(is_defect, rows["rule"].filter(pc.equal(rows["outcome"], "failed")).unique().to_pylist()))
 
 
-def _stamp(stills: Sequence[StillRow]) -> str:
+def _hash_still_ids(stills: Sequence[StillRow]) -> str:
+    """Return a short hash of a set of stills, which does not depend on their order."""
     return fingerprint(ids=sorted(row["still_id"] for row in stills))[:16]
 
 
-def _has_own_caption(still: StillRow) -> bool:
+def _has_user_caption(still: StillRow) -> bool:
+    """Return whether a still has a caption that the build did not generate."""
     return bool(still["caption"]) and not (still["caption_source"] or "").startswith(BUILD_SOURCE_PREFIX)
