@@ -1,1 +1,1 @@
-"""The hours, storage and bottleneck that ``build --plan`` computes. Nothing is built for it, and torch is not imported."""
+"""Estimate the time, storage and bottleneck of a build for ``build --plan``, without curating clips or importing torch."""

@@ -1,57 +1,70 @@
-"""What the measured costs mean. Times are CPU seconds, and sizes are bytes."""
+"""Define the benchmark results on which a forecast is based. Their values are in ``measured.py``.
+
+Times are CPU seconds, and sizes are bytes. A *window* is a run of frames that becomes a training sample. *Face workers*
+are the processes that analyse the footage and cut the samples.
+"""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class BuildCosts:
-    """A kind of build, without RAFT, SigLIP and the export."""
+    """The yield and costs of one kind of build, excluding RAFT flow, SigLIP face tokens and the export."""
 
     kept: float
-    """Seconds of windows per second of footage."""
+    """The seconds of accepted windows per second of footage."""
     decoding_s: float
-    """Per gigapixel of footage, with the search for cuts."""
+    """The time to decode a gigapixel of footage and search it for cuts."""
     analysis_s: float
-    """Per second of footage: all other work of face workers."""
+    """The face workers' time per second of footage that no other field covers."""
     audio_s: float
-    """Per second of footage: speech, sync and who speaks."""
+    """The time per second of footage to detect speech, check lip sync and identify the speaker."""
     ray_s: float
-    """Per second of footage: Ray's own processes, and writing blocks."""
+    """The time per second of footage for Ray's own processes, and for writing the dataset."""
     sample_s: float
-    """Per sample: its crop and its video."""
+    """The time to crop one sample and encode its video."""
     closing_s: float
-    """Per sample: its prompt."""
+    """The time to compose the prompt of one sample."""
     fixed_s: float
-    """Per build: the start of a core's workers, and the rest of the command's own time, as for the audit page."""
+    """The time per build to start one core's workers, plus the rest of the command's own time, such as for the audit
+    page.
+    """
     sample_bytes: float
-    """Per sample, without flow and tokens."""
+    """The size of one sample, without its flow and face tokens."""
     analysis_bytes: float
-    """Per second of footage: all of the dataset but its shards."""
+    """The size per second of footage of everything in the dataset except the shards (the tars of samples)."""
 
 
 @dataclass(frozen=True)
 class MeasuredCosts:
-    """Of a build of the paper's ``dataset`` and one ``for_trainer``, both on CPUs."""
+    """The costs that were measured in two builds, both on CPUs.
+
+    Attributes:
+        dataset: The costs of building the paper's dataset.
+        for_trainer: The costs of a build that exports clips for another trainer.
+    """
 
     source: str
-    """The footage and the processor, in words."""
+    """A description of the benchmark's footage and processor."""
     dataset: BuildCosts
     for_trainer: BuildCosts
     width: int
+    """The mean width of a sample in pixels, without padding bars."""
     frames: int
-    """The mean sample without bars and repeats."""
+    """The mean number of frames in a sample, without repeated frames."""
     faces: float
-    """Per sample: those that SigLIP sees with ``face.per=shot``."""
+    """The SigLIP passes per sample with ``face.per=shot``, where one person's samples in a shot share their tokens."""
     face_s: float
-    """Per sample: the aligned face and the reference image."""
+    """The time per sample to make the aligned face and the reference image."""
     statistics_s: float
-    """Per sample: all of the flow but RAFT, which stays on the CPU."""
+    """The time per sample for the flow work other than RAFT. It stays on the CPU even if RAFT runs on a GPU."""
     raft_s: float
-    """Per TFLOP."""
+    """The time of RAFT per TFLOP."""
     siglip_s: float
-    """Per face."""
+    """The time of SigLIP per face."""
     export_s: float
+    """The time per exported gigapixel."""
     export_bytes: float
-    """Both per exported gigapixel."""
+    """The size of the export per exported gigapixel."""
     coarse_s: float
-    """Per sample: what ``flow.coarse`` has in place of ``statistics_s``."""
+    """The time per sample that replaces ``statistics_s`` if ``flow.coarse`` is set."""

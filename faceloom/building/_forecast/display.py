@@ -1,4 +1,10 @@
-"""The forecast of a plan, as it is printed."""
+"""Compute the forecast for a build's plan, and format it for printing.
+
+A *piece* is a part of a long clip that one worker processes, and a *block* is a group of clips that are written
+together. The *closing steps* run after the last block, for example to find people and near-duplicates. The *driver* is
+the process that runs the command. An export is *precut* if its clips are cut during curation, while the frames are in
+memory.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -47,6 +53,7 @@ _REMEDIES = {
     overhead.DISPATCH_LABEL: "more and smaller nodes would help",
     overhead.DRIVER_LABEL: "several builds side by side would help",
 }
+"""The advice for each resource that can be the bottleneck."""
 
 
 def format_forecast(
@@ -57,7 +64,13 @@ def format_forecast(
     sizes: PoolSizes,
     hours: float | None,
 ) -> list[str]:
-    """What the clips that ``plan`` has left will take on ``hardware``, or so many ``hours`` of such footage."""
+    """Return the lines that forecast the time, storage and bottleneck of the clips that a plan has left.
+
+    Args:
+        options: The export options, or None if nothing is exported.
+        sizes: The number of workers in each pool.
+        hours: Forecast this many hours of similar footage instead of the actual amount.
+    """
     if (footage := estimate_remaining_footage(plan)) is None:
         return [f"no forecast: {'no clip that is left has a known length' if plan.blocks_left else 'no clip is left'}"]
     footage = footage.scale_to_duration(3600 * hours) if hours else footage
@@ -65,48 +78,62 @@ def format_forecast(
     work = estimate_curation_work(footage, plan.config, gpu or A800, MEASURED_COSTS)
     if request.target is not None and options is not None:
         precutter = make_precutter(request, options, plan.config)
-        is_precut = precutter is not None and "reference" not in precutter.target.parts  # which needs the source again
+        # An export with references has to read the source again, so it does not count as precut.
+        is_precut = precutter is not None and "reference" not in precutter.target.parts
         work = add_export_work(work, options.make_target(request.target), options, MEASURED_COSTS, is_precut=is_precut)
-    load = _load_of(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
-    besides = overhead.estimate_overhead(load, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU")))
-    pace = estimate_wall_time(work, footage, hardware, plan.config.run, sizes, besides)
-    rows = _rows(footage, work, pace)
-    if GPUS_LABEL in pace.busy_s:
+    run_size = _estimate_run_size(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
+    overhead_estimate = overhead.estimate_overhead(
+        run_size, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU"))
+    )
+    wall_time = estimate_wall_time(work, footage, hardware, plan.config.run, sizes, overhead_estimate)
+
+    rows = _format_rows(footage, work, wall_time)
+    if GPUS_LABEL in wall_time.busy_s:
         name = gpu.name if gpu else f"{A800.name}, because yours is not known"
         rows["GPU times"] = f"from counted operations and assumed speeds for the model {name}"
-    if load.fetched_bytes or load.remote_out:
-        fetched = f", and {_size(load.fetched_bytes)} of footage" if load.fetched_bytes else ""
+    if run_size.fetched_bytes or run_size.remote_out:
+        fetched_text = f", and {_format_size(run_size.fetched_bytes)} of footage" if run_size.fetched_bytes else ""
         rows["assumed"] = (
-            f"{1000 * overhead.REQUEST_LATENCY_S:g} ms per request, {_size(overhead.STREAM_BYTES_PER_S)}/s per transfer, "
-            f"{_size(overhead.NODE_BYTES_PER_S)}/s per node{fetched}"
+            f"{1000 * overhead.REQUEST_LATENCY_S:g} ms per request, "
+            f"{_format_size(overhead.STREAM_BYTES_PER_S)}/s per transfer, "
+            f"{_format_size(overhead.NODE_BYTES_PER_S)}/s per node{fetched_text}"
         )
-    left_out = [*list_unknown_costs(plan.config), *_uncounted_options(request, options, plan)]
-    rows["not counted"] = "; ".join([*left_out, "model downloads, slow disks and retries"])
+    uncounted = [*list_unknown_costs(plan.config), *_iter_uncounted_effects(request, options, plan)]
+    rows["not counted"] = "; ".join([*uncounted, "model downloads, slow disks and retries"])
     return [
         "forecast (computed, not measured; --plan --sample N measures your footage on your hardware):",
         *(f"  {name + ':':13}{text}" for name, text in rows.items()),
     ]
 
 
-def _load_of(plan: CurationPlan, footage: FootageSize, work: WorkEstimate, hours: float | None) -> overhead.RunSize:
-    files: float = plan._original_manifest.clips
-    unread: float = footage.unread
-    blocks: float = plan.blocks_left
+def _estimate_run_size(
+    plan: CurationPlan, footage: FootageSize, work: WorkEstimate, hours: float | None
+) -> overhead.RunSize:
+    """Estimate the counts and byte sizes on which the overhead of a run depends.
+
+    The numbers of files and blocks are the plan's, unless ``hours`` asks for another amount of footage. The number of
+    blocks is also estimated if some clips have an unknown length.
+    """
+    num_files: float = plan._original_manifest.clips
+    num_unread: float = footage.unread
+    num_blocks: float = plan.blocks_left
     if hours:
-        files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
-        unread = files if footage.clip_s else 0
-    if hours or unread:
-        step_s = compute_piece_s(plan.config)
-        tokens = plan.config.face.encoder != "none"
-        by_length = overhead.estimate_num_blocks(footage.seconds / 3600, step_s, tokens=tokens) if plan._pieces else 1.0
-        blocks = max(by_length, footage.pieces / block_clips(round(footage.pieces)))
+        num_files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
+        num_unread = num_files if footage.clip_s else 0
+    if hours or num_unread:
+        piece_s = compute_piece_s(plan.config)
+        has_tokens = plan.config.face.encoder != "none"
+        num_blocks_by_length = (
+            overhead.estimate_num_blocks(footage.seconds / 3600, piece_s, tokens=has_tokens) if plan._pieces else 1.0
+        )
+        num_blocks = max(num_blocks_by_length, footage.pieces / block_clips(round(footage.pieces)))
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_PER_S_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.RunSize(
-        files=files,
-        unread=unread if plan._pieces else 0,
+        files=num_files,
+        unread=num_unread if plan._pieces else 0,
         pieces=footage.pieces,
         samples=work.samples,
-        blocks=blocks,
+        blocks=num_blocks,
         dataset_bytes=work.dataset_bytes,
         export_bytes=work.export_bytes,
         fetched_bytes=source_bytes * plan._original_manifest._has_urls(),
@@ -117,42 +144,50 @@ def _load_of(plan: CurationPlan, footage: FootageSize, work: WorkEstimate, hours
     )
 
 
-def _rows(footage: FootageSize, work: WorkEstimate, pace: WallTimeEstimate) -> dict[str, str]:
-    length = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _time(footage.seconds)
-    size = "of unknown size, taken to be"
+def _format_rows(footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEstimate) -> dict[str, str]:
+    """Return the text of each main row of the forecast, by its heading."""
+    length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _format_time(footage.seconds)
+    size_text = "of unknown size, taken to be"
     if footage.pixels_per_s:
-        size = f"with {_format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
-    unread = f"; the mean length is assumed for {pluralize(footage.unread, 'clip')}" if footage.unread else ""
-    phases = {"curation": pace.curation_s, "export": pace.export_s}
-    phases |= {name: seconds for name, seconds in pace.added_s.items() if seconds >= 1}
-    busy = {
-        name: 100 * seconds / pace.curation_s for name, seconds in pace.busy_s.items() if name != LONGEST_PIECE_LABEL
+        size_text = f"with {_format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
+    unread_text = f"; the mean length is assumed for {pluralize(footage.unread, 'clip')}" if footage.unread else ""
+    phase_seconds = {"curation": wall_time.curation_s, "export": wall_time.export_s}
+    phase_seconds |= {name: seconds for name, seconds in wall_time.added_s.items() if seconds >= 1}
+    busy_percent = {
+        name: 100 * seconds / wall_time.curation_s
+        for name, seconds in wall_time.busy_s.items()
+        if name != LONGEST_PIECE_LABEL
     }
-    busy = {name: share for name, share in busy.items() if share >= 0.5 or name == CORES_LABEL}
-    exported = f", of which the export has {_size(work.export_bytes)}" if work.export_bytes else ""
+    busy_percent = {name: percent for name, percent in busy_percent.items() if percent >= 0.5 or name == CORES_LABEL}
+    export_text = f", of which the export has {_format_size(work.export_bytes)}" if work.export_bytes else ""
     return {
-        "footage": f"{length}, {size} 720p at 30 fps{unread}",
-        "time": f"{_time(pace.seconds)}, or {_format_two_digits(footage.seconds / pace.seconds)} h of footage per hour",
-        "of that": ", ".join(f"{name} {_time(seconds)}" for name, seconds in phases.items() if seconds),
+        "footage": f"{length_text}, {size_text} 720p at 30 fps{unread_text}",
+        "time": (
+            f"{_format_time(wall_time.seconds)}, or "
+            f"{_format_two_digits(footage.seconds / wall_time.seconds)} h of footage per hour"
+        ),
+        "of that": ", ".join(f"{name} {_format_time(seconds)}" for name, seconds in phase_seconds.items() if seconds),
         "samples": _format_two_digits(round(work.samples)),
-        "storage": _size(work.dataset_bytes + work.export_bytes) + exported,
-        "bottleneck": _bottleneck(pace),
-        "busy": ", ".join(f"{name} {share:.0f} %" for name, share in busy.items()) + " during curation",
+        "storage": _format_size(work.dataset_bytes + work.export_bytes) + export_text,
+        "bottleneck": _describe_bottleneck(wall_time),
+        "busy": ", ".join(f"{name} {percent:.0f} %" for name, percent in busy_percent.items()) + " during curation",
         "based on": f"the yield and CPU times of {MEASURED_COSTS.source}",
     }
 
 
-def _bottleneck(pace: WallTimeEstimate) -> str:
-    if pace.added_s[overhead.CLOSING_STEPS_LABEL] > max(pace.curation_s, pace.export_s):
+def _describe_bottleneck(wall_time: WallTimeEstimate) -> str:
+    """Name what limits the longest of curation, export and closing steps, and say what would help."""
+    if wall_time.added_s[overhead.CLOSING_STEPS_LABEL] > max(wall_time.curation_s, wall_time.export_s):
         return f"the {overhead.CLOSING_STEPS_LABEL}; {_REMEDIES[overhead.DRIVER_LABEL]}"
-    if pace.export_s > pace.curation_s:
+    if wall_time.export_s > wall_time.curation_s:
         return f"cores, in the export; {_REMEDIES[CORES_LABEL]}"
-    return f"{pace.bottleneck}; {_REMEDIES[pace.bottleneck]}"
+    return f"{wall_time.bottleneck}; {_REMEDIES[wall_time.bottleneck]}"
 
 
-def _uncounted_options(request: BuildRequest, options: ExportOptions | None, plan: CurationPlan) -> Iterator[str]:
-    stored = read_prompts(request.dataset)
-    captioner = stored.captioner if stored and request.captioner is None else request.captioner
+def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None, plan: CurationPlan) -> Iterator[str]:
+    """Yield a phrase for each cost or saving that the forecast ignores because of an option or an earlier run."""
+    stored_prompts = read_prompts(request.dataset)
+    captioner = stored_prompts.captioner if stored_prompts and request.captioner is None else request.captioner
     if captioner and str(captioner).lower() != "none":
         yield "the captioner"
     if plan.done:
@@ -162,19 +197,26 @@ def _uncounted_options(request: BuildRequest, options: ExportOptions | None, pla
             yield "exporting the samples of earlier runs"
         if target_of(request.target, None)._has_transcripts and "transcript" not in plan.config.measures:
             yield "transcripts"
-    caps = options.selection.limits if options and options.selection else {}
-    saving = {"--reuse": request.reuse, "--person": request.person, **caps}
-    yield from (f"what {option} saves" for option, given in saving.items() if given and option != "--take")
+    selection_limits = options.selection.limits if options and options.selection else {}
+    saving_options = {"--reuse": request.reuse, "--person": request.person, **selection_limits}
+    yield from (f"what {option} saves" for option, value in saving_options.items() if value and option != "--take")
 
 
-def _time(seconds: float) -> str:
-    return _in_units(seconds, [(3600, "h"), (60, "min"), (1, "s")])
+def _format_time(seconds: float) -> str:
+    """Format a duration in hours, minutes or seconds."""
+    return _format_in_units(seconds, [(3600, "h"), (60, "min"), (1, "s")])
 
 
-def _size(size: float) -> str:
-    return _in_units(size, [(1e12, "TB"), (1e9, "GB"), (1e6, "MB")])
+def _format_size(num_bytes: float) -> str:
+    """Format a number of bytes in TB, GB or MB."""
+    return _format_in_units(num_bytes, [(1e12, "TB"), (1e9, "GB"), (1e6, "MB")])
 
 
-def _in_units(value: float, units: Sequence[tuple[float, str]]) -> str:
-    unit, name = next((each for each in units if value >= each[0]), units[-1])
+def _format_in_units(value: float, units: Sequence[tuple[float, str]]) -> str:
+    """Format a value in the largest unit that it reaches, or else in the smallest unit.
+
+    Args:
+        units: The size and name of each unit, largest first.
+    """
+    unit, name = next((candidate for candidate in units if value >= candidate[0]), units[-1])
     return f"{_format_two_digits(value / unit)} {name}"

@@ -1,4 +1,4 @@
-"""The machine that ``--machine`` describes, and the GPUs of any hardware."""
+"""Parse the hypothetical hardware that ``--machine`` describes, and find the GPU model to assume for a cluster."""
 
 import re
 
@@ -11,29 +11,36 @@ from faceloom.host.machine import Gpu
 
 _KEYS = ("cores", "gib", "gpus", "gpu", "nodes")
 _GIB_PER_CORE = 4
-_MODEL = "accelerator_type:"
-"""Ray gives a node this resource, with the model of its GPUs."""
+"""The memory per core that is assumed if ``gib`` is not specified."""
+_GPU_RESOURCE_PREFIX = "accelerator_type:"
+"""The prefix of the Ray resource that names a node's GPU model."""
 
 
 def parse_machine_spec(text: str) -> ClusterHardware:
-    """What a build would find on idle nodes like ``cores=128,gib=512,gpus=8,gpu=A800,nodes=4``.
+    """Return the resources of idle nodes from a description such as ``cores=128,gib=512,gpus=8,gpu=A800,nodes=4``.
 
-    Only ``cores`` is needed. Raises :class:`UserError` for all that is not understood.
+    ``cores``, ``gib`` and ``gpus`` are per node. Only ``cores`` is required.
+
+    Raises:
+        UserError: If a key or a value is not understood.
     """
     try:
-        return _hardware(_values(text))
+        return _make_hardware(_parse_values(text))
     except ValueError as error:
         raise UserError(f"--machine {text}: {error}; for example: cores=128,gib=512,gpus=8,gpu=A800") from None
 
 
 def find_slowest_gpu(hardware: ClusterHardware) -> GpuKind | None:
-    """The slowest model of ``hardware``; None if it has none, or one that is not known."""
-    of_nodes = [name for node in hardware.nodes for name in node if name.startswith(_MODEL)]
-    kinds = [find_gpu_kind(name) for name in [gpu.name for gpu in hardware.gpus] or of_nodes]
+    """Return the cluster's GPU model with the lowest memory bandwidth, or None if it has no GPU or any unknown model."""
+    resource_names = [name for node in hardware.nodes for name in node if name.startswith(_GPU_RESOURCE_PREFIX)]
+    kinds = [find_gpu_kind(name) for name in [gpu.name for gpu in hardware.gpus] or resource_names]
     return None if None in kinds else min(filter(None, kinds), key=lambda kind: kind.bandwidth, default=None)
 
 
-def _values(text: str) -> dict[str, str]:
+def _parse_values(text: str) -> dict[str, str]:
+    """Split a machine description into its values by key. Raise ``ValueError`` for a bad key or count, or without
+    ``cores``.
+    """
     values: dict[str, str] = {}
     for item in text.split(","):
         key, _, value = map(str.strip, item.partition("="))
@@ -41,24 +48,32 @@ def _values(text: str) -> dict[str, str]:
             raise ValueError(f"{key!r} is none of {', '.join(_KEYS)}")
         if key in values:
             raise ValueError(f"{key} is given twice")
-        least = 0 if key == "gpus" else 1
-        if key != "gpu" and not (re.fullmatch(r"[0-9]{1,4}", value) and int(value) >= least):
-            raise ValueError(f"{key} must be a whole number from {least} to 9999")
+        min_value = 0 if key == "gpus" else 1
+        if key != "gpu" and not (re.fullmatch(r"[0-9]{1,4}", value) and int(value) >= min_value):
+            raise ValueError(f"{key} must be a whole number from {min_value} to 9999")
         values[key] = value
     if "cores" not in values:
         raise ValueError("say how many cores a node has")
     return values
 
 
-def _hardware(values: dict[str, str]) -> ClusterHardware:
-    cores = int(values["cores"])
-    gpus = int(values.get("gpus", "gpu" in values))
-    nodes = int(values.get("nodes", 1))
-    name = values.get("gpu", A800.name)
-    # The whole name, so that "8 A800" is not read as one GPU.
-    if (kind := find_gpu_kind(name)) is None or split_gpu_name(kind.name) != split_gpu_name(name):
-        raise ValueError(f"gpu must be one of {', '.join(each.name for each in GPU_KINDS)}")
-    memory = int(values.get("gib", _GIB_PER_CORE * cores)) * 2**30 * (1 - DEFAULT_OBJECT_STORE_MEMORY_PROPORTION)
-    node = {"CPU": float(cores), "memory": memory} | ({"GPU": float(gpus), _MODEL + kind.name: 1.0} if gpus else {})
-    seen = gpus if nodes == 1 else 0  # a build cannot ask the GPUs of a cluster for their memory
-    return ClusterHardware([node] * nodes, [Gpu(kind.name, kind.gib << 10, kind.gib << 10, None)] * seen)
+def _make_hardware(values: dict[str, str]) -> ClusterHardware:
+    """Build the cluster that the parsed values describe. Raise ``ValueError`` for an unknown GPU model."""
+    num_cores = int(values["cores"])
+    num_gpus = int(values.get("gpus", "gpu" in values))
+    num_nodes = int(values.get("nodes", 1))
+    gpu_name = values.get("gpu", A800.name)
+    # The whole name must match, so that "8 A800" is not read as one GPU.
+    if (kind := find_gpu_kind(gpu_name)) is None or split_gpu_name(kind.name) != split_gpu_name(gpu_name):
+        raise ValueError(f"gpu must be one of {', '.join(known_kind.name for known_kind in GPU_KINDS)}")
+
+    # Ray reserves a fraction of the memory for its object store.
+    memory_bytes = (
+        int(values.get("gib", _GIB_PER_CORE * num_cores)) * 2**30 * (1 - DEFAULT_OBJECT_STORE_MEMORY_PROPORTION)
+    )
+    node = {"CPU": float(num_cores), "memory": memory_bytes} | (
+        {"GPU": float(num_gpus), _GPU_RESOURCE_PREFIX + kind.name: 1.0} if num_gpus else {}
+    )
+    # A build cannot ask the GPUs of a multi-node cluster for their memory, so those get no details here either.
+    num_local_gpus = num_gpus if num_nodes == 1 else 0
+    return ClusterHardware([node] * num_nodes, [Gpu(kind.name, kind.gib << 10, kind.gib << 10, None)] * num_local_gpus)

@@ -1,4 +1,14 @@
-"""What a build takes besides the computing of its workers: listing, lengths, writing, transfers and its last steps."""
+"""Estimate what a build costs besides its workers' computation: listing, reading durations, writing and transfers.
+
+The estimate also covers the steps that follow curation. These terms are used:
+
+- A *piece* is a part of a long clip, or a whole short one, that one worker processes.
+- A *block* is a group of clips that a *writer* task stores together.
+- The *driver* is the process that runs the command, and an *engine* hands out the work on one node.
+- The *closing steps* run after the last block, for example to find people and near-duplicates.
+- A *still* is a single training image of a person. It is searched for in *lanes*, each one face tracked through one shot.
+- *Placing* is the work on an export's files other than making and transferring its videos.
+"""
 
 import math
 from collections.abc import Mapping
@@ -13,38 +23,44 @@ from faceloom.runtime.engine import _WRITERS_PER_NODE
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.storage._whole_files import _CONNECTIONS
 
-# Measured CPU seconds. `python -m bench.scale` prints most of them.
+# These costs are measured CPU seconds. `python -m bench.scale` prints most of them.
 PLAN_S_PER_FILE = 0.00011
-"""In the driver: listing and planning."""
+"""The driver's time to list and plan one file."""
 REMOTE_LISTING_S_PER_FILE = 0.00028
+"""The time to list one object in a remote store."""
 LENGTH_S_PER_FILE = 0.003
+"""The time to read the duration of a local file."""
 REMOTE_LENGTH_S_PER_FILE = 0.012
 DISPATCH_S_PER_CALL = 0.0027
-"""In the engine of a node. Each piece and each sample is a call."""
+"""The time of a node's engine per call to a worker. Each piece and each sample takes one call."""
 DEALING_S_PER_BLOCK = 0.057
+"""The driver's time to assign a block to a node, on a cluster of several nodes."""
 WRITER_S_PER_GB = 6.1
 CLOSING_S_PER_SAMPLE = 0.000057
-"""After curation, in one process at a time."""
+"""The part of the closing steps that runs in one process at a time."""
 PEOPLE_S_PER_SAMPLE = 0.00013
+"""The time in tasks to cluster the faces by identity."""
 TASKS_S_PER_SAMPLE = 0.00027
-"""After curation, in tasks: the search for people, and all else."""
+"""The time in tasks for the other closing steps."""
 COPIES_S_PER_PAIR = 5.5e-12
-"""Hashes also meet by chance, which grows with the square of the samples."""
+"""The near-duplicate search's time per pair of samples. Hashes also match by chance, so this cost is quadratic."""
 LISTS_S_PER_CLIP = 0.00002
-"""In the driver, for an export."""
+"""The driver's time per clip of an export."""
 PLACING_S_PER_CLIP = 0.0007
+"""The time in tasks per clip of a local export."""
 REMOTE_PLACING_S_PER_CLIP = 0.015
 DRIVER_S_PER_STILL = 0.003
 STILLS_S_PER_LANE = 0.053
 STILLS_S_PER_TRY = 0.6
+"""The time to examine one candidate for a still."""
 
-# How many tasks a step keeps busy.
-_PEOPLE_TASKS = 6
-_CLOSING_TASKS = 128
+# The largest number of tasks that each step keeps busy.
+_MAX_PEOPLE_TASKS = 6
+_MAX_CLOSING_TASKS = 128
 _SERIAL_KEYS = 80_000
-"""The pages of so many keys follow each other before tasks have divided a folder among them."""
+"""The number of keys of a remote folder that are listed page by page, before tasks have divided it among them."""
 
-# Counted requests.
+# These numbers of requests to an object store were counted.
 LENGTH_REQUESTS_PER_FILE = 4
 WRITER_REQUESTS_PER_BLOCK = 20
 CLOSING_REQUESTS_PER_BLOCK = 13
@@ -52,12 +68,15 @@ PRECUT_REQUESTS_PER_CLIP = 2
 PLACING_REQUESTS_PER_CLIP = 4
 PLACING_REQUESTS_PER_BLOCK = 16
 
-# Assumptions.
+# These values are assumed.
 REQUEST_LATENCY_S = 0.02
 STREAM_BYTES_PER_S = 100e6
+"""The speed of a single transfer."""
 NODE_BYTES_PER_S = 1e9
+"""The network bandwidth of a node."""
 SOURCE_BYTES_PER_PIXEL = 0.1 / 8
-_LISTINGS_OF_BLOCKS = 10
+"""The size of compressed footage: 0.1 bits per pixel of each frame."""
+_LISTED_FILES_PER_BLOCK = 10
 _LIST_BYTES_PER_CLIP = 145
 _LANES_PER_STILL = 3
 _TRIES_PER_STILL = 2
@@ -72,7 +91,15 @@ CLOSING_STEPS_LABEL = "closing steps"
 
 @dataclass(frozen=True)
 class RunSize:
-    """The size of a run. Of its listed ``files``, the ``unread`` ones have no stored length."""
+    """The counts and byte sizes on which the overhead of a run depends.
+
+    Attributes:
+        files: The number of listed files.
+        unread: The number of files whose duration is not stored and has to be read.
+        remote_out: Whether the output is written to remote storage.
+        clips: The number of exported clips.
+        stills: The total number of stills.
+    """
 
     files: float
     unread: float
@@ -82,95 +109,128 @@ class RunSize:
     dataset_bytes: float
     export_bytes: float = 0.0
     fetched_bytes: float = 0.0
-    """The size of the footage, if that is remote."""
+    """The size of the footage if it is remote, otherwise 0."""
     remote_out: bool = False
     prompts_s: float = 0.0
-    """CPU seconds in the writers."""
+    """The CPU seconds that the writers spend on prompts."""
     clips: float = 0.0
     is_precut: bool = False
-    """Whether face workers cut the export's ``clips``, so that no source is fetched again."""
+    """Whether the exported clips are cut during curation, so that no source is fetched a second time."""
     stills: float = 0.0
     people: float = 1.0
-    """Who get the ``stills``."""
+    """The number of people who get stills."""
 
-    def with_stills(self, wanted: int | None, chosen: int = 0) -> "RunSize":
-        """With so many for each of the ``chosen`` people. If none are chosen, each file is taken to show another."""
-        if not wanted:
+    def with_stills(self, stills_per_person: int | None, chosen: int = 0) -> "RunSize":
+        """Return this size with stills added. The number of people is limited by the samples and by ``MAX_STILLS``.
+
+        Args:
+            stills_per_person: None or 0 adds nothing.
+            chosen: The number of people that the user chose. If it is 0, each file is assumed to show a different person.
+        """
+        if not stills_per_person:
             return self
-        people = min(chosen or self.files, self.samples, MAX_STILLS // wanted)
-        return replace(self, stills=people * wanted, people=people)
+        num_people = min(chosen or self.files, self.samples, MAX_STILLS // stills_per_person)
+        return replace(self, stills=num_people * stills_per_person, people=num_people)
 
 
 @dataclass(frozen=True)
 class BuildOverhead:
-    """Seconds on the clock."""
+    """The overhead of a build in wall-clock seconds."""
 
     added_s: Mapping[str, float]
-    """The parts that add to curation and export."""
+    """The time of each part that comes on top of curation and export, by its label."""
     busy_s: Mapping[str, float]
-    """The parts that run beside the workers. Curation takes at least as long as each."""
+    """The time of each part that runs concurrently with the workers. Curation takes at least as long as each of them."""
 
 
 def estimate_num_blocks(hours: float, step_s: float = 60.0, *, tokens: bool = False) -> float:
-    """The blocks of a new build whose pieces last ``step_s``, unless its clips are so short that their number binds."""
+    """Estimate the number of blocks of a new build from the duration of its footage.
+
+    Very short clips give more blocks than this, because the number of clips per block is limited too.
+
+    Args:
+        step_s: The duration of a piece.
+        tokens: Whether the samples have face tokens, which makes them larger.
+    """
     return max(1.0, hours * 3600 / step_s / count_block_pieces(hours * 3600, hours * 3600, step_s, tokens=tokens))
 
 
 def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
-    """The seconds of each part on so many ``nodes``, which have so many ``cores`` in all."""
-    remote_in = load.fetched_bytes > 0
-    tasks = min(cores, MAX_CONCURRENT_TASKS)
-    readers = tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _NUM_READERS
-    length_s = (REMOTE_LENGTH_S_PER_FILE if remote_in else LENGTH_S_PER_FILE) / min(readers, cores)
-    length_s += remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_LATENCY_S / readers
-    keys = min(load.files, _SERIAL_KEYS + load.files / tasks) if nodes > 1 else load.files
-    # Workers wait for their transfers.
-    moved = load.fetched_bytes * (2 if load.clips and not load.is_precut else 1) + load.remote_out * load.export_bytes
-    waited_s = moved / STREAM_BYTES_PER_S + load.remote_out * load.clips * PRECUT_REQUESTS_PER_CLIP * REQUEST_LATENCY_S
+    """Estimate the wall-clock time of each kind of overhead.
+
+    Args:
+        nodes: The number of nodes.
+        cores: The number of cores of all nodes together.
+    """
+    is_footage_remote = load.fetched_bytes > 0
+    num_tasks = min(cores, MAX_CONCURRENT_TASKS)
+    num_readers = num_tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _NUM_READERS
+    length_s_per_file = (REMOTE_LENGTH_S_PER_FILE if is_footage_remote else LENGTH_S_PER_FILE) / min(num_readers, cores)
+    length_s_per_file += is_footage_remote * LENGTH_REQUESTS_PER_FILE * REQUEST_LATENCY_S / num_readers
+    num_serial_keys = min(load.files, _SERIAL_KEYS + load.files / num_tasks) if nodes > 1 else load.files
+
+    # Workers are idle during their transfers. An export that is not precut fetches the footage a second time.
+    transferred_bytes = (
+        load.fetched_bytes * (2 if load.clips and not load.is_precut else 1) + load.remote_out * load.export_bytes
+    )
+    transfer_wait_s = (
+        transferred_bytes / STREAM_BYTES_PER_S
+        + load.remote_out * load.clips * PRECUT_REQUESTS_PER_CLIP * REQUEST_LATENCY_S
+    )
     added_s = {
-        "listing": load.files * PLAN_S_PER_FILE + remote_in * keys * REMOTE_LISTING_S_PER_FILE,
-        "lengths": load.unread * length_s,
-        "transfers": waited_s / max(1.0, min(cores, load.pieces)),
-        CLOSING_STEPS_LABEL: _estimate_closing(load, cores),
-        "stills": _estimate_stills(load, tasks),
-        "the export's files": _estimate_placing(load, nodes, tasks) if load.clips else 0.0,
+        "listing": load.files * PLAN_S_PER_FILE + is_footage_remote * num_serial_keys * REMOTE_LISTING_S_PER_FILE,
+        "lengths": load.unread * length_s_per_file,
+        "transfers": transfer_wait_s / max(1.0, min(cores, load.pieces)),
+        CLOSING_STEPS_LABEL: _estimate_closing_s(load, cores),
+        "stills": _estimate_stills_s(load, num_tasks),
+        "the export's files": _estimate_placing_s(load, nodes, num_tasks) if load.clips else 0.0,
     }
+
+    # The remaining parts run concurrently with the workers.
     upload_s = load.dataset_bytes / STREAM_BYTES_PER_S + load.blocks * WRITER_REQUESTS_PER_BLOCK * REQUEST_LATENCY_S
     writing_s = load.dataset_bytes / 1e9 * WRITER_S_PER_GB + load.prompts_s + load.remote_out * upload_s
-    # A sample may change its node twice: to its flow worker, and back.
-    sent = moved + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
+    # A sample may cross the network twice: to the worker that computes its flow, and back.
+    network_bytes = transferred_bytes + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
     busy_s = {
         WRITERS_LABEL: writing_s / min(_WRITERS_PER_NODE * nodes, load.blocks),
         DISPATCH_LABEL: (load.pieces + load.samples) * DISPATCH_S_PER_CALL / min(nodes, load.blocks),
         DRIVER_LABEL: (nodes > 1) * load.blocks * DEALING_S_PER_BLOCK,
-        NETWORK_LABEL: sent / NODE_BYTES_PER_S / nodes,
+        NETWORK_LABEL: network_bytes / NODE_BYTES_PER_S / nodes,
     }
     return BuildOverhead(added_s, busy_s)
 
 
-def _estimate_closing(load: RunSize, cores: float) -> float:
-    shared_s = load.samples * (TASKS_S_PER_SAMPLE + load.samples * COPIES_S_PER_PAIR)
-    shared_s += load.remote_out * load.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_LATENCY_S / _CONNECTIONS
-    sample_s = CLOSING_S_PER_SAMPLE + PEOPLE_S_PER_SAMPLE / min(cores, _PEOPLE_TASKS)
-    return load.samples * sample_s + shared_s / min(cores, _CLOSING_TASKS, math.ceil(load.blocks / VOLUME_BLOCKS))
+def _estimate_closing_s(run_size: RunSize, cores: float) -> float:
+    """Estimate the wall-clock seconds of the closing steps."""
+    parallel_s = run_size.samples * (TASKS_S_PER_SAMPLE + run_size.samples * COPIES_S_PER_PAIR)
+    parallel_s += run_size.remote_out * run_size.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_LATENCY_S / _CONNECTIONS
+    sample_s = CLOSING_S_PER_SAMPLE + PEOPLE_S_PER_SAMPLE / min(cores, _MAX_PEOPLE_TASKS)
+    return run_size.samples * sample_s + parallel_s / min(
+        cores, _MAX_CLOSING_TASKS, math.ceil(run_size.blocks / VOLUME_BLOCKS)
+    )
 
 
-def _estimate_stills(load: RunSize, tasks: float) -> float:
-    lane_s = STILLS_S_PER_LANE + load.remote_out * _REQUESTS_PER_LANE * REQUEST_LATENCY_S
-    try_s = STILLS_S_PER_TRY + load.fetched_bytes / max(1.0, load.files) / STREAM_BYTES_PER_S
-    at_once = max(1.0, min(tasks, load.people, max(_MIN_TASKS, load.people / _MAX_PEOPLE_PER_TASK)))
-    return load.stills * (DRIVER_S_PER_STILL + (_LANES_PER_STILL * lane_s + _TRIES_PER_STILL * try_s) / at_once)
+def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
+    """Estimate the wall-clock seconds for finding the stills, with at most ``num_tasks`` concurrent tasks."""
+    lane_s = STILLS_S_PER_LANE + run_size.remote_out * _REQUESTS_PER_LANE * REQUEST_LATENCY_S
+    try_s = STILLS_S_PER_TRY + run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
+    num_parallel = max(1.0, min(num_tasks, run_size.people, max(_MIN_TASKS, run_size.people / _MAX_PEOPLE_PER_TASK)))
+    return run_size.stills * (
+        DRIVER_S_PER_STILL + (_LANES_PER_STILL * lane_s + _TRIES_PER_STILL * try_s) / num_parallel
+    )
 
 
-def _estimate_placing(load: RunSize, nodes: int, tasks: float) -> float:
-    """All of an export but decoding, encoding and the transfers of its videos."""
-    alone_s = load.clips * LISTS_S_PER_CLIP
-    shared_s = load.clips * PLACING_S_PER_CLIP
-    if load.remote_out:
-        alone_s += load.clips * _LIST_BYTES_PER_CLIP / STREAM_BYTES_PER_S
-        alone_s += load.blocks * _LISTINGS_OF_BLOCKS * REMOTE_LISTING_S_PER_FILE
-        requests = load.clips * PLACING_REQUESTS_PER_CLIP / _CONNECTIONS + load.blocks * PLACING_REQUESTS_PER_BLOCK
-        shared_s = load.clips * REMOTE_PLACING_S_PER_CLIP + requests * REQUEST_LATENCY_S
-    if not load.is_precut:
-        alone_s += load.clips * DISPATCH_S_PER_CALL / nodes
-    return alone_s + shared_s / min(tasks, load.blocks)
+def _estimate_placing_s(run_size: RunSize, num_nodes: int, num_tasks: float) -> float:
+    """Estimate the wall-clock seconds of an export, excluding the decoding, encoding and transfer of its videos."""
+    serial_s = run_size.clips * LISTS_S_PER_CLIP
+    parallel_s = run_size.clips * PLACING_S_PER_CLIP
+    if run_size.remote_out:
+        serial_s += run_size.clips * _LIST_BYTES_PER_CLIP / STREAM_BYTES_PER_S
+        serial_s += run_size.blocks * _LISTED_FILES_PER_BLOCK * REMOTE_LISTING_S_PER_FILE
+        num_requests = (
+            run_size.clips * PLACING_REQUESTS_PER_CLIP / _CONNECTIONS + run_size.blocks * PLACING_REQUESTS_PER_BLOCK
+        )
+        parallel_s = run_size.clips * REMOTE_PLACING_S_PER_CLIP + num_requests * REQUEST_LATENCY_S
+    if not run_size.is_precut:
+        serial_s += run_size.clips * DISPATCH_S_PER_CALL / num_nodes
+    return serial_s + parallel_s / min(num_tasks, run_size.blocks)

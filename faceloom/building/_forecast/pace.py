@@ -1,4 +1,9 @@
-"""How long work takes on some hardware. The pools work at the same time, so the busiest resource sets their pace."""
+"""Convert an estimate of a build's work into wall-clock time on given hardware.
+
+Curation runs in *pools* of workers. Face workers analyse the *pieces* (parts of clips) and cut samples, flow workers
+add flow and face tokens, and measure workers run the plug-in filters that need a GPU. The pools work concurrently, so
+the busiest resource determines the time.
+"""
 
 import math
 from collections.abc import Mapping
@@ -15,33 +20,35 @@ CORES_LABEL = "cores"
 GPUS_LABEL = "GPUs"
 LONGEST_PIECE_LABEL = "the longest piece"
 FACE = "face workers"
+"""The label of the face pool in :attr:`WallTimeEstimate.busy_s`."""
 FLOW = "flow workers"
+"""The label of the flow pool in :attr:`WallTimeEstimate.busy_s`."""
 MEASURE_WORKERS_LABEL = "measure workers"
 
 
 @dataclass(frozen=True)
 class WallTimeEstimate:
-    """Seconds on the clock."""
+    """The estimated duration of a build and its phases, in wall-clock seconds."""
 
     busy_s: Mapping[str, float]
-    """What curation would take if only this resource counted."""
+    """For each resource that is used, how long curation would take if only that resource limited it."""
     export_s: float
     added_s: Mapping[str, float]
-    """All other parts, by name."""
+    """The time of each part other than curation and export, by its label."""
 
     @property
     def bottleneck(self) -> str:
-        """Of curation."""
+        """The label of the resource that limits curation."""
         return max(self.busy_s, key=self.busy_s.__getitem__)
 
     @property
     def curation_s(self) -> float:
-        """From the first clip to the last."""
+        """The duration of curation, from the first clip to the last."""
         return self.busy_s[self.bottleneck]
 
     @property
     def seconds(self) -> float:
-        """Of the whole build."""
+        """The duration of the whole build."""
         return self.curation_s + self.export_s + sum(self.added_s.values())
 
 
@@ -53,28 +60,37 @@ def estimate_wall_time(
     sizes: PoolSizes,
     overhead: BuildOverhead,
 ) -> WallTimeEstimate:
-    """Pools that were given more workers than ``hardware`` holds count as if nodes had joined for them."""
+    """Estimate how long a build takes, and how busy each resource is.
+
+    If the pools have more workers than the hardware can hold, the estimate assumes that nodes have joined for them.
+    """
     pools = (sizes.face, run.face.gpus), (sizes.flow, run.flow.gpus), (sizes.measure, run.measure.gpus)
     # A worker uses one GPU at most, and Ray fills one GPU after the other.
-    of_face, of_flow, of_measure = (workers * min(1.0, share) for workers, share in pools)
-    for_whisper = of_measure or of_face
+    face_gpus, flow_gpus, measure_gpus = (
+        num_workers * min(1.0, gpus_per_worker) for num_workers, gpus_per_worker in pools
+    )
+    whisper_gpus = measure_gpus or face_gpus
     gpu_s = work.flow_gpu_s + work.whisper_gpu_s
-    loads = (work.flow_gpu_s, of_flow), (work.whisper_gpu_s, for_whisper), (gpu_s, of_flow + for_whisper)
-    cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
+    gpu_loads = (work.flow_gpu_s, flow_gpus), (work.whisper_gpu_s, whisper_gpus), (gpu_s, flow_gpus + whisper_gpus)
+
+    # Without a flow pool, the face workers do its work too.
+    num_cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
     face_s = work.face_s + work.whisper_gpu_s
-    at_once = max(1.0, work.samples)
+    max_parallel = max(1.0, work.samples)
     face_s += 0.0 if sizes.flow else work.flow_s
     busy_s = {
         # CUDA keeps a core busy while it waits.
-        CORES_LABEL: (work.face_s + work.flow_s + work.ray_s + gpu_s) / cores,
-        GPUS_LABEL: max((seconds / math.ceil(gpus) for seconds, gpus in loads if seconds), default=0.0),
+        CORES_LABEL: (work.face_s + work.flow_s + work.ray_s + gpu_s) / num_cores,
+        GPUS_LABEL: max((seconds / math.ceil(gpus) for seconds, gpus in gpu_loads if seconds), default=0.0),
         FACE: face_s / sizes.face,
-        FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, at_once) if sizes.flow else 0.0,
+        FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, max_parallel) if sizes.flow else 0.0,
         MEASURE_WORKERS_LABEL: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
         LONGEST_PIECE_LABEL: face_s * footage.longest_s / footage.seconds,
         **overhead.busy_s,
     }
-    used = {name: seconds for name, seconds in busy_s.items() if seconds}
+    nonzero_busy_s = {name: seconds for name, seconds in busy_s.items() if seconds}
     return WallTimeEstimate(
-        used, work.export_s / min(cores, at_once), {"start and end": work.fixed_s, **overhead.added_s}
+        nonzero_busy_s,
+        work.export_s / min(num_cores, max_parallel),
+        {"start and end": work.fixed_s, **overhead.added_s},
     )

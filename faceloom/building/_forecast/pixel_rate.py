@@ -1,4 +1,4 @@
-"""How many pixels a video has in a second. This runs in other processes, so it imports little."""
+"""Read a video's pixels per second from its header. This module is imported by subprocesses, so it keeps its imports few."""
 
 import io
 import math
@@ -14,35 +14,49 @@ from faceloom.storage._archives.names import split_member_path
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import plain
 
-_MOST_FPS = 240
-"""A file with a variable rate may state the ticks of its clock."""
+_MAX_PLAUSIBLE_FPS = 240
+"""Higher frame rates are ignored, because a file with a variable frame rate may state its clock rate instead."""
 
 
 def read_pixel_rate(path: str) -> float | None:
-    """Width times height times frame rate, by the header of a local or remote file; None if that does not tell."""
+    """Return width times height times frame rate, or None if the video is unreadable or does not state them.
+
+    Args:
+        path: A local or remote file, an archive member, a playlist, or a sequence of numbered frames.
+    """
     try:
         with ExitStack() as stack:
-            where: Any = location(path)
+            source: Any = location(path)
             if is_composite(path):
                 from faceloom.curation.footage._composite.frames import pack_frame
                 from faceloom.curation.footage._composite.sources import read_first_media
 
-                opening = read_first_media(path)
-                if frames := split_fps_suffix(path):
-                    packed = pack_frame(opening)
-                    return math.prod(packed[1][1:]) * frames[1] if packed else None
-                container = _open_stream(io.BytesIO(opening))
+                first_media = read_first_media(path)
+                if pattern_and_fps := split_fps_suffix(path):
+                    packet_and_form = pack_frame(first_media)
+
+                    # The form of a packed frame is (codec, width, height).
+                    return math.prod(packet_and_form[1][1:]) * pattern_and_fps[1] if packet_and_form else None
+                container = _open_stream(io.BytesIO(first_media))
             elif split_member_path(path):
-                container = _open_stream(stack.enter_context(where.open("rb")))
-            elif is_remote(where):
-                file = stack.enter_context(where.fs.open(where.path, "rb", block_size=_RANGE_BYTES, **plain(where.fs)))
+                container = _open_stream(stack.enter_context(source.open("rb")))
+            elif is_remote(source):
+                file = stack.enter_context(
+                    source.fs.open(source.path, "rb", block_size=_RANGE_BYTES, **plain(source.fs))
+                )
                 container = _open_stream(file)
             else:
-                container = open_footage(str(where))
+                container = open_footage(str(source))
             stream = _find_video_stream(stack.enter_context(container))
             if stream is None or stream.codec_context is None:
                 return None
-            rates = [rate for rate in (stream.average_rate, stream.guessed_rate) if rate and rate <= _MOST_FPS]
-            return float(stream.codec_context.width * stream.codec_context.height * rates[0]) if rates else None
+            frame_rates = [
+                rate for rate in (stream.average_rate, stream.guessed_rate) if rate and rate <= _MAX_PLAUSIBLE_FPS
+            ]
+            return (
+                float(stream.codec_context.width * stream.codec_context.height * frame_rates[0])
+                if frame_rates
+                else None
+            )
     except (*BAD_FILE_ERRORS, UserError):
         return None

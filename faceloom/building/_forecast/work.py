@@ -1,4 +1,8 @@
-"""The work that some footage gives under a build's settings, however many workers share it."""
+"""Estimate the total CPU time, GPU time and storage that a build needs, regardless of how many workers share the work.
+
+*Face workers* analyse the footage and cut a sample from each accepted *window* (run of frames). *Flow workers* add RAFT
+flow and SigLIP face tokens. A *measure* is a plug-in that scores windows.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -18,22 +22,38 @@ from faceloom.exports.targets import Target
 from faceloom.shards import schema
 
 PIXELS_PER_S_720P = 1280 * 720 * 30
-"""In a second. Footage of unknown size counts as this."""
+"""The pixel rate of 720p at 30 fps, which is assumed for footage of unknown size."""
 _TOKEN_BYTES = 2 * schema.FACE_TOKENS * schema.FACE_DIM
+"""The size of one sample's face tokens."""
 _FLOW_BYTES = 2 * schema.LATENT_FRAMES * schema.LATENT_HEIGHT * schema.LATENT_WIDTH
+"""The size of one sample's flow data."""
 _SKELETON_S = 0.026 * 30
-"""CPU seconds per exported second, by bench.skeleton."""
-_LANDMARKS_S, _DRAWING_S = 0.008, 13.0
-"""CPU seconds per exported frame, and per gigapixel of a control video or mask: the parts of bench.control_cost's time."""
+"""The CPU seconds for the skeleton of one exported second, as measured by ``bench.skeleton``."""
+_LANDMARKS_S = 0.008
+"""The CPU seconds for the landmarks of one exported frame. It is one part of the time of ``bench.control_cost``."""
+_DRAWING_S = 13.0
+"""The CPU seconds per gigapixel of a control video or mask. It is the other part of the time of ``bench.control_cost``."""
 _FRAME_BYTES = {"control": 4600, "face_mask": 2100, "keep_mask": 2100, "lip_mask": 1900, "landmarks": 6009}
-"""The videos' are means of four real clips at 480p."""
+"""The size per frame of each export part that is made from landmarks. For videos, it is the mean of four real clips at
+480p.
+"""
 _TOKENS_PER_S = 4
-"""Of speech; an assumption."""
+"""The assumed number of Whisper tokens per second of speech."""
 
 
 @dataclass(frozen=True)
 class WorkEstimate:
-    """Seconds of one core or, where the name says so, of one GPU."""
+    """The total work of a build. Times are seconds of one core, or of one GPU if the name says so.
+
+    Attributes:
+        face_s: The work of the face workers.
+        flow_s: The CPU work of the flow workers.
+        ray_s: The work of Ray's own processes, and of writing the dataset.
+        closing_s: The work of composing the prompts.
+        fixed_s: The time for starting and ending the build, which does not depend on the footage.
+        clips: The number of exported clips.
+        is_precut: Whether the exported clips are cut during curation, so that the footage is not decoded again.
+    """
 
     samples: float
     face_s: float
@@ -49,98 +69,130 @@ class WorkEstimate:
     clips: float = 0.0
     is_precut: bool = True
     decoding_s: float = 0.0
-    """For each second of footage."""
+    """The time to decode one second of footage. Unlike the other times, it is not a total."""
     filled: float = 1.0
-    """As in :class:`YieldEstimate`."""
+    """The mean length of a sample, as a fraction of a full window."""
 
 
 def estimate_curation_work(
     footage: FootageSize, config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts
 ) -> WorkEstimate:
-    """The work of making the dataset. ``gpu`` counts only for the pools that have GPUs in ``config``."""
-    kind = costs.for_trainer if config.export.sizes else costs.dataset
-    seconds = footage.seconds
-    given = estimate_yield(footage, config, kind.kept, costs.faces)
-    samples = given.samples
-    window_s = given.filled * config.window.frames / config.video.fps
-    decoding_s = kind.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9
+    """Estimate the work of making the dataset, without an export.
+
+    Args:
+        gpu: The GPU model. It matters only for the workers to which ``config`` assigns GPUs.
+    """
+    build_costs = costs.for_trainer if config.export.sizes else costs.dataset
+    footage_s = footage.seconds
+    sample_yield = estimate_yield(footage, config, build_costs.kept, costs.faces)
+    num_samples = sample_yield.samples
+    window_s = sample_yield.filled * config.window.frames / config.video.fps
+    decoding_s = build_costs.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9
     audio_s = (costs.dataset if config.sound.measure else costs.for_trainer).audio_s
-    whisper_s, whisper_gpu_s = _transcribing(config, window_s, gpu)
-    flow_s, flow_gpu_s = _finishing(config, gpu, costs, given)
-    analysis_bytes = seconds * kind.analysis_bytes * config.run.store_analysis
+    whisper_s, whisper_gpu_s = _estimate_whisper_s(config, window_s, gpu)
+    flow_s, flow_gpu_s = _estimate_flow_worker_s(config, gpu, costs, sample_yield)
+    analysis_bytes = footage_s * build_costs.analysis_bytes * config.run.store_analysis
     return WorkEstimate(
-        samples=samples,
-        face_s=seconds * (decoding_s + kind.analysis_s + audio_s) + samples * (kind.sample_s + whisper_s),
-        flow_s=samples * flow_s,
-        flow_gpu_s=samples * flow_gpu_s,
-        whisper_gpu_s=samples * whisper_gpu_s,
-        ray_s=seconds * kind.ray_s,
-        closing_s=samples * kind.closing_s,
-        fixed_s=kind.fixed_s,
-        dataset_bytes=samples * (given.filled * kind.sample_bytes + estimate_feature_bytes(config)) + analysis_bytes,
+        samples=num_samples,
+        face_s=footage_s * (decoding_s + build_costs.analysis_s + audio_s)
+        + num_samples * (build_costs.sample_s + whisper_s),
+        flow_s=num_samples * flow_s,
+        flow_gpu_s=num_samples * flow_gpu_s,
+        whisper_gpu_s=num_samples * whisper_gpu_s,
+        ray_s=footage_s * build_costs.ray_s,
+        closing_s=num_samples * build_costs.closing_s,
+        fixed_s=build_costs.fixed_s,
+        dataset_bytes=num_samples * (sample_yield.filled * build_costs.sample_bytes + estimate_feature_bytes(config))
+        + analysis_bytes,
         decoding_s=decoding_s,
-        filled=given.filled,
+        filled=sample_yield.filled,
     )
 
 
 def add_export_work(
     work: WorkEstimate, target: Target, options: ExportOptions, costs: MeasuredCosts, *, is_precut: bool = True
 ) -> WorkEstimate:
-    """``work``, and the longest clip that fits each of its samples, as far as ``--take`` has room."""
-    length = max(work.filled * target.written(options.frames[-1]), target.written(options.frames[0]))
-    clips = work.samples
+    """Return an estimate that also includes the export.
+
+    Each sample is assumed to give the longest clip that fits, until the limit of ``--take`` is reached.
+
+    Args:
+        is_precut: Whether the clips are cut during curation. Otherwise the time for decoding them again is added.
+    """
+    clip_frames = max(work.filled * target.written(options.frames[-1]), target.written(options.frames[0]))
+    num_clips = work.samples
     if options.selection and (take := options.selection.take):
-        clips = min(clips, take.value * target.fps / length if take.unit == "s" else take.value)
+        num_clips = min(num_clips, take.value * target.fps / clip_frames if take.unit == "s" else take.value)
     size = target.sizes_of(options.size)[0] if options.size else (schema.WIDTH, schema.HEIGHT)
-    pixels = area(size) * len(target.parts & {"video", "driver"}) + schema.FACE_SIZE**2 * ("face" in target.parts)
-    gigapixels = clips * length * pixels / 1e9
-    second_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
-    export_s = gigapixels * costs.export_s + second_s * clips * length / target.fps
-    if measured := target.parts & MEASURED:
-        export_s += clips * length * (_LANDMARKS_S + _DRAWING_S * len(measured - {"landmarks"}) * area(size) / 1e9)
-    export_bytes = gigapixels * costs.export_bytes + clips * length * sum(_FRAME_BYTES[part] for part in measured)
-    return replace(work, export_s=export_s, export_bytes=export_bytes, clips=clips, is_precut=is_precut)
+    pixels_per_frame = area(size) * len(target.parts & {"video", "driver"}) + schema.FACE_SIZE**2 * (
+        "face" in target.parts
+    )
+    gigapixels = num_clips * clip_frames * pixels_per_frame / 1e9
+    cost_per_exported_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
+    export_s = gigapixels * costs.export_s + cost_per_exported_s * num_clips * clip_frames / target.fps
+    if landmark_parts := target.parts & MEASURED:
+        export_s += (
+            num_clips
+            * clip_frames
+            * (_LANDMARKS_S + _DRAWING_S * len(landmark_parts - {"landmarks"}) * area(size) / 1e9)
+        )
+    export_bytes = gigapixels * costs.export_bytes + num_clips * clip_frames * sum(
+        _FRAME_BYTES[part] for part in landmark_parts
+    )
+    return replace(work, export_s=export_s, export_bytes=export_bytes, clips=num_clips, is_precut=is_precut)
 
 
 def estimate_feature_bytes(config: CurationConfig) -> int:
-    """Of a sample's flow and tokens."""
+    """Return the size of one sample's flow and face tokens, counting each only if it is enabled."""
     return _FLOW_BYTES * (config.flow.model != "none") + _TOKEN_BYTES * (config.face.encoder != "none")
 
 
 def list_unknown_costs(config: CurationConfig) -> Iterator[str]:
-    """The networks and measures of ``config`` whose costs are not known."""
-    counted = _list_packaged_measures(config) & {"acoustics", "backlight", "company", "cover", "picture", "speaker"}
-    counted |= {"transcript"} if _get_whisper_model(config) else set()
-    yield from (f"the measure {name}" for name in config.measures if name not in counted)
-    used = {
+    """Yield a phrase for each enabled model or measure whose cost the forecast does not include."""
+    counted_measures = _list_packaged_measures(config) & {
+        "acoustics",
+        "backlight",
+        "company",
+        "cover",
+        "picture",
+        "speaker",
+    }
+    counted_measures |= {"transcript"} if _get_whisper_model(config) else set()
+    yield from (f"the measure {name}" for name in config.measures if name not in counted_measures)
+    is_used = {
         "SMIRK": config.landmarks.backend == "smirk",
         "MTCNN": config.census.detector != "blazeface",
         "SyncNet": bool(config.sound.syncnet),
         "the search for text": bool(config.text.wanted_by),
     }
-    yield from (name for name in used if used[name])
+    yield from (name for name in is_used if is_used[name])
 
 
-def _finishing(config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts, given: YieldEstimate) -> tuple[float, float]:
-    """The CPU and GPU seconds of a sample in the flow pool."""
+def _estimate_flow_worker_s(
+    config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts, sample_yield: YieldEstimate
+) -> tuple[float, float]:
+    """Return the CPU seconds and the GPU seconds that a flow worker needs for one sample."""
     flow = config.flow
     face = config.face
     statistics_s = costs.coarse_s if flow.coarse else costs.statistics_s
     cpu_s = costs.face_s + statistics_s * (flow.model != "none")
     gpu_s = 0.0
-    raft = operations.count_raft_operations(flow, costs.width, max(2, round(given.filled * costs.frames)))
+    raft_operations = operations.count_raft_operations(
+        flow, costs.width, max(2, round(sample_yield.filled * costs.frames))
+    )
     if config.run.flow.gpus and flow.device != "cpu":
-        gpu_s += gpu.estimate_seconds(raft, tensor_cores=flow.dtype in ("tf32", "bf16"))
+        gpu_s += gpu.estimate_seconds(raft_operations, tensor_cores=flow.dtype in ("tf32", "bf16"))
     else:
-        cpu_s += costs.raft_s * raft.flop / 1e12
-    faces = (face.encoder == "siglip") * (given.faces if face.per == "shot" else 1.0)
+        cpu_s += costs.raft_s * raft_operations.flop / 1e12
+
+    siglip_passes = (face.encoder == "siglip") * (sample_yield.faces if face.per == "shot" else 1.0)
     if config.run.flow.gpus and face.device != "cpu":
-        return cpu_s, gpu_s + faces * gpu.estimate_seconds(operations.count_siglip_operations())
-    return cpu_s + faces * costs.siglip_s, gpu_s
+        return cpu_s, gpu_s + siglip_passes * gpu.estimate_seconds(operations.count_siglip_operations())
+    return cpu_s + siglip_passes * costs.siglip_s, gpu_s
 
 
-def _transcribing(config: CurationConfig, window_s: float, gpu: GpuKind) -> tuple[float, float]:
-    """The CPU and GPU seconds of a window's words."""
+def _estimate_whisper_s(config: CurationConfig, window_s: float, gpu: GpuKind) -> tuple[float, float]:
+    """Return the CPU seconds and the GPU seconds for transcribing one window. Both are 0 without a known Whisper model."""
     if (model := _get_whisper_model(config)) is None:
         return 0.0, 0.0
     if config.run.measure.gpus or config.run.face.gpus:
