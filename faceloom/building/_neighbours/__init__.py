@@ -1,1 +1,1 @@
-"""What lies beside the videos of a build: captions, the details of downloads, and files that are not used."""
+"""Read captions and download details from the sidecar files next to a build's videos, and report unused files."""

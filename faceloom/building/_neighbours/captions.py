@@ -1,6 +1,10 @@
-"""Gives the samples of a build the captions in the text files beside their videos, on every run.
+"""Keep the captions of a dataset's samples in sync with the sidecar files next to their videos.
 
-They are stored like those of ``faceloom captions``.
+This happens on every run of a build, and the captions are stored like those of ``faceloom captions``.
+
+A *source* is one video or photo. The *ledger* is the dataset's table of per-clip results, a *part* holds the files of
+one block of clips, and the *catalogue* caches the parts' small tables in *volumes* of many blocks. A *lease* is a lock
+that keeps other writers out. An *answer* is the result of :func:`read_caption` for one file, which is cached as JSON.
 """
 
 import json
@@ -39,187 +43,279 @@ from faceloom.shards._side_tables.sources import hash_sources
 from faceloom.shards.dataset import DatasetRecord
 
 DatasetSourceKey = tuple[str, str]
-"""Dataset and source key."""
+"""Identifies a source by the manifest's ``dataset`` and ``source_key``."""
 CAPTION_FILES_SCHEMA = pa.schema(
     {"source": pa.uint64(), "path": pa.large_string(), "text": pa.large_string(), "photo": pa.bool_()}
 )
-"""A row for each listed source, by its hash. ``path`` has its caption. For a table, ``text`` is the answer."""
+"""One row per listed source, which says where its caption is.
 
-_MOST_KIB = 64
-_MOST_JSON_KIB = 1024
-_TASKS, _LEAST_VOLUMES = 32, 8
-"""Few, because each task reads the record and lists the captions."""
-_SOURCES = pa.schema({"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()})
-"""A source, the one that it is a copy of, up to which second it is known, and whether it is a photo or has samples."""
-_OF_TIMES = ("start", "begin", "offset", "time")
+``source`` is the source's hash, and ``path`` is the file with its caption, or null. If that file is a table, ``text``
+holds the answer as JSON, so that the file is not read again. ``photo`` says whether the source is a photo.
+"""
+
+_MAX_TEXT_KIB = 64
+_MAX_JSON_KIB = 1024
+_MAX_TASKS = 32
+"""The parts are divided among few tasks, because each task reads the dataset's record and lists the captions."""
+_LEAST_VOLUMES = 8
+"""The smallest group of parts that a task gets, in volumes of the catalogue. Only the last group may be smaller."""
+_SOURCES_SCHEMA = pa.schema(
+    {"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()}
+)
+"""What the ledger says about a source.
+
+The columns are its hash, the hash of the source that it duplicates, the latest second that its rows reach, and whether
+it has samples or is a photo.
+"""
+_TIME_KEY_PREFIXES = ("start", "begin", "offset", "time")
 _NO_FILE = ("", 0.0, None)
+"""The ``(path, seconds, answer)`` of a source that has no caption file."""
 
 
 @dataclass
 class Captioned:
-    """Of the ``samples`` that were not replaced, how many have a caption ``from_files``."""
+    """The result of :func:`sync_sidecar_captions`.
+
+    Attributes:
+        samples: The number of samples that have not been replaced.
+        from_files: How many of them have a caption from a sidecar file.
+    """
 
     samples: int = 0
     from_files: int = 0
     of_long_videos: dict[str, None] = field(default_factory=dict)
-    """The files that are the caption of a long video."""
+    """The paths of the files that caption a long video, as an ordered set."""
     notes: dict[str, str] = field(default_factory=dict)
-    """What there is to say about files that are used."""
+    """A note for the user by path, for files that are used."""
     of_photos: dict[DatasetSourceKey, Caption | None] = field(default_factory=dict)
-    """These are not stored here. A photo is missing if it is not listed, or if its file cannot be read now."""
+    """The caption of each photo, or None if it has none. These captions are only returned, not stored.
+
+    A photo is absent if it is not listed, or if its caption file cannot be read at present.
+    """
     refused: dict[str, str] = field(default_factory=dict)
-    """The files that are not used, with the reasons."""
+    """The reason by path, for files that are not used."""
 
 
 def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, readings: SidecarReadCache) -> Captioned:
-    """Make the captions of the complete ``dataset`` follow the ``files`` of its sources, which are :data:`CAPTION_FILES_SCHEMA`.
+    """Add, change and remove the captions of a complete dataset so that they match the sidecar files.
 
-    A caption from anywhere else stays, unless the build made it. So does that of a source that is no longer listed, or whose
-    file cannot be read now.
-    Raises :class:`UserError` if the dataset is damaged, or while another command writes captions.
+    A caption from elsewhere stays, unless the build generated it. So does the caption of a source that is no longer
+    listed, or whose file cannot be read at present.
+
+    Args:
+        files: The caption file of each listed source, in :data:`CAPTION_FILES_SCHEMA`.
+        unused: Receives the refused files and the notes.
+        readings: Reads the files with :func:`read_caption`, and caches the answers.
+
+    Raises:
+        UserError: If the dataset is damaged, or another command is writing captions.
     """
-    done = Captioned()
+    result = Captioned()
     with lease_for_writing(dataset, "build", "captions"):
         record = DatasetRecord.load_complete(dataset)
         root = dataset.absolute()
         parts = range(record.manifest.blocks)
-        step = VOLUME_BLOCKS * max(_LEAST_VOLUMES, math.ceil(len(parts) / VOLUME_BLOCKS / _TASKS))
-        groups = [parts[at : at + step] for at in parts[::step]]
+        parts_per_group = VOLUME_BLOCKS * max(_LEAST_VOLUMES, math.ceil(len(parts) / VOLUME_BLOCKS / _MAX_TASKS))
+        part_groups = [parts[start : start + parts_per_group] for start in parts[::parts_per_group]]
         catalogue_captions(dataset)
+
+        # Read the files that are needed. Captions from tables already have their answers.
         has_files = files["path"].null_count < len(files)
-        found = list(_map_groups(partial(_list_sources, root), groups, len(groups))) if has_files else []
-        asked = _ask(files, found)
-        unread = asked.filter(asked["answer"].is_null()).drop_columns("answer")
+        source_tables = (
+            list(_map_groups(partial(_list_sources, root), part_groups, len(part_groups))) if has_files else []
+        )
+        answers = _match_sources_to_files(files, source_tables)
+        unread = answers.filter(answers["answer"].is_null()).drop_columns("answer")
         unread = unread.append_column("answer", readings.read_files(unread.select(["path", "seconds"])))
-        asked = pa.concat_tables([asked.drop_null(), unread])
+        answers = pa.concat_tables([answers.drop_null(), unread])
         readings.store()
-        shares = (asked.filter(pc.is_in(asked["source"], each["source"])) for each in found)
-        jobs = zip(groups, shares if found else [asked] * len(groups), strict=True)
-        follow = partial(_follow_files, root, np.sort(files["source"]), kept_out(dataset), set(record.restored))
-        for some in _map_groups(follow, jobs, len(groups)):
-            done.samples += some.samples
-            done.from_files += some.from_files
-            done.of_long_videos |= some.of_long_videos
-            done.of_photos |= some.of_photos
-            for path, reason in some.refused.items():
+
+        # Update each group of parts, passing it the answers for its own sources.
+        answers_by_group = (answers.filter(pc.is_in(answers["source"], sources["source"])) for sources in source_tables)
+        jobs = zip(part_groups, answers_by_group if source_tables else [answers] * len(part_groups), strict=True)
+        sync_group = partial(_sync_part_group, root, np.sort(files["source"]), kept_out(dataset), set(record.restored))
+        for group_result in _map_groups(sync_group, jobs, len(part_groups)):
+            result.samples += group_result.samples
+            result.from_files += group_result.from_files
+            result.of_long_videos |= group_result.of_long_videos
+            result.of_photos |= group_result.of_photos
+            for path, reason in group_result.refused.items():
                 unused.mark_refused(path, reason)
-            for path, note in some.notes.items():
+            for path, note in group_result.notes.items():
                 unused.add_note(path, note)
-    return done
+    return result
 
 
 def _map_groups(function: Callable[[Any], Any], jobs: Iterable[Any], total: int) -> Iterator[Any]:
-    """A single group shows the count of its blocks."""
+    """Apply a function to the job of each group of parts, in tasks if there are several groups.
+
+    A single group runs directly, so that the progress display counts its blocks instead.
+    """
     return map_tasks(function, jobs, "batch", total) if total > 1 else map(function, jobs)
 
 
-def _follow_files(
-    dataset: Path, listed: NDArray[np.uint64], taken_down: KeptOut, restored: set[str], job: tuple[range, pa.Table]
+def _sync_part_group(
+    dataset: Path,
+    listed_sources: NDArray[np.uint64],
+    taken_down: KeptOut,
+    restored_clip_ids: set[str],
+    job: tuple[range, pa.Table],
 ) -> Captioned:
-    """Write the captions of some parts, given the answers about their sources. The ``listed`` sources are sorted."""
-    (parts, asked), done = job, Captioned()
-    rows = zip(*asked.to_pydict().values(), strict=True)
+    """Update the stored captions of a group of parts, rewriting only the parts whose captions change.
+
+    Args:
+        listed_sources: The sorted hashes of the sources that are currently listed.
+        taken_down: The footage that takedowns have removed. Its samples are skipped.
+        restored_clip_ids: The clips that were replaced and now count again. Their captions are left alone.
+        job: The parts, and the rows of :func:`_match_sources_to_files` for their sources, with the answers filled in.
+    """
+    parts, answer_table = job
+    result = Captioned()
+    rows = zip(*answer_table.to_pydict().values(), strict=True)
     answers = {source: (path, seconds, parse_read_result(text)) for source, path, seconds, text in rows}
 
     def look_up(rows: pa.Table) -> Iterator[tuple[str, float, Caption | None, bool]]:
-        """For each row: its file, its source's seconds, the file's caption, and whether it is known what the file says."""
+        """Yield ``(path, source seconds, caption, is_known)`` for each ledger row.
+
+        ``is_known`` is False if the source is not listed or its file is unreadable, so a missing caption means nothing.
+        """
         sources = hash_sources(rows)
-        are_listed = listed.searchsorted(sources) < listed.searchsorted(sources, "right")
+        are_listed = listed_sources.searchsorted(sources) < listed_sources.searchsorted(sources, "right")
         for source, is_listed in zip(sources.tolist(), are_listed.tolist(), strict=True):
             path, seconds, answer = answers.get(source, _NO_FILE)
-            caption = _take(path, answer, done) if path else None
+            caption = _unpack_answer(path, answer, result) if path else None
             yield path, seconds, caption, is_listed and not isinstance(answer, OSError)
 
     ledgers = ClipTable(dataset, parts).iter_blocks([*COLUMNS, "outcome", "rule", "labels"])
-    for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
-        if len(photos := ledger.filter(pc.equal(ledger["rule"], PHOTO_RULE))):
-            for row, (_, _, caption, is_known) in zip(photos.to_pylist(), look_up(photos), strict=True):
+    for (part, ledger), stored_captions in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
+        if len(photo_rows := ledger.filter(pc.equal(ledger["rule"], PHOTO_RULE))):
+            for row, (_, _, caption, is_known) in zip(photo_rows.to_pylist(), look_up(photo_rows), strict=True):
                 if is_known:
-                    done.of_photos[row["dataset"], row["source_key"]] = get_label_caption(row["labels"]) or caption
-        if not answers and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
-            done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
-            continue
-        kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
-        before = by_clip(stored)
-        current = kept["clip_id"].to_pylist()
-        now = dict(before)
-        # The text file of a restored clip describes the video that has taken its place.
-        kept = kept.filter(np.array([clip not in restored for clip in current], bool))
-        for clip, labels, (path, seconds, caption, is_known) in zip(
-            kept["clip_id"].to_pylist(), kept["labels"].to_pylist(), look_up(kept), strict=True
+                    result.of_photos[row["dataset"], row["source_key"]] = get_label_caption(row["labels"]) or caption
+
+        # If there is no file caption to add or remove, only count the samples.
+        if not answers and (
+            stored_captions is None or FROM_FILE not in stored_captions["caption_from"].unique().to_pylist()
         ):
-            by_build = clip in before and before[clip].source.startswith(BUILD_SOURCE_PREFIX)
-            stays = clip in before and before[clip].source != FROM_FILE and not by_build
-            other = before[clip] if stays else get_label_caption(labels)
-            if path and other:
-                now[clip] = other
-                if not caption or caption.text != other.text:
-                    done.refused.setdefault(path, _outranked(other))
+            result.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
+            continue
+
+        sample_rows = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
+        old_captions = by_clip(stored_captions)
+        clip_ids = sample_rows["clip_id"].to_pylist()
+        new_captions = dict(old_captions)
+        # The text file of a restored clip describes the video that has taken its place.
+        sample_rows = sample_rows.filter(np.array([clip_id not in restored_clip_ids for clip_id in clip_ids], bool))
+        for clip_id, labels, (path, seconds, caption, is_known) in zip(
+            sample_rows["clip_id"].to_pylist(), sample_rows["labels"].to_pylist(), look_up(sample_rows), strict=True
+        ):
+            # A caption from `faceloom captions` wins, then the user's label, then the file, and last a generated one.
+            is_generated = clip_id in old_captions and old_captions[clip_id].source.startswith(BUILD_SOURCE_PREFIX)
+            is_protected = clip_id in old_captions and old_captions[clip_id].source != FROM_FILE and not is_generated
+            winning_caption = old_captions[clip_id] if is_protected else get_label_caption(labels)
+            if path and winning_caption:
+                new_captions[clip_id] = winning_caption
+                if not caption or caption.text != winning_caption.text:
+                    result.refused.setdefault(path, _explain_outranked(winning_caption))
             elif caption:
-                now[clip] = caption
+                new_captions[clip_id] = caption
                 if seconds >= LONG_VIDEO_S:
-                    done.of_long_videos[path] = None
-            elif is_known and not (other or by_build):
-                now.pop(clip, None)
-        done.samples += len(current)
-        done.from_files += sum(now[clip].source == FROM_FILE for clip in current if clip in now)
-        if now != before:
+                    result.of_long_videos[path] = None
+            elif is_known and not (winning_caption or is_generated):
+                new_captions.pop(clip_id, None)
+
+        result.samples += len(clip_ids)
+        result.from_files += sum(
+            new_captions[clip_id].source == FROM_FILE for clip_id in clip_ids if clip_id in new_captions
+        )
+        if new_captions != old_captions:
             _check_held_leases()
-            write_captions(dataset, part, now)
-    return done
+            write_captions(dataset, part, new_captions)
+    return result
 
 
 def catalogue_captions(dataset: Path) -> None:
-    """Bring the catalogue's copy of the captions up to date. The caller holds their lease."""
+    """Update the catalogue's copy of the captions. The caller must hold the lease on the captions."""
     Catalogue(dataset).update([CAPTIONS], map_tasks)
 
 
 def _list_sources(dataset: Path, parts: range) -> pa.Table:
-    """The :data:`_SOURCES` of these parts, in their order. A source may have several rows."""
-    tables = [_SOURCES.empty_table()]
+    """Return the sources of some parts in ledger order, in :data:`_SOURCES_SCHEMA`. A source may have several rows."""
+    tables = [_SOURCES_SCHEMA.empty_table()]
     columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
     for rows in ClipTable(dataset, parts).iter_batches(columns):
-        seconds = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
-        sampled = to_bool_mask(pc.equal(rows["outcome"], "kept")) | to_bool_mask(pc.equal(rows["rule"], PHOTO_RULE))
-        own = pa.table([hash_sources(rows), hash_originals(rows), seconds, sampled], _SOURCES)
-        each = own.append_column(ROW_COLUMN, rows[ROW_COLUMN]).group_by(["source", "original"], use_threads=False)
-        each = each.aggregate([("seconds", "max"), ("sampled", "any"), (ROW_COLUMN, "min")]).sort_by(
+        end_s = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
+        is_sampled = to_bool_mask(pc.equal(rows["outcome"], "kept")) | to_bool_mask(pc.equal(rows["rule"], PHOTO_RULE))
+        row_sources = pa.table([hash_sources(rows), hash_originals(rows), end_s, is_sampled], _SOURCES_SCHEMA)
+        by_source = row_sources.append_column(ROW_COLUMN, rows[ROW_COLUMN]).group_by(
+            ["source", "original"], use_threads=False
+        )
+        by_source = by_source.aggregate([("seconds", "max"), ("sampled", "any"), (ROW_COLUMN, "min")]).sort_by(
             f"{ROW_COLUMN}_min"
         )
-        tables.append(pa.table(each.select(["source", "original", "seconds_max", "sampled_any"]).columns, _SOURCES))
+        tables.append(
+            pa.table(by_source.select(["source", "original", "seconds_max", "sampled_any"]).columns, _SOURCES_SCHEMA)
+        )
     return pa.concat_tables(tables)
 
 
-def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
-    """Each photo and ``source`` with samples, the ``path`` of its file or else its copy's, ``seconds`` and ``answer``."""
-    rows = pa.concat_tables([_SOURCES.empty_table(), *found])
-    files = files if found else files[:0]
+def _match_sources_to_files(files: pa.Table, source_tables: Sequence[pa.Table]) -> pa.Table:
+    """Pair each photo, and each source with samples, with its caption file. Sources without a file are omitted.
+
+    A source that has no file of its own takes that of its first duplicate with a file.
+
+    Args:
+        files: The listed sources, in :data:`CAPTION_FILES_SCHEMA`.
+        source_tables: The results of :func:`_list_sources`.
+
+    Returns:
+        A table of ``source``, ``path``, the source's ``seconds`` and ``answer``, which is null if the file must be read.
+    """
+    rows = pa.concat_tables([_SOURCES_SCHEMA.empty_table(), *source_tables])
+    files = files if source_tables else files[:0]
     rows = rows.filter(pc.is_in(rows["source"], files["source"]))
-    at, originals = (
+    file_indices, original_indices = (
         np.asarray(pc.index_in(rows[name], files["source"]).fill_null(-1)) for name in ("source", "original")
     )
     seconds = np.zeros(len(files))
     is_sampled = np.zeros(len(files), bool)
-    np.fmax.at(seconds, at, np.asarray(rows["seconds"]))
-    is_sampled[at[to_bool_mask(rows["sampled"])]] = True
+    np.fmax.at(seconds, file_indices, np.asarray(rows["seconds"]))
+    is_sampled[file_indices[to_bool_mask(rows["sampled"])]] = True
+
+    # Source i takes the file in row `donor_indices[i]` of `files`.
     has_file = to_bool_mask(files["path"].is_valid())
-    givers = np.arange(len(files))
-    gives = (originals >= 0) & has_file[at] & ~has_file[originals]
-    takers, first = np.unique(originals[gives], return_index=True)
-    givers[takers] = at[gives][first]
-    asked = is_sampled & has_file[givers]
-    given = files.take(givers[asked])
-    columns = files["source"].filter(asked), given["path"], seconds[asked], given["text"]
+    donor_indices = np.arange(len(files))
+    can_donate = (original_indices >= 0) & has_file[file_indices] & ~has_file[original_indices]
+    recipient_indices, first_donors = np.unique(original_indices[can_donate], return_index=True)
+    donor_indices[recipient_indices] = file_indices[can_donate][first_donors]
+
+    is_needed = is_sampled & has_file[donor_indices]
+    donor_files = files.take(donor_indices[is_needed])
+    columns = files["source"].filter(is_needed), donor_files["path"], seconds[is_needed], donor_files["text"]
     return pa.table(list(columns), names=["source", "path", "seconds", "answer"])
 
 
 def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[str | None, str | None]:
-    """The caption in a file and a note on it, or None and why there is none. Raises ``OSError``."""
-    most = _MOST_JSON_KIB if is_json(path) else _MOST_KIB
-    if (data := read_small_file(path, most << 10)) is None:
-        return None, f"it has more than {most} KiB, far too much for a caption; shorten it"
+    """Read and check the caption in a text or JSON file.
+
+    Args:
+        video_s: The duration of the video. A long video allows fewer words.
+        by_form: The setting ``beside.by_form``, which rejects dataset annotations and strips terminal colour codes.
+
+    Returns:
+        ``(caption, note)`` with the caption on one line and an optional note for the user, or ``(None, reason)``. The
+        reason is None for a video2dataset file that simply has no caption.
+
+    Raises:
+        OSError: If the file cannot be read.
+    """
+    max_kib = _MAX_JSON_KIB if is_json(path) else _MAX_TEXT_KIB
+    if (data := read_small_file(path, max_kib << 10)) is None:
+        return None, f"it has more than {max_kib} KiB, far too much for a caption; shorten it"
     try:
-        text, note = _parse_json(decode_text(data), by_form=by_form) if is_json(path) else (decode_text(data), None)
+        text, note = (
+            _extract_json_caption(decode_text(data), by_form=by_form) if is_json(path) else (decode_text(data), None)
+        )
     except (json.JSONDecodeError, RecursionError):
         return None, "it is not valid JSON; fix it"
     except ValueError as error:
@@ -234,46 +330,61 @@ def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[st
 
 
 def is_json(path: str) -> bool:
-    """By its name."""
+    """Return whether a path ends in ``.json``, in any letter case."""
     return path[-5:].lower() == ".json"
 
 
-def _parse_json(text: str, *, by_form: bool) -> tuple[str | None, str | None]:
+def _extract_json_caption(text: str, *, by_form: bool) -> tuple[str | None, str | None]:
+    """Return ``(caption, note)`` from the text of a JSON file, or ``(None, reason)``. The note or reason may be None."""
     document = json.loads(text)
     if isinstance(document, list) and len(document) == 1:
         (document,) = document
     cells = {"text": document} if isinstance(document, str) else document if isinstance(document, dict) else {}
     cells = flatten_nested_cells(cells)
-    chosen, others = choose_headings([*cells], [cells], by_form=by_form)
-    if timed := [each for each in chosen if _is_timed(cells[each])]:
-        chosen = [each for each in chosen if each not in timed]
-        if not find_captions(cells, chosen):
-            return None, f"{timed[0]!r} has times, like subtitles; give one caption for the whole video"
-        others = [each for each in others if each != chosen[0]]
-    note = f"{others[0]!r} is not taken for the caption; if it is, call it caption" if others else None
-    if texts := find_captions(cells, chosen, by_form=by_form):
+    caption_keys, alternative_keys = choose_headings([*cells], [cells], by_form=by_form)
+    if timed_keys := [key for key in caption_keys if _is_timed(cells[key])]:
+        caption_keys = [key for key in caption_keys if key not in timed_keys]
+        if not find_captions(cells, caption_keys):
+            return None, f"{timed_keys[0]!r} has times, like subtitles; give one caption for the whole video"
+        alternative_keys = [key for key in alternative_keys if key != caption_keys[0]]
+    note = (
+        f"{alternative_keys[0]!r} is not taken for the caption; if it is, call it caption" if alternative_keys else None
+    )
+    if texts := find_captions(cells, caption_keys, by_form=by_form):
         return texts[0], SEVERAL_CAPTIONS_NOTE if texts[1:] else note
-    if "url" in cells and "status" in cells:  # video2dataset's, which has given the address
+    # video2dataset's file has already supplied the download address, so its lack of a caption is not reported.
+    if "url" in cells and "status" in cells:
         return None, note
     return None, note or "it has no caption under a key such as caption, prompt or text"
 
 
 def _is_timed(cell: object) -> bool:
-    """Whether it lists texts for parts of the video. Subtitles are called captions, too."""
+    """Return whether a JSON value lists texts for several time spans. Subtitles are often stored under "captions" too."""
     items = cell if isinstance(cell, list) else []
-    return sum(isinstance(each, dict) and any(key.lower().startswith(_OF_TIMES) for key in each) for each in items) > 1
+    return (
+        sum(
+            isinstance(item, dict) and any(key.lower().startswith(_TIME_KEY_PREFIXES) for key in item) for item in items
+        )
+        > 1
+    )
 
 
-def _take(path: str, answer: Any, done: Captioned) -> Caption | None:
-    """The caption in an answer of :func:`read_caption`. ``done`` learns the rest."""
+def _unpack_answer(path: str, answer: Any, result: Captioned) -> Caption | None:
+    """Return the caption in an answer or None, and record any note or refusal in ``result``.
+
+    Args:
+        answer: What :func:`read_caption` returned, or the ``OSError`` that it raised.
+    """
     text, reason = (None, f"it cannot be read ({answer.strerror}); fix that") if isinstance(answer, OSError) else answer
     if reason:
-        (done.refused if text is None else done.notes).setdefault(path, reason)
+        (result.refused if text is None else result.notes).setdefault(path, reason)
     return None if text is None else Caption(text, FROM_FILE)
 
 
 def get_label_caption(labels: str | None) -> Caption | None:
-    """The caption in the user's list of clips, however its heading is capitalised."""
+    """Return the caption among a clip's JSON labels from the user's list of clips, or None. The key may have any letter
+    case.
+    """
     if not labels:
         return None
     cells = json.loads(labels)
@@ -283,7 +394,8 @@ def get_label_caption(labels: str | None) -> Caption | None:
     return next((Caption(text, "label") for text in texts if text), None)
 
 
-def _outranked(other: Caption) -> str:
-    if other.source in ("label", "table"):
+def _explain_outranked(winning_caption: Caption) -> str:
+    """Return the message for a file that is not used because another caption takes precedence."""
+    if winning_caption.source in ("label", "table"):
         return "your table has a caption, which wins; change it there"
     return "`faceloom captions` has given a caption, which stays; change it with its --table and --replace"

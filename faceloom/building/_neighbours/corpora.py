@@ -1,4 +1,7 @@
-"""Recognises the corpora that ``faceloom ingest`` knows, by the names that a walk of the footage has already found."""
+"""Recognise public corpora that ``faceloom ingest`` supports, so that a build can recommend that command.
+
+Detection mostly uses the file names that the walk of the footage folder has already found.
+"""
 
 import os
 import posixpath
@@ -20,101 +23,132 @@ from faceloom.storage._archives.names import split_member_path
 from faceloom.storage.location import _is_url, location
 
 Places = Mapping[str, FolderFiles]
-_OF_NERSEMBLE = re.compile(r"(.*)/\d{3}/sequences/[^/]+/images", re.DOTALL)
-_OF_DFEW = re.compile(r"(.*)/Clip/original(?:/.*)?", re.DOTALL)
-_HDTF_TIMES = frozenset(f"{subset}_{hdtf._TIMES_TABLE}.txt" for subset in hdtf._SUBSETS)
-_MOST_TABLES = 3
+"""The files of each folder of a walk, by the folder's path."""
+_NERSEMBLE_FOLDER_PATTERN = re.compile(r"(.*)/\d{3}/sequences/[^/]+/images", re.DOTALL)
+_DFEW_FOLDER_PATTERN = re.compile(r"(.*)/Clip/original(?:/.*)?", re.DOTALL)
+_HDTF_TIME_TABLES = frozenset(f"{subset}_{hdtf._TIMES_TABLE}.txt" for subset in hdtf._SUBSETS)
+_MAX_TABLES_CHECKED = 3
+"""How many CSV files in one folder are opened to look for the header of Panda-70M."""
 _HEADER_BYTES = 1024
 
 
 class DetectedCorpus(NamedTuple):
-    """A ``dataset`` in the folder ``root``. The paths of its ``tables``, from there, match that pattern."""
+    """A known corpus that was found among the footage.
+
+    Attributes:
+        root: The corpus's top folder.
+        tables: Matches the paths of the corpus's annotation tables, relative to ``root``.
+    """
 
     dataset: Dataset
     root: str
     tables: re.Pattern[str]
 
     def has_table(self, path: str) -> bool:
-        """Whether ``ingest`` reads this file."""
+        """Return whether a file is one of the tables that ``faceloom ingest`` reads for this corpus."""
         return path.startswith(f"{self.root}/") and bool(self.tables.fullmatch(path, len(self.root) + 1))
 
 
 def find_corpora(places: Places) -> list[DetectedCorpus]:
-    """Find the corpora in the folders of a walk. Lists no folder, and makes a few requests for each corpus at most."""
-    shown = {folder: place for folder, place in places.items() if not place.is_hidden}
+    """Find the known corpora in the folders of a walk. This lists no folder, and makes at most a few requests per corpus."""
+    visible_places = {folder: place for folder, place in places.items() if not place.is_hidden}
     return [
         DetectedCorpus(dataset, root, re.compile(tables, re.DOTALL))
         for dataset, find_roots, tables in _LAYOUTS
-        for root in sorted(find_roots(shown))
+        for root in sorted(find_roots(visible_places))
     ]
 
 
 def advise_ingest(corpora: Sequence[DetectedCorpus]) -> Iterator[str]:
-    """Yield a note with the command for each corpus."""
-    outs: set[str] = set()
-    for number, (dataset, root, _) in enumerate(corpora):
-        names = chain([dataset.name], (f"{dataset.name}-{each}" for each in count(2)))
-        name = next(each for each in names if each not in outs and not os.path.lexists(f"{each}.parquet"))
-        outs.add(name)
-        # Two downloads of Panda-70M number their clips alike.
-        own_name = ["--dataset", name] if any(each.dataset is dataset for each in corpora[:number]) else []
-        first, given = ("copy or unpack it to a local DIR, and ", "DIR") if _is_url(f"{root}/") else ("", Path(root))
-        yield (
-            f"note: {escape_non_utf8(root)} looks like the corpus {dataset.name}, but is read as plain videos; for the corpus's own "
-            f"clips, labels and licence, {first}build the manifest that this writes:"
+    """Yield the lines that recommend an ``ingest`` command for each corpus, and one ``build`` command if there are
+    several.
+    """
+    manifest_names: set[str] = set()
+    for index, (dataset, root, _) in enumerate(corpora):
+        candidate_names = chain([dataset.name], (f"{dataset.name}-{suffix}" for suffix in count(2)))
+        name = next(
+            candidate
+            for candidate in candidate_names
+            if candidate not in manifest_names and not os.path.lexists(f"{candidate}.parquet")
         )
-        yield f"  {format_command('ingest', dataset.name, '--root', given, '--out', f'{name}.parquet', *own_name)}"
+        manifest_names.add(name)
+        # Two downloads of Panda-70M use the same clip numbers, so a repeated corpus needs its own dataset name.
+        name_args = ["--dataset", name] if any(earlier.dataset is dataset for earlier in corpora[:index]) else []
+        preparation, root_arg = (
+            ("copy or unpack it to a local DIR, and ", "DIR") if _is_url(f"{root}/") else ("", Path(root))
+        )
+        yield (
+            f"note: {escape_non_utf8(root)} looks like the corpus {dataset.name}, but is read as plain videos; "
+            f"for the corpus's own clips, labels and licence, {preparation}build the manifest that this writes:"
+        )
+        yield f"  {format_command('ingest', dataset.name, '--root', root_arg, '--out', f'{name}.parquet', *name_args)}"
     if len(corpora) > 1:
-        yield f"  {format_command('build', *sorted(f'{name}.parquet' for name in outs), '--out', 'NEW')}"
+        yield f"  {format_command('build', *sorted(f'{name}.parquet' for name in manifest_names), '--out', 'NEW')}"
 
 
-def _list_videos(place: FolderFiles) -> Iterator[str]:
+def _iter_video_names(place: FolderFiles) -> Iterator[str]:
+    """Yield the names of the videos in one folder."""
     return (name for name, _ in place.list_videos())
 
 
 def _find_hdtf(places: Places) -> set[str]:
-    """The nearest folder that has both a table of spans and videos."""
-    tables = [folder for folder, place in places.items() if not _HDTF_TIMES.isdisjoint(place.names)]
-    filmed = (folder for folder, place in places.items() if any(_list_videos(place))) if tables else ()
-    above = {each for folder in filmed for each in _iter_path_and_parents(folder)}
+    """Return the roots of HDTF: for each table of time spans, the nearest folder at or above it that also contains
+    videos.
+    """
+    table_folders = [folder for folder, place in places.items() if not _HDTF_TIME_TABLES.isdisjoint(place.names)]
+    video_folders = (
+        (folder for folder, place in places.items() if any(_iter_video_names(place))) if table_folders else ()
+    )
+    folders_with_videos = {ancestor for folder in video_folders for ancestor in _iter_path_and_parents(folder)}
     roots = {
         root
-        for folder in tables
-        if (root := next((each for each in _iter_path_and_parents(folder) if each in above), None))
+        for folder in table_folders
+        if (
+            root := next(
+                (ancestor for ancestor in _iter_path_and_parents(folder) if ancestor in folders_with_videos), None
+            )
+        )
     }
-    return {
-        root for root in roots if roots.isdisjoint(list(_iter_path_and_parents(root))[1:])
-    }  # two repositories have the tables
+    # Two repositories have the tables, so drop a root that lies inside another root.
+    return {root for root in roots if roots.isdisjoint(list(_iter_path_and_parents(root))[1:])}
 
 
 def _find_dfew(places: Places) -> set[str]:
-    roots = {found[1] for folder in places if (found := _OF_DFEW.fullmatch(folder))}
-    labels = (dfew._WORKBOOK, "EmoLabel_DataSplit")
-    return {root for root in roots if any(_exists(f"{root}/{name}") for name in labels)}
+    """Return the roots of DFEW: folders with ``Clip/original`` and with its workbook or its folder of label splits."""
+    roots = {match[1] for folder in places if (match := _DFEW_FOLDER_PATTERN.fullmatch(folder))}
+    label_names = (dfew._WORKBOOK, "EmoLabel_DataSplit")
+    return {root for root in roots if any(_exists(f"{root}/{name}") for name in label_names)}
 
 
 def _find_ravdess(places: Places) -> set[str]:
-    """The folder above all that hold nothing but takes."""
-    folders = [
+    """Return the root of RAVDESS as a set of at most one folder.
+
+    It is the common ancestor of the folders whose videos all have RAVDESS names, at least one of them with audio.
+    """
+    take_folders = [
         posixpath.dirname(member[0]) if (member := split_member_path(folder)) else folder
         for folder, place in places.items()
-        if all(ravdess._FILE_NAME_PATTERN.fullmatch(name.removesuffix(".mp4")) for name in _list_videos(place))
-        if any(name.startswith("01-") for name in _list_videos(place))
+        if all(ravdess._FILE_NAME_PATTERN.fullmatch(name.removesuffix(".mp4")) for name in _iter_video_names(place))
+        if any(name.startswith("01-") for name in _iter_video_names(place))
     ]
-    return {os.path.commonprefix([f"{each}/" for each in folders]).rpartition("/")[0]} - {""}  # noqa: RUF071 - URLs
+    return {os.path.commonprefix([f"{take_folder}/" for take_folder in take_folders]).rpartition("/")[0]} - {""}  # noqa: RUF071 - URLs
 
 
 def _find_nersemble(places: Places) -> set[str]:
+    """Return the roots of NeRSemble, which are recognised by the paths of its videos."""
     return {
-        found[1]
+        match[1]
         for folder, place in places.items()
-        if (found := _OF_NERSEMBLE.fullmatch(folder))
-        if any(nersemble._parse_video_key(f"{folder[len(found[1]) + 1 :]}/{name}") for name in _list_videos(place))
+        if (match := _NERSEMBLE_FOLDER_PATTERN.fullmatch(folder))
+        if any(nersemble._parse_video_key(f"{folder[len(match[1]) + 1 :]}/{name}") for name in _iter_video_names(place))
     }
 
 
 def _find_panda70m(places: Places) -> set[str]:
-    """Every output of video2dataset has such shards, so the table beside them decides."""
+    """Return the roots of Panda-70M.
+
+    Every output of video2dataset has the same shard folders, so the header of a CSV file next to them decides.
+    """
     roots = {
         posixpath.dirname(folder)
         for folder, place in places.items()
@@ -122,10 +156,15 @@ def _find_panda70m(places: Places) -> set[str]:
         if any(map(panda70m._VIDEO_NAME_PATTERN.fullmatch, place.names))
     }
     tables = {root: [name for name in places[root].names if name.endswith(".csv")] for root in roots & places.keys()}
-    return {root for root in tables if any(_is_of_panda70m(f"{root}/{name}") for name in tables[root][:_MOST_TABLES])}
+    return {
+        root
+        for root in tables
+        if any(_has_panda70m_header(f"{root}/{name}") for name in tables[root][:_MAX_TABLES_CHECKED])
+    }
 
 
-def _is_of_panda70m(table: str) -> bool:
+def _has_panda70m_header(table: str) -> bool:
+    """Return whether a CSV file has the columns of Panda-70M. An unreadable file does not."""
     with suppress(OSError, UserError), location(table).open("rb") as file:
         header = file.read(_HEADER_BYTES).decode(errors="replace").partition("\n")[0]
         return {*panda70m._REQUIRED_COLUMNS, "matching_score"} <= {*re.findall(r"\w+", header)}
@@ -133,6 +172,7 @@ def _is_of_panda70m(table: str) -> bool:
 
 
 def _exists(path: str) -> bool:
+    """Return whether a local or remote path exists, treating errors as False."""
     with suppress(OSError, UserError):
         return location(path).exists()
     return False
@@ -145,3 +185,4 @@ _LAYOUTS: tuple[tuple[Dataset, Callable[[Places], set[str]], str], ...] = (
     (PANDA70M, _find_panda70m, r"[^/]+\.csv"),
     (NERSEMBLE, _find_nersemble, rf"\d{{3}}/calibration/{nersemble._CALIBRATION_FILE}|{nersemble._SEQUENCES_FILE}"),
 )
+"""Each corpus, with the function that finds its roots and the pattern of its tables' relative paths."""

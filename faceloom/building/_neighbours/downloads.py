@@ -1,4 +1,7 @@
-"""Writes the licence and the address that yt-dlp's ``.info.json`` or video2dataset's ``.json`` gives into the manifest."""
+"""Copy the licence and web address of downloaded videos into the manifest (the list of clips).
+
+They come from the ``.info.json`` files of yt-dlp, or the ``.json`` files of video2dataset.
+"""
 
 import json
 from collections.abc import Iterator
@@ -20,16 +23,18 @@ from faceloom.shards._side_tables.sources import hash_sources
 from faceloom.storage.storage_errors import holds_secret
 
 UNKNOWN = "unknown"
-_MOST_MIB = 8
-"""YouTube's have about 1 MiB, most of it links to automatic subtitles. Only comments make one much larger."""
-_LONGEST = 500
-"""Characters of a licence or an address. Both are repeated for every sample."""
-_OTHER_JSON = "only the .json of video2dataset is read; give other metadata in a list of clips"
-_ROWS = 65_536
+"""The manifest's value for a licence that is not known."""
+_MAX_INFO_MIB = 8
+"""The largest file that is read. YouTube's have about 1 MiB, mostly links to automatic subtitles; only comments add much.
+"""
+_MAX_FIELD_CHARS = 500
+"""The longest licence or address that is stored. It is limited because both are repeated for every sample."""
+_OTHER_JSON_REASON = "only the .json of video2dataset is read; give other metadata in a list of clips"
+_BATCH_ROWS = 65_536
 
 
 class DownloadInfo(NamedTuple):
-    """What a download says of itself."""
+    """The licence and public web address of a downloaded video. Each is None if it is missing or unusable."""
 
     licence: str | None
     address: str | None
@@ -38,72 +43,99 @@ class DownloadInfo(NamedTuple):
 def add_download_info(
     manifest: Path, folders: FootageFolders, unused: UnusedFiles, readings: SidecarReadCache
 ) -> NDArray[np.uint64]:
-    """Fill in ``licence`` and the label of the address where the local ``manifest`` has none.
+    """Fill in the licence and the address label of each clip that lacks them, rewriting the local manifest in place.
 
-    Returns the source of each question to ``readings``.
+    Args:
+        unused: Receives the files that are unreadable or invalid.
+        readings: Reads the files with :func:`read_download_info`, and caches the results.
+
+    Returns:
+        The hash of the source video for each row that was passed to ``readings``, in order. The caller uses them to
+        choose which results stay cached.
     """
-    batches = []
-    sources = []
+    path_batches = []
+    source_hashes = []
     with pq.ParquetFile(manifest) as file:
-        for batch in file.iter_batches(_ROWS, columns=["dataset", "source_key", "path"]):
-            found = (
+        for batch in file.iter_batches(_BATCH_ROWS, columns=["dataset", "source_key", "path"]):
+            info_paths = (
                 next(iter(folders.find_sidecars(video, INFO_JSON_SUFFIX)), None) for video in batch["path"].to_pylist()
             )
-            batches.append(pa.array(found, pa.large_string()))
-            sources.append(hash_sources(batch.filter(batches[-1].is_valid())))
-    files = pa.chunked_array(batches)
+            path_batches.append(pa.array(info_paths, pa.large_string()))
+            source_hashes.append(hash_sources(batch.filter(path_batches[-1].is_valid())))
+    files = pa.chunked_array(path_batches)
     answers = readings.read_files(pa.table({"path": files.drop_null()}))
 
-    def list_details() -> Iterator[DownloadInfo | None]:
-        """For each clip."""
-        texts = (text for at in range(0, len(answers), _ROWS) for text in answers.slice(at, _ROWS).to_pylist())
-        for path in (path for batch in batches for path in batch.to_pylist()):
+    def iter_clip_infos() -> Iterator[DownloadInfo | None]:
+        """Yield the download details of each clip of the manifest, or None, and record the refused files."""
+        texts = (
+            text
+            for start in range(0, len(answers), _BATCH_ROWS)
+            for text in answers.slice(start, _BATCH_ROWS).to_pylist()
+        )
+        for path in (path for batch in path_batches for path in batch.to_pylist()):
             if isinstance(answer := path and parse_read_result(next(texts)), OSError):
                 unused.mark_refused(path, f"it cannot be read ({answer.strerror}); fix that")
             elif isinstance(answer, str):
                 unused.mark_refused(path, answer)
             yield DownloadInfo(*answer) if isinstance(answer, list) and any(answer) else None
 
-    if any(list_details()):
-        write_batches(_filled(manifest, list_details()), manifest)
-    return np.concatenate(sources)
+    if any(iter_clip_infos()):
+        write_batches(_iter_filled_batches(manifest, iter_clip_infos()), manifest)
+    return np.concatenate(source_hashes)
 
 
-def _filled(manifest: Path, known: Iterator[DownloadInfo | None]) -> Iterator[pa.RecordBatch]:
+def _iter_filled_batches(manifest: Path, clip_infos: Iterator[DownloadInfo | None]) -> Iterator[pa.RecordBatch]:
+    """Yield the manifest's batches with missing licences and addresses filled in from ``clip_infos``, which has one
+    item per row.
+    """
     with pq.ParquetFile(manifest) as file:
         schema = file.schema_arrow
-        for batch in file.iter_batches(_ROWS):
-            licences, labels = batch["licence"].to_pylist(), batch["labels"].to_pylist()
-            for at in range(len(batch)):
-                if details := next(known):
-                    licences[at] = (details.licence or UNKNOWN) if licences[at] == UNKNOWN else licences[at]
-                    labels[at] = label_text(**{ADDRESS_LABEL: details.address} | json.loads(labels[at] or "{}"))
-            filled = {"licence": pa.array(licences, pa.string()), "labels": pa.array(labels, pa.string())}
-            yield pa.RecordBatch.from_arrays([filled.get(name, batch[name]) for name in schema.names], schema=schema)
+        for batch in file.iter_batches(_BATCH_ROWS):
+            licences = batch["licence"].to_pylist()
+            labels = batch["labels"].to_pylist()
+            for row in range(len(batch)):
+                if info := next(clip_infos):
+                    licences[row] = (info.licence or UNKNOWN) if licences[row] == UNKNOWN else licences[row]
+                    labels[row] = label_text(**{ADDRESS_LABEL: info.address} | json.loads(labels[row] or "{}"))
+            new_columns = {"licence": pa.array(licences, pa.string()), "labels": pa.array(labels, pa.string())}
+            yield pa.RecordBatch.from_arrays(
+                [new_columns.get(name, batch[name]) for name in schema.names], schema=schema
+            )
 
 
 def read_download_info(path: str) -> DownloadInfo | str:
-    """The details, or why there are none. Raises ``OSError``."""
-    is_info = path.lower().endswith(INFO_JSON_SUFFIX)
+    """Return the licence and address in a file of yt-dlp or video2dataset, or a message that says why the file is
+    unusable.
+
+    A long licence is truncated. An address is dropped if it is too long, is not HTTP(S), or contains a secret.
+
+    Raises:
+        OSError: If the file cannot be read.
+    """
+    is_yt_dlp = path.lower().endswith(INFO_JSON_SUFFIX)
     try:
-        if (data := read_small_file(path, _MOST_MIB << 20)) is None and is_info:
-            return f"it has more than {_MOST_MIB} MiB; write it again with yt-dlp --no-write-comments"
+        if (data := read_small_file(path, _MAX_INFO_MIB << 20)) is None and is_yt_dlp:
+            return f"it has more than {_MAX_INFO_MIB} MiB; write it again with yt-dlp --no-write-comments"
         info = json.loads(data or b"")
     except (ValueError, RecursionError):
         info = None
-    if not is_info and (info := _unwrap(info)) is None:
-        return _OTHER_JSON
+    if not is_yt_dlp and (info := _convert_video2dataset_info(info)) is None:
+        return _OTHER_JSON_REASON
     if not isinstance(info, dict):
         return "it is damaged; write it again with yt-dlp --write-info-json --skip-download"
-    licence, address = (_text(info.get(key)) for key in ("license", "webpage_url"))
+    licence, address = (_clean_text(info.get(key)) for key in ("license", "webpage_url"))
     is_public = address is not None and address.startswith(("http://", "https://")) and not holds_secret(address)
     return DownloadInfo(
-        licence and licence[:_LONGEST], address if is_public and len(address or "") <= _LONGEST else None
+        licence and licence[:_MAX_FIELD_CHARS],
+        address if is_public and len(address or "") <= _MAX_FIELD_CHARS else None,
     )
 
 
-def _unwrap(sample: object) -> dict[str, object] | None:
-    """What video2dataset says of a ``sample``, in yt-dlp's words. A column of its input may give the licence too."""
+def _convert_video2dataset_info(sample: object) -> dict[str, object] | None:
+    """Convert video2dataset's metadata to yt-dlp's keys, or return None if it has another form.
+
+    The licence comes from the embedded YouTube metadata, or else from a column of video2dataset's input.
+    """
     match sample:
         case {"url": address, "yt_meta_dict": {"info": {"license": str(licence)}}}:
             return {"webpage_url": address, "license": licence}
@@ -112,5 +144,6 @@ def _unwrap(sample: object) -> dict[str, object] | None:
     return None
 
 
-def _text(value: object) -> str | None:
-    return to_single_line(value[: 2 * _LONGEST]) or None if isinstance(value, str) else None
+def _clean_text(value: object) -> str | None:
+    """Return the beginning of a string on a single line, or None if it is empty or not a string."""
+    return to_single_line(value[: 2 * _MAX_FIELD_CHARS]) or None if isinstance(value, str) else None

@@ -1,4 +1,8 @@
-"""Finds and reads the files that bear a video's name. Each folder is listed once, and no video is opened."""
+"""Find and read sidecar files: the captions, download details and subtitles that are named after a video.
+
+Each folder is listed once, and no video is opened. A sidecar's *kind* is ``.txt``, ``.info.json``, or ``.srt`` for
+subtitles in any format.
+"""
 
 import re
 import stat
@@ -19,23 +23,34 @@ from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import current, read_bytes
 
 CAPTION = ".txt"
+"""The suffix of a caption file."""
 INFO_JSON_SUFFIX = ".info.json"
 SUBTITLE_SUFFIXES = (".srt", ".vtt", ".ass", ".ssa", ".sbv", ".ttml", ".lrc", ".srv3", ".json3")
-_ENDING = re.compile(
+_SIDECAR_SUFFIX_PATTERN = re.compile(
     rf"(?:\.txt|\.info\.json|(?:\.[a-z]{{2,3}}(?:-[\w-]+)?)?(?:{'|'.join(map(re.escape, SUBTITLE_SUFFIXES))}))$",
     re.IGNORECASE,
 )
-_CHAPTER_NUMBER, _ID = re.compile(r" - [0-9]{3,} "), re.compile(r" \[[^\[\]]+\]$")
-"""yt-dlp names a chapter of ``TITLE [ID]`` as ``TITLE - 001 CHAPTER [ID]``."""
-_OF_VIDEO2DATASET = re.compile(r"[0-9]{5,}(?:_[0-9]+)?\.json")
-"""By name, since the .json files of other datasets are large annotations."""
+"""Matches the suffix of a sidecar. For subtitles, that includes an optional language code, as in ``.en-US.vtt``."""
+_CHAPTER_NUMBER_PATTERN = re.compile(r" - [0-9]{3,} ")
+"""Matches the chapter number that yt-dlp inserts: a chapter of ``TITLE [ID]`` is named ``TITLE - 001 CHAPTER [ID]``."""
+_VIDEO_ID_PATTERN = re.compile(r" \[[^\[\]]+\]$")
+"""Matches the ``[ID]`` at the end of a stem from yt-dlp."""
+_VIDEO2DATASET_JSON_PATTERN = re.compile(r"[0-9]{5,}(?:_[0-9]+)?\.json")
+"""Recognises video2dataset's metadata by name, because the ``.json`` files of other datasets are large annotations."""
 
 
 class FootageFolders:
-    """The folders of the footage. Paths are text, as in a manifest.
+    """An index of the sidecar files in the folders of the footage. Paths are strings, as in a manifest.
 
-    If ``footage`` is a folder or an archive, ``root`` is its path and ``others`` has the names of all files but videos,
-    by their folder. Otherwise a folder is listed when it is first asked for, and ``unlisted`` has those that refuse.
+    If the footage is a folder or an archive, all of it is indexed at once. If it is a single file, such as a list of
+    clips, each folder is listed when a video in it is first looked up.
+
+    Attributes:
+        survey: The command's cache of folder listings.
+        root: The path of the footage if it is a folder or an archive, otherwise None.
+        others: The sorted names of the files that are not videos, by folder. It stays empty without a ``root``.
+        unlisted: The folders that could not be listed on demand.
+        corpora: The known public corpora below ``root``.
     """
 
     def __init__(self, footage: Path, listing: ListingConfig) -> None:
@@ -45,89 +60,120 @@ class FootageFolders:
         self.others: dict[str, list[str]] = {}
         self.unlisted: set[str] = set()
         self.corpora: list[DetectedCorpus] = []
-        self._named: dict[str, dict[tuple[str, str], list[str]]] = {}
-        self._listed: dict[str, Sequence[str]] = {}
-        self._usual: dict[str, list[str]] = {}
-        """The sorted names that are just a video's stem and a kind. In ``_named``, millions would take gigabytes."""
+        self._sidecars_by_stem: dict[str, dict[tuple[str, str], list[str]]] = {}
+        """For each folder, the names of irregularly named sidecars by ``(stem, kind)``.
+
+        A sidecar whose stem matches no video is also entered under ``/`` plus its case-folded stem.
+        """
+        self._names_by_folder: dict[str, Sequence[str]] = {}
+        self._regular_sidecars: dict[str, list[str]] = {}
+        """For each folder, the sorted names that are exactly a video's stem plus a kind.
+
+        They are kept in lists because millions of entries in ``_sidecars_by_stem`` would take gigabytes.
+        """
         if not (is_file := footage.is_file()) or is_read_as_folder(footage, listing):
             contents = walk_footage(self.survey, f"{absolute(footage)}{'!' * is_file}", listing)
             self.root = contents.root
             self.corpora = find_corpora(contents.places)
             for folder, place in contents.places.items():
-                self._add(folder, place.names)
+                self._index_folder(folder, place.names)
 
     def find_sidecars(self, video: str, kind: str) -> list[str]:
-        """The files of a ``kind`` (``CAPTION``, ``DETAILS`` or ``".srt"``) with the video's name, the nearest name first."""
+        """Return the paths of a video's sidecars of one kind, best match first.
+
+        A sidecar may be named after the video's full name, its stem, or its stem without yt-dlp's format id. Failing
+        that, letter case is ignored, and then a chapter gets the ``.info.json`` of the whole download.
+
+        Args:
+            kind: :data:`CAPTION`, :data:`INFO_JSON_SUFFIX`, or ``".srt"`` for subtitles in any format.
+        """
         if self.root is not None and not self.others:
             return []
         folder, name, stem = split_video_path(video)
-        if self.root is None and folder not in self._named:
-            self._add(folder, self._names(folder))
-        named = self._named.get(folder, {})
-        usual = self._usual.get(folder, [])
-        if not named and not usual:
+        if self.root is None and folder not in self._sidecars_by_stem:
+            self._index_folder(folder, self._names(folder))
+        sidecars_by_stem = self._sidecars_by_stem.get(folder, {})
+        regular_names = self._regular_sidecars.get(folder, [])
+        if not sidecars_by_stem and not regular_names:
             return []
 
         def find(stem: str) -> list[str]:
-            files, at = named.get((stem, kind), []), bisect_left(usual, file := stem + kind)
-            return sorted([file, *files], reverse=True) if usual[at : at + 1] == [file] else files
+            files = sidecars_by_stem.get((stem, kind), [])
+            index = bisect_left(regular_names, file := stem + kind)
+            return sorted([file, *files], reverse=True) if regular_names[index : index + 1] == [file] else files
 
-        exact = [
-            file for each in dict.fromkeys((name, stem, UNMERGED_SUFFIX_PATTERN.sub("", stem))) for file in find(each)
+        exact_matches = [
+            file
+            for spelling in dict.fromkeys((name, stem, UNMERGED_SUFFIX_PATTERN.sub("", stem)))
+            for file in find(spelling)
         ]
-        files = exact or named.get((f"/{stem.casefold()}", kind), [])
-        if not files and kind == INFO_JSON_SUFFIX and (video_id := _ID.search(stem)):
+        files = exact_matches or sidecars_by_stem.get((f"/{stem.casefold()}", kind), [])
+        if not files and kind == INFO_JSON_SUFFIX and (video_id := _VIDEO_ID_PATTERN.search(stem)):
             # Ids such as "video" are not unique, so the title must agree, too.
-            titles = (stem[: mark.start()] for mark in _CHAPTER_NUMBER.finditer(stem))
+            titles = (stem[: chapter_match.start()] for chapter_match in _CHAPTER_NUMBER_PATTERN.finditer(stem))
             files = [file for title in titles for file in find(title + video_id[0])]
         return [f"{folder}/{file}" for file in files]
 
     def list_names(self, folder: str) -> Sequence[str]:
-        """The files of a folder that :meth:`find_sidecars` has looked into, unless all are videos."""
-        return self._listed.get(folder, ())
+        """Return the file names in a folder, or nothing if it holds only videos or has not been indexed yet."""
+        return self._names_by_folder.get(folder, ())
 
     def format_path(self, path: str) -> str:
-        """The path as a message names it."""
-        short = path.rpartition("/")[2] if self.root is None else path.removeprefix(f"{self.root}/")
-        return escape_non_utf8(short).replace("\n", "\\n")
+        """Format a path for a message: relative to ``root``, or as the bare file name if there is no root."""
+        short_path = path.rpartition("/")[2] if self.root is None else path.removeprefix(f"{self.root}/")
+        return escape_non_utf8(short_path).replace("\n", "\\n")
 
-    def _add(self, folder: str, names: Sequence[str]) -> None:
-        videos = set(filter(is_video, names))
-        others = sorted((name for name in names if name not in videos and not is_companion(name)), reverse=True)
-        named: dict[tuple[str, str], list[str]] = {}
-        usual = []
-        stems = {normalise_nfc(name.rpartition(".")[0]) for name in (videos if others else ())}
-        for name in others:  # .txt comes before .TXT
-            if ending := _ENDING.search(name):
-                stem = normalise_nfc(name[: ending.start()])
-                kind = ending[0].lower()
+    def _index_folder(self, folder: str, names: Sequence[str]) -> None:
+        """Add the sidecars among a folder's file names to the index."""
+        video_names = set(filter(is_video, names))
+        other_names = sorted(
+            (name for name in names if name not in video_names and not is_companion(name)), reverse=True
+        )
+        sidecars_by_stem: dict[tuple[str, str], list[str]] = {}
+        regular_names = []
+        video_stems = {normalise_nfc(name.rpartition(".")[0]) for name in (video_names if other_names else ())}
+        for name in other_names:  # The names are in descending order, so .txt comes before .TXT.
+            if suffix_match := _SIDECAR_SUFFIX_PATTERN.search(name):
+                stem = normalise_nfc(name[: suffix_match.start()])
+                kind = suffix_match[0].lower()
                 kind = kind if kind in (CAPTION, INFO_JSON_SUFFIX) else SUBTITLE_SUFFIXES[0]
-                if stem in stems and name == stem + kind:
-                    usual.append(name)
+                if stem in video_stems and name == stem + kind:
+                    regular_names.append(name)
                 else:
-                    named.setdefault((stem, kind), []).append(name)
-                if stem not in stems:  # on Windows and macOS, a trainer finds it in any letter case
-                    named.setdefault((f"/{stem.casefold()}", kind), []).append(name)
-        detailed = {name for name in usual if name.endswith(INFO_JSON_SUFFIX)}
-        for name in filter(_OF_VIDEO2DATASET.fullmatch, others if self.listing.all_shapes else ()):
-            if (stem := name.removesuffix(".json")) + INFO_JSON_SUFFIX not in detailed:
-                named.setdefault((stem, INFO_JSON_SUFFIX), [name])
-        self._named[folder], self._usual[folder] = named, usual[::-1]
-        if others:
-            self._listed[folder] = names
-        if self.root is not None and others:
-            self.others[folder] = others[::-1]
+                    sidecars_by_stem.setdefault((stem, kind), []).append(name)
+                if stem not in video_stems:  # On Windows and macOS, a trainer would find the file in any letter case.
+                    sidecars_by_stem.setdefault((f"/{stem.casefold()}", kind), []).append(name)
+
+        # video2dataset's .json stands in for a missing .info.json.
+        info_json_names = {name for name in regular_names if name.endswith(INFO_JSON_SUFFIX)}
+        for name in filter(_VIDEO2DATASET_JSON_PATTERN.fullmatch, other_names if self.listing.all_shapes else ()):
+            if (stem := name.removesuffix(".json")) + INFO_JSON_SUFFIX not in info_json_names:
+                sidecars_by_stem.setdefault((stem, INFO_JSON_SUFFIX), [name])
+
+        self._sidecars_by_stem[folder] = sidecars_by_stem
+        self._regular_sidecars[folder] = regular_names[::-1]
+        if other_names:
+            self._names_by_folder[folder] = names
+        if self.root is not None and other_names:
+            self.others[folder] = other_names[::-1]
 
     def _names(self, folder: str) -> list[str]:
-        if listed := self.survey.list_folder(folder):
-            return listed.names
-        if not folder.startswith(("http://", "https://")):  # a web server need not list its files
+        """Return a folder's file names. If listing fails, return none, and add it to ``unlisted`` unless it is on a web
+        server.
+        """
+        if folder_listing := self.survey.list_folder(folder):
+            return folder_listing.names
+        # A web server need not list its files, so that is no fault to report.
+        if not folder.startswith(("http://", "https://")):
             self.unlisted.add(folder)
         return []
 
 
 def split_video_path(path: str) -> tuple[str, str, str]:
-    """A video's folder, and its composed name and stem. Numbered frames go by the name of their folder."""
+    """Return a video's folder, name and stem, the last two in Unicode NFC.
+
+    A sequence of numbered frames is named after the folder that holds it, and counts as lying in that folder's parent.
+    """
     folder, _, name = path.rpartition("/")
     if split_fps_suffix(name):
         folder, _, name = folder.rpartition("/")
@@ -136,13 +182,17 @@ def split_video_path(path: str) -> tuple[str, str, str]:
 
 
 def read_small_file(path: str, most_bytes: int) -> bytes | None:
-    """The bytes of a file; None, without reading it, if it has more than ``most_bytes``. Raises ``OSError``."""
-    where = location(path)
-    if is_remote(where):
-        size = current().run(f"reading {where}", where.stat).st_size
-        data = None if size > most_bytes else read_bytes(where, 0, size) if size else b""
-    elif not stat.S_ISREG((status := where.stat()).st_mode):  # a pipe would wait forever
+    """Return the content of a local or remote file, or None without reading it if it is larger than ``most_bytes``.
+
+    Raises:
+        OSError: If the file cannot be read, or is local and not a regular file.
+    """
+    file = location(path)
+    if is_remote(file):
+        size = current().run(f"reading {file}", file.stat).st_size
+        data = None if size > most_bytes else read_bytes(file, 0, size) if size else b""
+    elif not stat.S_ISREG((status := file.stat()).st_mode):  # Reading a pipe could block forever.
         raise OSError(0, "it is not a file")
     else:
-        data = None if status.st_size > most_bytes else where.read_bytes()
+        data = None if status.st_size > most_bytes else file.read_bytes()
     return data

@@ -1,4 +1,8 @@
-"""What a build does with the files beside its videos: when it lists the footage, and when the samples are made."""
+"""Handle the sidecar files of a build: the captions, tables and download details next to its videos.
+
+When the footage is listed, download details are copied into the *manifest* (the list of clips), and the caption file of
+each *source* (video or photo) is chosen. Once the samples exist, those files are read and their captions stored.
+"""
 
 import json
 from collections import Counter
@@ -40,25 +44,37 @@ from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._side_tables.sources import hash_sources
 
-_OFF = "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
-_OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
-_SECOND = "its video has another such file; keep one"
-_APART = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
-_ELSEWHERE = "its video has a caption elsewhere, which wins; keep one"
-_UNREAD = "it is not searched for a caption, because another file or your table comes first"
-_OUTRANKED = "its captions are not used where a video has a text file, which wins"
-_AUXILIARY = (
+_DISABLED_REASON = (
+    "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
+)
+_READY_MANIFEST_REASON = "a manifest is taken as it is; fill in its column licence, or give the folder"
+_SECOND_FILE_REASON = "its video has another such file; keep one"
+_CAPTION_FOLDER_REASON = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
+_CAPTION_ELSEWHERE_REASON = "its video has a caption elsewhere, which wins; keep one"
+_UNREAD_JSON_REASON = "it is not searched for a caption, because another file or your table comes first"
+_OUTRANKED_TABLE_NOTE = "its captions are not used where a video has a text file, which wins"
+_AUXILIARY_VIDEO_NOTE = (
     "taken for a control, mask, pose or face video, which gets no clip's caption; move it away if it is no footage"
 )
-_SHARED = "every video with its key gets this caption; check that it is true of each"
-_ROWS = 8192
+_SHARED_CAPTION_NOTE = "every video with its key gets this caption; check that it is true of each"
+_BATCH_ROWS = 8192
 
 
 class SidecarFiles:
-    """The files beside the videos of ``footage``, which was listed as the local file ``manifest``.
+    """The sidecar files of a build's footage, and the record of which were used.
 
-    Unless the footage ``is_manifest`` itself, this adds the licences and addresses of downloads to ``manifest``. Raises
-    :class:`UserError` if that cannot be read. What an earlier run into ``dataset`` has read is not read again.
+    The constructor chooses each source's caption file. If ``config.downloads`` is set, it also adds the licences and
+    addresses of downloads to the manifest.
+
+    Args:
+        footage: What the user passed: a folder, an archive, a list of clips or a single video.
+        manifest: The local file in which the footage was listed.
+        is_manifest: Whether the footage is itself a ready-made manifest, which is then never changed.
+        dataset: The dataset that caches what was read, so that unchanged files are not read again.
+        join: Connects to the build's cluster if that is running, so that it can read many files.
+
+    Raises:
+        UserError: If the manifest cannot be read.
     """
 
     def __init__(
@@ -76,167 +92,230 @@ class SidecarFiles:
         self._folders = FootageFolders(footage, listing)
         self._unused = UnusedFiles(self._folders)
         self.corpora = self._folders.corpora
-        """The known corpora in a folder, which are read as plain videos."""
+        """The known public corpora in the footage's folder. The build reads them as plain videos."""
         reads_details = config.downloads and not is_manifest
-        self._details = SidecarReadCache(dataset, "details", self._folders, read_download_info, join)
+        self._download_cache = SidecarReadCache(dataset, "details", self._folders, read_download_info, join)
         self._texts = SidecarReadCache(
             dataset, "captions", self._folders, partial(read_caption, by_form=config.by_form), join
         )
-        self._detailed = np.empty(0, np.uint64)
+        """The cache of what the caption files contain."""
+        self._download_sources = np.empty(0, np.uint64)
+        """The hash of the source for each answer in ``_download_cache``."""
         if reads_details:
-            self._detailed = add_download_info(manifest, self._folders, self._unused, self._details)
+            self._download_sources = add_download_info(manifest, self._folders, self._unused, self._download_cache)
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
         if is_manifest:
-            self._folders.survey.open_containing_archives(self._videos())
+            self._folders.survey.open_containing_archives(self._iter_video_paths())
         self._notes: list[str] = []
         self.photo_captions: dict[DatasetSourceKey, Caption | None] = {}
-        """After :meth:`apply`: from the text file or the list; see :attr:`Captioned.of_photos`."""
-        refused = {
-            CAPTION: None if config.captions else _OFF.format("beside.captions"),
+        """The caption of each photo, from its text file or the list of clips, or None. :meth:`apply` fills this in."""
+        # For each kind of sidecar, the reason why this build does not read it, or None if it does.
+        refusal_by_kind = {
+            CAPTION: None if config.captions else _DISABLED_REASON.format("beside.captions"),
             INFO_JSON_SUFFIX: None
             if reads_details
-            else _OF_MANIFEST
+            else _READY_MANIFEST_REASON
             if config.downloads
-            else _OFF.format("beside.downloads"),
+            else _DISABLED_REASON.format("beside.downloads"),
             SUBTITLE_SUFFIXES[0]: ADVICE_BY_SUFFIX[SUBTITLE_SUFFIXES[0]],
         }
-        apart = find_sibling_captions(self._folders, self._videos)
-        own = str(footage.absolute())
-        off = refused[CAPTION] or (None if config.metadata else _OFF.format("beside.metadata"))
-        keys = KeyedCaptionFinder(self._folders)
-        tables = MetadataCaptions(self._folders, self._unused, self._videos, own, off, by_form=config.by_form)
-        auxiliary: list[str] = []
+        sibling_captions = find_sibling_captions(self._folders, self._iter_video_paths)
+        footage_path = str(footage.absolute())
+        metadata_refusal = refusal_by_kind[CAPTION] or (
+            None if config.metadata else _DISABLED_REASON.format("beside.metadata")
+        )
+        keyed_finder = KeyedCaptionFinder(self._folders)
+        tables = MetadataCaptions(
+            self._folders, self._unused, self._iter_video_paths, footage_path, metadata_refusal, by_form=config.by_form
+        )
+        auxiliary_videos: list[str] = []
 
         def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None]:
-            """Its ``path`` and ``text`` in :data:`CAPTION_FILES_SCHEMA`. Also tells ``unused`` of all files beside the video."""
-            found = {kind: self._folders.find_sidecars(video, kind) for kind in refused}
-            for path in filterfalse(is_json, apart.get(video, ())):
-                if not listing.all_shapes and not found[CAPTION]:
-                    self._unused.mark_refused(path, _APART)
-                elif path not in found[CAPTION]:
-                    found[CAPTION].append(path)
-            found[CAPTION] = [path for path in found[CAPTION] if path != own]  # a list of clips
-            for kind, paths in found.items():
-                for number, path in enumerate(paths):
-                    if reason := refused[kind] or (_SECOND if number else None):
+            """Choose a video's caption file, and record which of its sidecars are used or refused.
+
+            A text file with the video's name wins, then one in a folder of captions, one with its key, a table, and
+            last a JSON file.
+
+            Args:
+                is_labelled: Whether the manifest already has a caption for the video.
+
+            Returns:
+                The ``path`` and ``text`` of :data:`CAPTION_FILES_SCHEMA`.
+            """
+            sidecars = {kind: self._folders.find_sidecars(video, kind) for kind in refusal_by_kind}
+            for path in filterfalse(is_json, sibling_captions.get(video, ())):
+                if not listing.all_shapes and not sidecars[CAPTION]:
+                    self._unused.mark_refused(path, _CAPTION_FOLDER_REASON)
+                elif path not in sidecars[CAPTION]:
+                    sidecars[CAPTION].append(path)
+            # The footage itself may be a .txt list of clips, which is no caption.
+            sidecars[CAPTION] = [path for path in sidecars[CAPTION] if path != footage_path]
+            for kind, paths in sidecars.items():
+                for rank, path in enumerate(paths):
+                    if reason := refusal_by_kind[kind] or (_SECOND_FILE_REASON if rank else None):
                         self._unused.mark_refused(path, reason)
                     else:
                         self._unused.mark_used(path)
-            more = [path for path in (*keys.find(video), *filter(is_json, apart.get(video, ()))) if path != own]
+
+            extra_paths = [
+                path
+                for path in (*keyed_finder.find(video), *filter(is_json, sibling_captions.get(video, ())))
+                if path != footage_path
+            ]
             table, text = tables.captions.get(video, (None, None))
-            if len(more) > 1 and not (off or found[CAPTION] or table or is_labelled) and all(map(is_json, more)):
-                more.sort(key=_lacks_caption)
+            if (
+                len(extra_paths) > 1
+                and not (metadata_refusal or sidecars[CAPTION] or table or is_labelled)
+                and all(map(is_json, extra_paths))
+            ):
+                extra_paths.sort(key=_lacks_caption)
             # Most JSON files have no caption, so they are read only if nothing else has one.
-            ranked = [] if off else [*filterfalse(is_json, more), table, *([] if is_labelled else more)]
-            best = next(filter(None, [*found[CAPTION], *ranked]), None)
-            for path in more:
-                if path == best:
+            fallbacks = (
+                []
+                if metadata_refusal
+                else [*filterfalse(is_json, extra_paths), table, *([] if is_labelled else extra_paths)]
+            )
+            best_path = next(filter(None, [*sidecars[CAPTION], *fallbacks]), None)
+
+            for path in extra_paths:
+                if path == best_path:
                     self._unused.mark_used(path)
                     self._unused.clear_refusal(path)
-                elif path not in found[CAPTION] and (path not in found[INFO_JSON_SUFFIX] or (off and not best)):
-                    self._unused.mark_refused(path, off or (_UNREAD if is_json(path) else _ELSEWHERE))
-            if table and table != best:
-                self._unused.add_note(table, _OUTRANKED)
-            if not (best or is_labelled) and is_auxiliary_video(video.removeprefix(self._folders.root or "")):
-                auxiliary.append(video)
-            return best, json.dumps([text, None], ensure_ascii=False) if table and table == best else None
+                elif path not in sidecars[CAPTION] and (
+                    path not in sidecars[INFO_JSON_SUFFIX] or (metadata_refusal and not best_path)
+                ):
+                    self._unused.mark_refused(
+                        path, metadata_refusal or (_UNREAD_JSON_REASON if is_json(path) else _CAPTION_ELSEWHERE_REASON)
+                    )
+            if table and table != best_path:
+                self._unused.add_note(table, _OUTRANKED_TABLE_NOTE)
+            if not (best_path or is_labelled) and is_auxiliary_video(video.removeprefix(self._folders.root or "")):
+                auxiliary_videos.append(video)
+            return best_path, json.dumps([text, None], ensure_ascii=False) if table and table == best_path else None
 
-        self._captions = files = self._list_captions(find_caption)
-        if not off and files["path"].null_count < len(files):
-            for note, paths in ((_AUXILIARY, auxiliary), (_SHARED, keys.shared)):
+        self._captions = files = self._list_caption_files(find_caption)
+        """The caption file of each source, in :data:`CAPTION_FILES_SCHEMA`."""
+        if not metadata_refusal and files["path"].null_count < len(files):
+            for note, paths in ((_AUXILIARY_VIDEO_NOTE, auxiliary_videos), (_SHARED_CAPTION_NOTE, keyed_finder.shared)):
                 for path in paths:
                     self._unused.add_note(path, note)
-        if tables.is_partial:  # its captions would look deleted
+        # The captions of an unreadable table would look deleted. Omit the videos without a file, so theirs are left
+        # alone.
+        if tables.is_partial:
             self._captions = files.filter(pc.or_(files["path"].is_valid(), files["photo"]))
         if is_manifest:
-            self._note_labels(own)
+            self._note_unused_caption_label(footage_path)
 
     def format_plan_lines(self) -> Iterator[str]:
-        """What can be said before any caption is read."""
+        """Yield the lines for a build's plan: the numbers of photos and caption files, and the files known so far to be
+        unused.
+        """
         are_photos = np.asarray(self._captions["photo"], bool)
-        if photos := are_photos.sum():
-            yield f"photos: {photos:,} of the clips; they give only stills, and no forecast counts them"
-        captioned = are_photos[np.asarray(self._captions["path"].is_valid(), bool)]
-        kinds = Counter("photo" if each else "video" for each in captioned)
-        for kind, count in kinds.items() if self._config.captions else ():
+        if num_photos := are_photos.sum():
+            yield f"photos: {num_photos:,} of the clips; they give only stills, and no forecast counts them"
+        captioned_are_photos = are_photos[np.asarray(self._captions["path"].is_valid(), bool)]
+        counts_by_kind = Counter("photo" if is_photo_source else "video" for is_photo_source in captioned_are_photos)
+        for kind, count in counts_by_kind.items() if self._config.captions else ():
             yield f"captions: {pluralize(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file or metadata"
         yield from self.format_lines()
 
     def apply(self, dataset: Path) -> None:
-        """Give the complete ``dataset`` the captions as they are now, and what listing has learnt."""
+        """Update the captions of a complete dataset to match the files, and store the caches of what was listed and read."""
         self._folders.survey.answers.store()
-        if len(self._detailed):
-            self._store_details(dataset)
+        if len(self._download_sources):
+            self._store_download_cache(dataset)
         if not self._config.captions:
             return
-        done = sync_sidecar_captions(dataset, self._captions, self._unused, self._texts)
-        self.photo_captions = done.of_photos
-        if done.from_files:
-            samples = pluralize(done.samples, "sample", grouped=True)
-            self._notes.append(f"captions: from text files for {done.from_files:,} of {samples}")
-        if done.of_long_videos:
+        result = sync_sidecar_captions(dataset, self._captions, self._unused, self._texts)
+        self.photo_captions = result.of_photos
+        if result.from_files:
+            samples_text = pluralize(result.samples, "sample", grouped=True)
+            self._notes.append(f"captions: from text files for {result.from_files:,} of {samples_text}")
+        if result.of_long_videos:
             self._notes.append(
-                f"note: {self._unused.format_first_paths(done.of_long_videos)}: every sample of a long video gets this caption; "
-                "check that it is true of each"
+                f"note: {self._unused.format_first_paths(result.of_long_videos)}: "
+                "every sample of a long video gets this caption; check that it is true of each"
             )
 
     def add_captions(self, dataset: Path) -> None:
-        """Give the captions that are found, and remove none: a build may have searched more folders."""
+        """Store the captions that were found, but leave the sources without a caption file alone.
+
+        Their captions may come from a build that searched more folders.
+        """
         sync_sidecar_captions(
             dataset, self._captions.filter(self._captions["path"].is_valid()), self._unused, self._texts
         )
 
     def format_lines(self) -> Iterator[str]:
-        """What was used, and what was not."""
+        """Yield the lines that report which sidecar files were used, and why others were not."""
         yield from self._notes
         if unlisted := self._folders.unlisted:
             yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
         yield from self._unused.format_lines(self._manifest)
 
-    def _note_labels(self, manifest: str) -> None:
-        """Name the captions that the first rows of a manifest have under another label."""
-        with suppress(ValueError, TypeError, AttributeError):  # edited labels may be any text
-            labels = next(self._batches(["labels"]))["labels"].drop_null()[:100].to_pylist()
-            rows = [json.loads(each) for each in labels if not get_label_caption(each)]
+    def _note_unused_caption_label(self, manifest: str) -> None:
+        """Add a note if the first labelled rows of the manifest seem to have captions under a label other than
+        ``caption``.
+
+        Args:
+            manifest: The path by which the note refers to the manifest.
+        """
+        # Labels that were edited by hand need not be JSON objects.
+        with suppress(ValueError, TypeError, AttributeError):
+            labels = next(self._iter_batches(["labels"]))["labels"].drop_null()[:100].to_pylist()
+            rows = [json.loads(row_labels) for row_labels in labels if not get_label_caption(row_labels)]
             for name in choose_headings(sorted({key for row in rows for key in row}), rows)[0][:1]:
                 self._unused.add_note(
                     manifest, f"the label {name!r} is not used as the caption; run `faceloom ingest` again"
                 )
 
-    def _batches(self, columns: list[str]) -> Iterator[pa.RecordBatch]:
+    def _iter_batches(self, columns: list[str]) -> Iterator[pa.RecordBatch]:
+        """Yield some columns of the manifest in batches."""
         with pq.ParquetFile(self._manifest) as file:
-            yield from file.iter_batches(_ROWS, columns=columns)
+            yield from file.iter_batches(_BATCH_ROWS, columns=columns)
 
-    def _videos(self) -> Iterator[str]:
-        """The path of each clip."""
-        return (video for batch in self._batches(["path"]) for video in batch["path"].to_pylist())
+    def _iter_video_paths(self) -> Iterator[str]:
+        """Yield the path of each clip in the manifest."""
+        return (video for batch in self._iter_batches(["path"]) for video in batch["path"].to_pylist())
 
-    def _list_captions(self, find: Callable[[str, bool], tuple[str | None, str | None]]) -> pa.Table:
-        """The :data:`CAPTION_FILES_SCHEMA`. Of the clips of a source, the last counts."""
+    def _list_caption_files(self, find_caption: Callable[[str, bool], tuple[str | None, str | None]]) -> pa.Table:
+        """Return the caption file of each source, in :data:`CAPTION_FILES_SCHEMA`. If a source has several clips, the
+        last decides.
+
+        Args:
+            find_caption: Maps a video's path, and whether the manifest has a caption for it, to its ``path`` and
+                ``text``.
+        """
         tables = []
-        for batch in self._batches(["dataset", "source_key", "path", "labels"]):
+        for batch in self._iter_batches(["dataset", "source_key", "path", "labels"]):
             videos = batch["path"].to_pylist()
-            keys = batch["source_key"].to_pylist()
-            labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
-            paths, texts = zip(*map(find, videos, labelled.to_pylist()), strict=True)
-            files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, keys)]], CAPTION_FILES_SCHEMA)
-            # In a folder that cannot be listed, a caption would look deleted.
+            source_keys = batch["source_key"].to_pylist()
+            are_labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
+            paths, texts = zip(*map(find_caption, videos, are_labelled.to_pylist()), strict=True)
+            files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, source_keys)]], CAPTION_FILES_SCHEMA)
+            # Omit the videos in folders that cannot be listed, because their captions would look deleted.
             tables.append(files.filter([video.rpartition("/")[0] not in self._folders.unlisted for video in videos]))
         files = pa.concat_tables(tables)
-        from_end = np.unique(np.asarray(files["source"])[::-1], return_index=True)[1]
-        return take_rows(files, np.sort(len(files) - 1 - from_end)).combine_chunks()
+        indices_from_end = np.unique(np.asarray(files["source"])[::-1], return_index=True)[1]
+        return take_rows(files, np.sort(len(files) - 1 - indices_from_end)).combine_chunks()
 
-    def _store_details(self, dataset: Path) -> None:
-        """Remember nothing of a video that was taken down."""
+    def _store_download_cache(self, dataset: Path) -> None:
+        """Cache the download details of the sources that are in the dataset, so that nothing remains of a video that
+        was taken down.
+        """
         with lease_for_writing(dataset, "build", "build"):
             sources = [
                 np.unique(hash_sources(rows)) for rows in ClipTable(dataset).iter_batches(["dataset", "source_key"])
             ]
-            self._details.store(np.isin(self._detailed, np.concatenate([self._detailed[:0], *sources])))
+            self._download_cache.store(
+                np.isin(self._download_sources, np.concatenate([self._download_sources[:0], *sources]))
+            )
 
 
 def _lacks_caption(path: str) -> bool:
-    """Whether a local file is known to have none. A remote one would cost a request in every run."""
+    """Return whether a local file is known to hold no caption. A remote file is not checked, as that costs a request in
+    every run.
+    """
     with suppress(OSError):
         return "://" not in path and read_caption(path, 0)[0] is None
     return False

@@ -1,4 +1,8 @@
-"""Finds captions that have a folder or an archive of their own: ``caption/0001.txt`` for ``videos/0001.mp4``."""
+"""Find captions that are in a folder or archive of their own, such as ``caption/0001.txt`` for ``videos/0001.mp4``.
+
+A caption belongs to a video if their stems are equal, and their folders are equal once *role words* such as "videos"
+and "captions" are removed.
+"""
 
 import re
 from collections import Counter, defaultdict
@@ -14,65 +18,89 @@ from faceloom.curation.manifest._survey import FolderListing, ListingCache
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import get_archive_stem, is_archive, split_member_path
 
-_OF_VIDEOS = re.compile(r"(?<![a-z])(?:video|vid|clip|mp4|frame)s?(?![a-z])", re.IGNORECASE)
-_OF_CAPTIONS = re.compile(r"(?<![a-z])(?:caption|prompt|text|txt|description)s?(?![a-z])", re.IGNORECASE)
+_VIDEO_WORD_PATTERN = re.compile(r"(?<![a-z])(?:video|vid|clip|mp4|frame)s?(?![a-z])", re.IGNORECASE)
+_CAPTION_WORD_PATTERN = re.compile(r"(?<![a-z])(?:caption|prompt|text|txt|description)s?(?![a-z])", re.IGNORECASE)
 
 
 def find_sibling_captions(folders: FootageFolders, list_videos: Callable[[], Iterable[str]]) -> dict[str, list[str]]:
-    """The caption files of each video that has some. A file that fits several videos belongs to none."""
-    spell = cache(lambda folder: _spell(folders.survey, folder))
-    captions: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
-    for folder, names in dict(_list_candidates(folders, list_videos)).items():
+    """Return the paths of the caption files in separate folders, for each video that has some.
+
+    A file that matches several videos belongs to none of them. Photos are counted separately from videos.
+    """
+    get_folder_keys = cache(lambda folder: _make_folder_keys(folders.survey, folder))
+    captions_by_key: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+    for folder, names in dict(_iter_caption_folders(folders, list_videos)).items():
         for name in names:
             if name.lower().endswith((CAPTION, ".json")) and not is_companion(name):
                 stem = normalise_nfc(name.rpartition(".")[0])
-                for spelling in set(spell(folder)):
-                    captions[spelling, stem.rpartition(".")[0] if is_video(stem) else stem].append(f"{folder}/{name}")
-    fitting = {}
-    for video in list_videos() if captions else ():
+                for folder_key in set(get_folder_keys(folder)):
+                    captions_by_key[folder_key, stem.rpartition(".")[0] if is_video(stem) else stem].append(
+                        f"{folder}/{name}"
+                    )
+    keys_by_video = {}
+    for video in list_videos() if captions_by_key else ():
         folder, _, stem = split_video_path(video)
-        fitting[video] = [key for each in dict.fromkeys(spell(folder)) if (key := (each, stem)) in captions]
-    claims = Counter((key, is_photo(video)) for video, keys in fitting.items() for key in keys)
+        keys_by_video[video] = [
+            key
+            for folder_key in dict.fromkeys(get_folder_keys(folder))
+            if (key := (folder_key, stem)) in captions_by_key
+        ]
+    num_claims = Counter((key, is_photo(video)) for video, keys in keys_by_video.items() for key in keys)
     return {
-        video: captions[keys[0]] for video, keys in fitting.items() if keys and claims[keys[0], is_photo(video)] == 1
+        video: captions_by_key[keys[0]]
+        for video, keys in keys_by_video.items()
+        if keys and num_claims[keys[0], is_photo(video)] == 1
     }
 
 
-def _list_candidates(
+def _iter_caption_folders(
     folders: FootageFolders, list_videos: Callable[[], Iterable[str]]
 ) -> Iterator[tuple[str, list[str]]]:
-    """The folders for captions with their files: in the footage's folder, and beside it or the folders of a list."""
+    """Yield each folder that may hold captions, with its file names.
+
+    These are the folders within the footage whose paths have a caption word. With ``listing.all_shapes``, the folders
+    and archives of captions next to the footage, or next to the folders of a list's videos, are walked too.
+    """
     survey = folders.survey
     root = folders.root
-    yield from (each for each in folders.others.items() if _OF_CAPTIONS.search(each[0], len(root or "")))
+    yield from (entry for entry in folders.others.items() if _CAPTION_WORD_PATTERN.search(entry[0], len(root or "")))
     if not folders.listing.all_shapes:
         return
-    beside: defaultdict[str, set[str]] = defaultdict(set)
+
+    # Find the deepest path component with a video word, and note the rest of its name: "train" for "train_videos".
+    variants_by_parent: defaultdict[str, set[str]] = defaultdict(set)
     for folder in {video.rpartition("/")[0] for video in list_videos()} if root is None else [root]:
-        inside = split_member_path(folder)
-        for path in (folder, inside[0]) if inside else (folder,):
+        archive_and_member = split_member_path(folder)
+        for path in (folder, archive_and_member[0]) if archive_and_member else (folder,):
             parts = path.split("/")
-            if at := max((at for at, part in enumerate(parts) if _OF_VIDEOS.search(part)), default=0):
-                beside["/".join(parts[:at])].add(_without_role(get_archive_stem(parts[at])))
-    for above, roles in sorted(beside.items()):
-        listed = survey.list_folder(above) or FolderListing()
-        for name in (*listed.folders, *listed.names):
-            if _OF_CAPTIONS.search(name) and _without_role(get_archive_stem(name)) in ("", *roles):
+            if index := max((index for index, part in enumerate(parts) if _VIDEO_WORD_PATTERN.search(part)), default=0):
+                variants_by_parent["/".join(parts[:index])].add(_strip_role_words(get_archive_stem(parts[index])))
+
+    for parent, variants in sorted(variants_by_parent.items()):
+        parent_listing = survey.list_folder(parent) or FolderListing()
+        for name in (*parent_listing.folders, *parent_listing.names):
+            if _CAPTION_WORD_PATTERN.search(name) and _strip_role_words(get_archive_stem(name)) in ("", *variants):
                 with suppress(PermissionError):
-                    found = walk_footage(survey, f"{above}/{name}{'!' * is_archive(name)}", folders.listing)
-                    yield from ((folder, place.names) for folder, place in found.places.items())
+                    contents = walk_footage(survey, f"{parent}/{name}{'!' * is_archive(name)}", folders.listing)
+                    yield from ((folder, place.names) for folder, place in contents.places.items())
 
 
-def _spell(survey: ListingCache, folder: str) -> list[str]:
-    """The folder without words such as "videos": with an archive as a folder, and then as if it were unpacked in place."""
+def _make_folder_keys(survey: ListingCache, folder: str) -> list[str]:
+    """Return a folder's path without role words, for matching it with other folders.
+
+    A folder in an archive gives two paths: one with the archive treated as a folder, and one as if it were unpacked in
+    place.
+    """
     paths = [folder]
-    if inside := split_member_path(folder):
+    if archive_and_member := split_member_path(folder):
         paths = [
-            get_archive_stem(inside[0]) + folder.removeprefix(find_archive_root(survey, inside[0])),
+            get_archive_stem(archive_and_member[0])
+            + folder.removeprefix(find_archive_root(survey, archive_and_member[0])),
             unpack_path(folder),
         ]
-    return ["/".join(filter(None, map(_without_role, normalise_nfc(path).split("/")))) for path in paths]
+    return ["/".join(filter(None, map(_strip_role_words, normalise_nfc(path).split("/")))) for path in paths]
 
 
-def _without_role(name: str) -> str:
-    return _OF_CAPTIONS.sub("", _OF_VIDEOS.sub("", name)).strip(" _-.")
+def _strip_role_words(name: str) -> str:
+    """Remove words such as "videos" and "captions" from a name, and any separators that are left at its ends."""
+    return _CAPTION_WORD_PATTERN.sub("", _VIDEO_WORD_PATTERN.sub("", name)).strip(" _-.")

@@ -1,4 +1,4 @@
-"""The files of the footage that a build has not used: a line for each kind, with what to do."""
+"""Report the files among the footage that a build has not used, with one line of advice for each kind."""
 
 import re
 from array import array
@@ -21,131 +21,163 @@ from faceloom.shards._format.photos import PHOTO_SUFFIXES, is_photo
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._archives.names import is_archive
 
-_NAMED = 2
-_MOST_ENDINGS = 6
-_NO_VIDEO = "no video beside it has its name"
-_GIVE_RATE = "give their rate, as in --set listing.frames_fps=25"
-_FRAMES = f"taken for the frames of a video; {_GIVE_RATE}, or if they are photos, give each a {CAPTION} or another name"
-_KINDS = {
+_MAX_NAMED_FILES = 2
+_MAX_LISTED_SUFFIXES = 6
+_NO_VIDEO_REASON = "no video beside it has its name"
+_FRAME_RATE_ADVICE = "give their rate, as in --set listing.frames_fps=25"
+_NUMBERED_FRAMES_ADVICE = (
+    f"taken for the frames of a video; {_FRAME_RATE_ADVICE}, or if they are photos, "
+    f"give each a {CAPTION} or another name"
+)
+_ADVICE_BY_SUFFIX_GROUP = {
     SUBTITLE_SUFFIXES: "subtitles are not read; words come from the audio, with --measure transcript",
-    (CAPTION,): f"{_NO_VIDEO}; rename it if it is a caption",
-    (INFO_JSON_SUFFIX,): f"{_NO_VIDEO}; rename it if it is about one",
+    (CAPTION,): f"{_NO_VIDEO_REASON}; rename it if it is a caption",
+    (INFO_JSON_SUFFIX,): f"{_NO_VIDEO_REASON}; rename it if it is about one",
     tuple(AUDIO_SUFFIXES): "audio that is paired with no video; give it the name of its video, or merge the two",
     (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "a download that is not complete; finish it",
     (".gz", ".xz"): "a single compressed file is not opened; unpack it",
     (".braw", ".r3d", ".crm", ".ari", ".nev"): "a camera's raw format is not read; export it as MP4 or ProRes",
-    PHOTO_SUFFIXES: f"images are not read; photos are with --stills N, and numbered frames if you {_GIVE_RATE}",
+    PHOTO_SUFFIXES: f"images are not read; photos are with --stills N, and numbered frames if you {_FRAME_RATE_ADVICE}",
     RAW_SUFFIXES: RAW_ADVICE,
     (".gif", ".exr", ".jxl", ".psd"): "this kind of image is not read; convert it to PNG, or to MP4 if it moves",
     (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".parquet"): (
         "no caption was taken from it; if it is a table, give it in place of the folder, or to `faceloom captions --table`"
     ),
 }
-ADVICE_BY_SUFFIX = {ending: advice for endings, advice in _KINDS.items() for ending in endings}
-_CLUTTER = re.compile(r"\..*|thumbs\.db|desktop\.ini", re.IGNORECASE | re.DOTALL)
-_OUTPUTS = ("manifest.parquet", "audit.html", "people.png")
+ADVICE_BY_SUFFIX = {suffix: advice for suffixes, advice in _ADVICE_BY_SUFFIX_GROUP.items() for suffix in suffixes}
+_CLUTTER_PATTERN = re.compile(r"\..*|thumbs\.db|desktop\.ini", re.IGNORECASE | re.DOTALL)
+_BUILD_OUTPUT_NAMES = ("manifest.parquet", "audit.html", "people.png")
+"""The files that a build writes next to its ``dataset`` folder."""
 
 
 class UnusedFiles:
-    """Learns which files were used, and why others were not."""
+    """Records which files were used and why others were refused, and reports the files that are left over."""
 
     def __init__(self, folders: FootageFolders) -> None:
         self._folders = folders
-        self._used = array("q")
-        """The hashes of the paths, which take a twentieth of their memory."""
-        self._refused: dict[str, str] = {}
+        self._used_hashes = array("q")
+        """The hashes of the used paths. They take a twentieth of the memory of the paths."""
+        self._refusal_by_path: dict[str, str] = {}
         self._notes: dict[str, dict[str, None]] = {}
+        """The paths to which each note applies, as an ordered set, by the note's text."""
 
     def mark_used(self, path: str) -> None:
-        """Do not name the file, unless it is refused."""
-        self._used.append(hash(path))
+        """Record that a file was used, so that it is not reported as unused unless it is also refused."""
+        self._used_hashes.append(hash(path))
 
     def mark_refused(self, path: str, reason: str) -> None:
-        """Name the file. ``reason`` has the cause and the fix, and is one of a few texts."""
-        self._refused.setdefault(path, reason)
+        """Record why a file is not used. The first reason for a file stays.
+
+        Args:
+            reason: The cause and the fix. Files are grouped by this text, so it should have few variants.
+        """
+        self._refusal_by_path.setdefault(path, reason)
 
     def clear_refusal(self, path: str) -> None:
-        """Forget a refusal, because the file has another use."""
-        self._refused.pop(path, None)
+        """Forget a file's refusal, because the file has turned out to have another use."""
+        self._refusal_by_path.pop(path, None)
 
     def add_note(self, path: str, text: str) -> None:
-        """Say something about a file that is used."""
+        """Record a note about a file that is used. Files with the same note share one line of the report."""
         self._notes.setdefault(text, {})[path] = None
 
     def format_lines(self, manifest: Path) -> Iterator[str]:
-        """The list. A file counts as used if any column of the local ``manifest`` names it."""
-        yield from (f"note: {self.format_first_paths(paths)}: {text}" for text, paths in self._notes.items())
-        is_left = ~np.isin(np.fromiter(map(hash, self.list_files()), np.int64), self._used)
-        left = dict.fromkeys(path for path in compress(self.list_files(), is_left) if path not in self._refused)
-        for text in _texts(manifest) if left else ():
-            left.pop(text, None)
-            left.pop(f"{self._folders.root}/{text}", None)
-        kinds: dict[str, list[str]] = {}
-        others: Counter[str] = Counter()
-        for path, reason in self._refused.items():
-            kinds.setdefault(self._name_ingest(path) or reason, []).append(path)
-        photos = {path.rpartition(".")[0]: path for path in left if is_photo(path)}
-        for path in left:
-            path_or_photo = photos.get(path.removesuffix(CAPTION), path)  # a caption shares the fate of its photo
-            if self._folders.survey.photos and is_photo(path_or_photo):
-                kinds.setdefault(_FRAMES, []).append(path)
-            elif advice := self._name_ingest(path) or ADVICE_BY_SUFFIX.get(_ending(path_or_photo)):
-                kinds.setdefault(advice, []).append(path)
-            else:
-                others[_ending(path_or_photo)] += 1
-        for reason, paths in kinds.items():
-            yield f"not used: {self.format_first_paths(paths)}: {reason}"
-        if others:
-            counts = [
-                f"{count:,} {self._folders.format_path(ending)}" for ending, count in others.most_common(_MOST_ENDINGS)
-            ]
-            files = pluralize(others.total(), "other file", grouped=True)
-            more = ", …" * (len(others) > _MOST_ENDINGS)
-            yield f"not used: {files} ({', '.join(counts)}{more}); if one is a video, give it a video's extension"
+        """Yield the report: the notes, one line for each reason why files were not used, and a count of the other files.
 
-    def _name_ingest(self, path: str) -> str | None:
-        """The advice for a table of a known corpus."""
+        Args:
+            manifest: The local list of clips. A file that it names in any column counts as used.
+        """
+        yield from (f"note: {self.format_first_paths(paths)}: {text}" for text, paths in self._notes.items())
+
+        is_leftover = ~np.isin(np.fromiter(map(hash, self.list_files()), np.int64), self._used_hashes)
+        leftover_paths = dict.fromkeys(
+            path for path in compress(self.list_files(), is_leftover) if path not in self._refusal_by_path
+        )
+        for text in _iter_manifest_strings(manifest) if leftover_paths else ():
+            leftover_paths.pop(text, None)
+            leftover_paths.pop(f"{self._folders.root}/{text}", None)
+
+        paths_by_reason: dict[str, list[str]] = {}
+        counts_by_suffix: Counter[str] = Counter()
+        for path, reason in self._refusal_by_path.items():
+            paths_by_reason.setdefault(self._get_ingest_advice(path) or reason, []).append(path)
+        photos_by_stem = {path.rpartition(".")[0]: path for path in leftover_paths if is_photo(path)}
+        for path in leftover_paths:
+            # A photo's caption is reported with the same reason as the photo.
+            path_or_photo = photos_by_stem.get(path.removesuffix(CAPTION), path)
+            if self._folders.survey.photos and is_photo(path_or_photo):
+                paths_by_reason.setdefault(_NUMBERED_FRAMES_ADVICE, []).append(path)
+            elif advice := self._get_ingest_advice(path) or ADVICE_BY_SUFFIX.get(_get_suffix(path_or_photo)):
+                paths_by_reason.setdefault(advice, []).append(path)
+            else:
+                counts_by_suffix[_get_suffix(path_or_photo)] += 1
+
+        for reason, paths in paths_by_reason.items():
+            yield f"not used: {self.format_first_paths(paths)}: {reason}"
+        if counts_by_suffix:
+            counts = [
+                f"{count:,} {self._folders.format_path(suffix)}"
+                for suffix, count in counts_by_suffix.most_common(_MAX_LISTED_SUFFIXES)
+            ]
+            files_text = pluralize(counts_by_suffix.total(), "other file", grouped=True)
+            ellipsis = ", …" * (len(counts_by_suffix) > _MAX_LISTED_SUFFIXES)
+            yield f"not used: {files_text} ({', '.join(counts)}{ellipsis}); if one is a video, give it a video's extension"
+
+    def _get_ingest_advice(self, path: str) -> str | None:
+        """Return the advice to use ``faceloom ingest`` if a file is a table of a known corpus, otherwise None."""
         owner = next((corpus for corpus in self._folders.corpora if corpus.has_table(path)), None)
         return None if owner is None else f"only `faceloom ingest {owner.dataset.name}` reads this corpus's tables"
 
     def format_first_paths(self, paths: Iterable[str]) -> str:
-        """The first names, and how many there are."""
-        every = list(paths)
-        more = f" and {len(every) - _NAMED:,} more" if len(every) > _NAMED else ""
-        return ", ".join(map(self._folders.format_path, every[:_NAMED])) + more
+        """Format the first few paths for a message, followed by the number of further ones."""
+        all_paths = list(paths)
+        more_text = f" and {len(all_paths) - _MAX_NAMED_FILES:,} more" if len(all_paths) > _MAX_NAMED_FILES else ""
+        return ", ".join(map(self._folders.format_path, all_paths[:_MAX_NAMED_FILES])) + more_text
 
     def list_files(self) -> Iterator[str]:
-        """All but videos, hidden files, what Faceloom has written, and archives, of which the listing tells."""
-        folders = self._folders.others
+        """Yield the paths of the footage folder's files that may be reported as unused.
+
+        This excludes videos, hidden files, Faceloom's own output, and archives, on which the listing reports itself.
+        """
+        names_by_folder = self._folders.others
         root = self._folders.root or ""
-        ours = {folder for folder, names in folders.items() if _is_output(folder, names, folders)}
-        for folder in sorted(folders):
-            below = folder[len(root) :].split("/")
-            if any(root + "/".join(below[:depth]) in ours for depth in range(2, len(below) + 1)):
+        output_folders = {
+            folder for folder, names in names_by_folder.items() if _is_output_folder(folder, names, names_by_folder)
+        }
+        for folder in sorted(names_by_folder):
+            relative_parts = folder[len(root) :].split("/")
+            if any(
+                root + "/".join(relative_parts[:depth]) in output_folders for depth in range(2, len(relative_parts) + 1)
+            ):
                 continue
-            if not any(name.startswith(".") for name in below):
-                skipped = _OUTPUTS if f"{folder}/dataset" in ours else ()
-                names = (name for name in folders[folder] if name not in skipped and not _CLUTTER.fullmatch(name))
+            if not any(name.startswith(".") for name in relative_parts):
+                skipped_names = _BUILD_OUTPUT_NAMES if f"{folder}/dataset" in output_folders else ()
+                names = (
+                    name
+                    for name in names_by_folder[folder]
+                    if name not in skipped_names and not _CLUTTER_PATTERN.fullmatch(name)
+                )
                 yield from (f"{folder}/{name}" for name in names if not is_archive(name))
 
 
-def _is_output(folder: str, names: list[str], folders: Mapping[str, list[str]]) -> bool:
-    """Whether the folder is a dataset or an export."""
+def _is_output_folder(folder: str, names: list[str], folders: Mapping[str, list[str]]) -> bool:
+    """Return whether a folder is a dataset or an export that Faceloom has written."""
     return (RECORD_NAME in names and f"{folder}/ledger" in folders) or (
         RECORD in names and f"{folder}/outcomes" in folders
     )
 
 
-def _ending(path: str) -> str:
+def _get_suffix(path: str) -> str:
+    """Return the lower-case suffix under which a file is reported, or "without extension"."""
     name = path.rpartition("/")[2].lower()
     if name.endswith(INFO_JSON_SUFFIX):
         return INFO_JSON_SUFFIX
-    _, dot, ending = name.rpartition(".")
-    return ".part" if ending.startswith("part-frag") else f".{ending}" if dot else "without extension"
+    _, dot, suffix = name.rpartition(".")
+    return ".part" if suffix.startswith("part-frag") else f".{suffix}" if dot else "without extension"
 
 
-def _texts(manifest: Path) -> Iterator[str]:
-    """Every text in the manifest, also in lists."""
+def _iter_manifest_strings(manifest: Path) -> Iterator[str]:
+    """Yield the strings in all columns of a manifest, including those in lists."""
     with pq.ParquetFile(manifest) as file:
         for batch in file.iter_batches():
             for column in batch.columns:
