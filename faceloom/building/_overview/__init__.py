@@ -1,1 +1,1 @@
-"""What the review must know of all samples before it shows any. A large dataset keeps it in its catalogue."""
+"""Precompute what ``faceloom review`` needs to know about all samples. For a large dataset, the results are cached."""

@@ -1,4 +1,8 @@
-"""How near samples and rejected stretches come to the limits of the rules."""
+"""Score how close samples came to being rejected, and how close rejected footage came to passing.
+
+A *rule* is a filter that compares a value, computed from measured statistics, with a threshold. The statistics are
+columns of the *ledger*, the table of per-clip results. A *stretch* is a time span with one outcome.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,25 +17,42 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.table import Rule, rules_under
 
-# A shot that is just long enough is no worse than a long one.
-_OF_LENGTH = ["too_short", "no_face", "second_face", "face_lost", "shot_too_short", "second_face_in_shot", "no_window"]
-# The search for a crop goes up to these limits on purpose.
-_OF_FRAMING = ["upscale", "padding", "head_cut_off", "off_centre"]
-_WORTH_SAYING = 0.5
+# These rules are not scored, because a shot that is just long enough is no worse than a long one.
+_LENGTH_RULES = [
+    "too_short",
+    "no_face",
+    "second_face",
+    "face_lost",
+    "shot_too_short",
+    "second_face_in_shot",
+    "no_window",
+]
+# These are not scored if the crop is searched for, because that search goes up to their limits on purpose.
+_FRAMING_RULES = ["upscale", "padding", "head_cut_off", "off_centre"]
+_MIN_REPORTED_PROXIMITY = 0.5
 
 Floats = NDArray[np.float64]
 
 
 def get_rule_statistics(config: CurationConfig) -> set[str]:
-    """The columns of the ledger that :class:`LimitProximity` reads."""
-    return {name for rule in _rules(config) for part in (rule.value, rule.threshold) for name in statistics_in(part)}
+    """Return the names of the ledger columns that :meth:`LimitProximity.from_statistics` needs."""
+    return {
+        name
+        for rule in _list_scored_rules(config)
+        for expression in (rule.value, rule.threshold)
+        for name in statistics_in(expression)
+    }
 
 
 @dataclass(frozen=True)
 class LimitProximity:
-    """For each sample, the rule to whose limit it comes nearest.
+    """For each sample, the rule whose threshold it comes closest to. All arrays are ``[N]``.
 
-    ``share[N]`` is 0 for the dataset's median and anything safer, and 1 at the limit.
+    Attributes:
+        share: The proximity, which is 0 at the dataset's median and anything safer, and 1 at the threshold.
+        rule: The index of the rule in :func:`_list_scored_rules`. Like the next two, it is meaningless if ``share`` is 0.
+        value: The sample's value under that rule.
+        threshold: The rule's threshold for the sample.
     """
 
     config: CurationConfig
@@ -44,47 +65,65 @@ class LimitProximity:
     def from_statistics(
         cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig
     ) -> "LimitProximity":
-        """Judge so many ``samples`` by their ``statistics``, each ``[N]`` with NaN for what was not measured."""
-        found = cls(config, np.zeros(samples), np.zeros(samples, np.int16), np.zeros(samples), np.zeros(samples))
-        for number, rule in enumerate(_rules(config)):
+        """Find each sample's closest rule. Its margin to each threshold is measured relative to the dataset's median
+        margin.
+
+        Args:
+            statistics: The values ``[N]`` of each statistic, with NaN where it was not measured.
+            samples: The number of samples, N.
+        """
+        nearest = cls(config, np.zeros(samples), np.zeros(samples, np.int16), np.zeros(samples), np.zeros(samples))
+        for rule_index, rule in enumerate(_list_scored_rules(config)):
             value, threshold = (
-                np.broadcast_to(evaluate(part, statistics, config), samples) for part in (rule.value, rule.threshold)
+                np.broadcast_to(evaluate(expression, statistics, config), samples)
+                for expression in (rule.value, rule.threshold)
             )
             margin = threshold - value if rule.at_most else value - threshold
-            known = margin[np.isfinite(margin)]
-            if not len(known) or (usual := np.median(known)) <= 0:
+            finite_margins = margin[np.isfinite(margin)]
+            if not len(finite_margins) or (median_margin := np.median(finite_margins)) <= 0:
                 continue
-            share = np.minimum(1 - margin / usual, 1)
-            nearer = share > found.share
-            found.rule[nearer], found.share[nearer] = number, share[nearer]
-            found.value[nearer], found.threshold[nearer] = value[nearer], threshold[nearer]
-        return found
+            proximity = np.minimum(1 - margin / median_margin, 1)
+            is_nearer = proximity > nearest.share
+            nearest.rule[is_nearer] = rule_index
+            nearest.share[is_nearer] = proximity[is_nearer]
+            nearest.value[is_nearer] = value[is_nearer]
+            nearest.threshold[is_nearer] = threshold[is_nearer]
+        return nearest
 
     def describe_sample(self, row: int) -> tuple[str, str] | None:
-        """The fault that the sample ``row`` comes near, and its value beside the limit; None if it is not near any."""
-        if self.share[row] < _WORTH_SAYING:
+        """Return a label for the rule that a sample nearly failed, and a phrase that compares its value with the
+        threshold.
+
+        Returns None if the sample is not close to any threshold.
+        """
+        if self.share[row] < _MIN_REPORTED_PROXIMITY:
             return None
-        rule = _rules(self.config)[self.rule[row]]
+        rule = _list_scored_rules(self.config)[self.rule[row]]
         value = f"{self.value[row]:.3g}"
         limit = f"{self.threshold[row]:.3g}"
         side = "above" if rule.at_most else "below"
-        measured = f"at its limit, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
-        names = statistics_in(rule.value)
-        return label_outcome("rejected", rule.name, self.config), f"{min(names)} is {measured}" if len(
-            names
-        ) == 1 else measured
+        comparison = f"at its limit, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
+        statistic_names = statistics_in(rule.value)
+        return label_outcome("rejected", rule.name, self.config), f"{min(statistic_names)} is {comparison}" if len(
+            statistic_names
+        ) == 1 else comparison
 
 
 def score_near_misses(stretches: pa.Table) -> Floats:
-    """``[N]``: near 1 for a stretch that has only just broken its rule; 0 if it is far off, or lacks length."""
+    """Return a score ``[N]`` for each rejected stretch: the ratio of the smaller to the larger of its value and
+    threshold.
+
+    The score is near 1 if the stretch only just failed its rule. It is 0 for rules about length, and for missing values.
+    """
     value, threshold = (np.abs(np.asarray(stretches[name], np.float64)) for name in ("value", "threshold"))
     with np.errstate(invalid="ignore"):
-        share = np.nan_to_num(np.minimum(value, threshold) / np.maximum(value, threshold))
-    return np.where(np.asarray(pc.is_in(stretches["rule"], pa.array(_OF_LENGTH))), 0, share)
+        ratio = np.nan_to_num(np.minimum(value, threshold) / np.maximum(value, threshold))
+    return np.where(np.asarray(pc.is_in(stretches["rule"], pa.array(_LENGTH_RULES))), 0, ratio)
 
 
-def _rules(config: CurationConfig) -> list[Rule]:
-    off = [] if config.quality.min_sharpness else ["blurred"]
-    off += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
-    off += _OF_FRAMING if config.crop.search else []
-    return [rule for rule in rules_under(config) if rule.name not in _OF_LENGTH + off]
+def _list_scored_rules(config: CurationConfig) -> list[Rule]:
+    """Return the rules whose proximity is meaningful under a configuration."""
+    ignored_rules = [] if config.quality.min_sharpness else ["blurred"]
+    ignored_rules += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
+    ignored_rules += _FRAMING_RULES if config.crop.search else []
+    return [rule for rule in rules_under(config) if rule.name not in _LENGTH_RULES + ignored_rules]

@@ -1,4 +1,4 @@
-"""What an export has made of each sample."""
+"""Determine for each sample of a dataset whether an export contains it, and if not, why the export refused it."""
 
 from functools import reduce
 from pathlib import Path
@@ -16,27 +16,41 @@ from faceloom.shards._decisions.left_out import LEFT_OUT_REASONS
 from faceloom.shards._decisions.sample_places import iter_sample_spans
 
 _COLUMNS = ["clip_id", "outcome", "message"]
-_TWIN = pa.struct([("clip_id", pa.string()), ("part", pa.int32())])
+_TWIN_TYPE = pa.struct([("clip_id", pa.string()), ("part", pa.int32())])
 
 
 def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.Table:
-    """For each stored sample, whether it is ``listed`` for the trainer, and why the export itself has found it ``unfit``.
+    """Return a table with one row per stored sample that says what the export did with it.
 
-    ``twin`` is the earlier sample under whose name it was exported. An export that ``chooses`` takes only some samples.
-    Raises :class:`UserError` for damage.
+    Args:
+        chooses: Whether the export takes only a selection of the samples.
+
+    Returns:
+        A table with three columns. ``listed`` says whether the sample is in the trainer's list. ``unfit`` is the
+        export's own reason for omitting it, or null; reasons that apply to every reader, such as a reviewer's drop, do
+        not count. ``twin`` has the ``clip_id`` and ``part`` of the earlier sample under whose name it was exported, or
+        null.
+
+    Raises:
+        UserError: If the dataset or the export is damaged.
     """
     samples = pa.concat_tables(iter_sample_spans(table.root, table.sources.parts, ["clip_id", "part"]))
-    read = dict(_read_fragments(export, None, _COLUMNS))
-    rows = pa.concat_tables([SCHEMA.empty_table().select(_COLUMNS), *read.values()], promote_options="permissive")
-    ids = samples["clip_id"].combine_chunks()
+    outcomes_by_part = dict(_read_fragments(export, None, _COLUMNS))
+    outcome_rows = pa.concat_tables(
+        [SCHEMA.empty_table().select(_COLUMNS), *outcomes_by_part.values()], promote_options="permissive"
+    )
+
+    clip_ids = samples["clip_id"].combine_chunks()
     twins = find_exported_twins(table.root, export)
-    twin = pa.array(list(twins.values()), _TWIN).take(pc.index_in(ids, pa.array(list(twins), pa.string())))
-    at = pc.index_in(pc.coalesce(pc.struct_field(twin, "clip_id"), ids), rows["clip_id"])
-    outcome, message = (rows[name].combine_chunks().take(at) for name in ("outcome", "message"))
-    listed = pc.equal(outcome, "exported").fill_null(False)
-    said = message.fill_null("")
-    is_fit = reduce(pc.or_, (pc.starts_with(said, reason) for reason in LEFT_OUT_REASONS), listed)
-    # Any other sample without a row is not cut yet.
-    unchosen = chooses & np.asarray(at.is_null()) & np.isin(samples["part"], list(read))
-    unfit = pc.if_else(unchosen, NOT_CHOSEN, null_where(is_fit, message))
-    return pa.table({"listed": listed, "unfit": unfit, "twin": twin})
+    twin = pa.array(list(twins.values()), _TWIN_TYPE).take(pc.index_in(clip_ids, pa.array(list(twins), pa.string())))
+    outcome_indices = pc.index_in(pc.coalesce(pc.struct_field(twin, "clip_id"), clip_ids), outcome_rows["clip_id"])
+    outcome, message = (outcome_rows[name].combine_chunks().take(outcome_indices) for name in ("outcome", "message"))
+
+    is_exported = pc.equal(outcome, "exported").fill_null(False)
+    message_text = message.fill_null("")
+    is_fit = reduce(pc.or_, (pc.starts_with(message_text, reason) for reason in LEFT_OUT_REASONS), is_exported)
+    # A sample without an outcome was passed over by the selection if its block has been exported. Otherwise it has
+    # merely not been cut yet.
+    is_unchosen = chooses & np.asarray(outcome_indices.is_null()) & np.isin(samples["part"], list(outcomes_by_part))
+    unfit_reason = pc.if_else(is_unchosen, NOT_CHOSEN, null_where(is_fit, message))
+    return pa.table({"listed": is_exported, "unfit": unfit_reason, "twin": twin})

@@ -1,4 +1,4 @@
-"""Which samples the review shows, and in which order."""
+"""Decide which samples the review shows, and order them by how close they came to being rejected."""
 
 import numpy as np
 import pyarrow as pa
@@ -9,39 +9,52 @@ from faceloom.curation.config import recorded_config
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.places import RowIndices
 
-_BY_TIME = ("dataset", "source_key", "t0_s")
+_POSITION_COLUMNS = ("dataset", "source_key", "t0_s")
 PROXIMITY_COLUMNS = ("share", "rule", "value", "threshold")
+"""The arrays of :class:`LimitProximity` that a ranking stores, in the order of its fields."""
 
 
 def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
-    """For each of the stored ``samples`` that is neither replaced nor taken down, its ``row`` there and its :class:`LimitProximity`.
+    """Return a table with one row for each sample that has been neither replaced nor taken down.
 
-    The column ``order`` has the rows of this table, the nearest to a limit first.
+    Args:
+        samples: All stored samples, from :meth:`ReviewOverview.read_samples`.
+
+    Returns:
+        The column ``row`` has the sample's index in ``samples``, and :data:`PROXIMITY_COLUMNS` say how close it is to a
+        threshold. The column ``order`` is a permutation of this table's row indices, closest to a threshold first.
     """
     config = recorded_config(table.record.config)
-    ids = []
-    count = 0
-    known = {
+    clip_id_chunks = []
+    num_shown = 0
+    statistics = {
         name: np.empty(len(samples)) for name in sorted(get_rule_statistics(config).intersection(table.schema.names))
     }
-    for batch in table.iter_batches(["clip_id", *known], "not_dropped"):
-        for name, values in known.items():
-            values[count : count + len(batch)] = np.asarray(batch[name], np.float64)
-        ids += batch["clip_id"].chunks
-        count += len(batch)
-    doubts = LimitProximity.from_statistics({name: known.pop(name)[:count] for name in list(known)}, count, config)
-    shown = np.ones(len(samples), bool)
-    places = samples.select(_BY_TIME)
-    if count < len(samples):
-        shown = np.asarray(pc.is_in(samples["clip_id"], pa.chunked_array(ids, pa.string())))
-        places = places.filter(shown)
-    rows = {"row": np.flatnonzero(shown), "order": sort_rows(places, pa.array(-doubts.share))}
-    columns = {name: getattr(doubts, name) for name in PROXIMITY_COLUMNS}
-    return pa.table({name: each.astype(np.int32) for name, each in rows.items()} | columns)
+    for batch in table.iter_batches(["clip_id", *statistics], "not_dropped"):
+        for name, values in statistics.items():
+            values[num_shown : num_shown + len(batch)] = np.asarray(batch[name], np.float64)
+        clip_id_chunks += batch["clip_id"].chunks
+        num_shown += len(batch)
+    proximity = LimitProximity.from_statistics(
+        {name: statistics.pop(name)[:num_shown] for name in list(statistics)}, num_shown, config
+    )
+
+    is_shown = np.ones(len(samples), bool)
+    positions = samples.select(_POSITION_COLUMNS)
+    if num_shown < len(samples):
+        is_shown = np.asarray(pc.is_in(samples["clip_id"], pa.chunked_array(clip_id_chunks, pa.string())))
+        positions = positions.filter(is_shown)
+    index_columns = {"row": np.flatnonzero(is_shown), "order": sort_rows(positions, pa.array(-proximity.share))}
+    proximity_columns = {name: getattr(proximity, name) for name in PROXIMITY_COLUMNS}
+    return pa.table({name: indices.astype(np.int32) for name, indices in index_columns.items()} | proximity_columns)
 
 
 def sort_rows(rows: pa.Table, key: pa.Array | None, *, reverse: bool = False) -> RowIndices:
-    """The numbers of ``rows``, by ``key`` and then by their place in the footage. Those without a value come last."""
-    keys = rows.select(_BY_TIME) if key is None else rows.select(_BY_TIME).add_column(0, "key", key)
+    """Return the indices that sort rows by ``key``, and then by dataset, source and start time. Nulls come last.
+
+    Args:
+        key: One value per row, or None to sort by the position in the footage alone.
+    """
+    keys = rows.select(_POSITION_COLUMNS) if key is None else rows.select(_POSITION_COLUMNS).add_column(0, "key", key)
     direction = "descending" if reverse else "ascending"
     return np.asarray(pc.sort_indices(keys, [(name, direction) for name in keys.column_names]), np.intp)

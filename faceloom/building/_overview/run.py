@@ -1,4 +1,8 @@
-"""The two tables of the overview, and the step of a build that stores them."""
+"""Compute and cache the two tables that ``faceloom review`` needs at its start: the ranking and the export's outcomes.
+
+For a large dataset, they are stored in the *catalogue*, its folder of cached tables, and a build updates them in
+advance. Storing needs a *lease*, the lock that keeps other writers out.
+"""
 
 import os
 from collections.abc import Callable
@@ -32,91 +36,129 @@ from faceloom.storage.location import is_remote
 
 logger = getLogger("faceloom.overview")
 
-LEAST_SAMPLES, MOST_SAMPLES = 50_000, 10_000_000
-"""Fewer are read quickly enough. More cannot be reviewed."""
+LEAST_SAMPLES = 50_000
+"""The smallest dataset whose tables are cached. Smaller ones are read quickly enough."""
+MOST_SAMPLES = 10_000_000
+"""The largest dataset that can be reviewed."""
 _REVISION = 2
-"""Raise it when a table gets another form or other values."""
-_SAMPLE_BYTES = 800
+"""Increase this when the form or the values of a table change, to invalidate the stored ones."""
+_TASK_BYTES_PER_SAMPLE = 800
 
 
 class ReviewOverview:
-    """Of the complete ``dataset``. It ``stores`` what it had to compute, if the caller holds a lease.
+    """The tables about all samples of a complete dataset that the review needs, read from the cache where possible.
 
-    Everything raises :class:`UserError` if the dataset is unfinished, damaged or too large.
+    The constructor and the methods raise :class:`UserError` if the dataset is unfinished, damaged or too large.
+
+    Args:
+        stores: Whether to cache what had to be computed. If so, the caller must hold a lease.
+
+    Attributes:
+        table: The dataset's samples, without the reviewers' decisions applied.
+        is_large: Whether the cache is used.
     """
 
     def __init__(self, dataset: Path, *, stores: bool) -> None:
         record = DatasetRecord.load_complete(dataset)
-        if (count := _count_samples(record)) > MOST_SAMPLES:
+        if (num_samples := _count_samples(record)) > MOST_SAMPLES:
             raise UserError(
-                f"{dataset} has {count:,} samples, and review shows at most {MOST_SAMPLES:,}; "
+                f"{dataset} has {num_samples:,} samples, and review shows at most {MOST_SAMPLES:,}; "
                 "take a part of it with faceloom shards repack --where"
             )
         self.table = SampleTable(dataset, record, reviewed=False)
-        self.is_large = count >= LEAST_SAMPLES
+        self.is_large = num_samples >= LEAST_SAMPLES
         self._dataset = dataset
         self._stores = stores
-        self._count = count
+        self._num_samples = num_samples
 
     def read_samples(self) -> pa.Table:
-        """All stored ``SAMPLES``, each column in one piece."""
+        """Return all stored samples in ``SAMPLE_SPANS_SCHEMA``, with each column in a single chunk."""
 
         def read(names: list[str]) -> list[pa.Array]:
             columns = pa.concat_tables(iter_sample_spans(self._dataset, self.table.sources.parts, names)).columns
-            return [columns.pop(0).combine_chunks() for _ in names]  # one by one, so that each frees its memory
+            # Combine the columns one at a time, so that each frees its chunks before the next is copied.
+            return [columns.pop(0).combine_chunks() for _ in names]
 
         # This is the longest step before the first page, so two threads share the columns.
-        shares = (
+        column_groups = (
             [SAMPLE_SPANS_SCHEMA.names[:4], SAMPLE_SPANS_SCHEMA.names[4:]]
             if self.is_large
             else [SAMPLE_SPANS_SCHEMA.names]
         )
         with ThreadPoolExecutor() as pool:
-            reads = [pool.submit(copy_context().run, read, names) for names in shares]
-        samples = pa.table([column for each in reads for column in each.result()], SAMPLE_SPANS_SCHEMA)
-        self.is_large &= len(samples) == self._count  # or else fragments were put back, and no stored row number holds
+            futures = [pool.submit(copy_context().run, read, names) for names in column_groups]
+        samples = pa.table([column for future in futures for column in future.result()], SAMPLE_SPANS_SCHEMA)
+        # Another count means that files of the per-clip results were put back, so cached row numbers would be wrong.
+        self.is_large &= len(samples) == self._num_samples
         return samples
 
     def read_ranking(self, samples: Callable[[], pa.Table]) -> pa.Table:
-        """See :func:`rank_samples`. ``samples`` gives those of :meth:`read_samples`."""
-        given = [[each.checksum for each in self.table.sources.measures], sorted(kept_out(self._dataset).keys)]
-        return self._remember("review_ranking", given, lambda: rank_samples(self.table, samples()))
+        """Return the samples to show, with their order and their proximity to a threshold, as computed by
+        :func:`rank_samples`.
+
+        Args:
+            samples: Returns the result of :meth:`read_samples`. It is called only if the ranking must be computed.
+        """
+        dependencies = [
+            [measure.checksum for measure in self.table.sources.measures],
+            sorted(kept_out(self._dataset).keys),
+        ]
+        return self._load_or_compute("review_ranking", dependencies, lambda: rank_samples(self.table, samples()))
 
     def read_export_outcomes(self, export: Path, record: ExportRecord) -> pa.Table:
-        """See :func:`list_export_outcomes`."""
-        chooses = record.selection is not None or record.where is not None
-        given = [chooses, _list_versions(fragment_path(export, 0).parent)]
-        return self._remember("review_fates", given, partial(list_export_outcomes, self.table, export, chooses))
+        """Return whether the export contains each sample, and why not, as computed by :func:`list_export_outcomes`."""
+        has_selection = record.selection is not None or record.where is not None
+        dependencies = [has_selection, _list_file_versions(fragment_path(export, 0).parent)]
+        return self._load_or_compute(
+            "review_fates", dependencies, partial(list_export_outcomes, self.table, export, has_selection)
+        )
 
     @cached_property
     def _base(self) -> str:
+        """The checksum of the dataset's record without its list of shards."""
         return self.table.record.model_copy(update={"shards": ()}).checksum
 
-    def _remember(self, name: str, given: object, compute: Callable[[], pa.Table]) -> pa.Table:
+    def _load_or_compute(self, name: str, dependencies: object, compute: Callable[[], pa.Table]) -> pa.Table:
+        """Return a table from the cache if it is still valid, or else compute it. A small dataset is always computed.
+
+        Args:
+            dependencies: Everything besides the dataset's record on which the table depends.
+        """
         if not self.is_large:
             return compute()
-        stamp = fingerprint(code=[faceloom.__version__, _REVISION], base=self._base, given=given)
-        table, notes = read_memo(self._dataset, name)
-        if notes.get("stamp") != stamp:
+        cache_key = fingerprint(code=[faceloom.__version__, _REVISION], base=self._base, given=dependencies)
+        table, metadata = read_memo(self._dataset, name)
+        if metadata.get("stamp") != cache_key:
             table = compute()
             if self._stores and self.is_large:
                 with suppress(OSError):
-                    write_memo(self._dataset, name, table, {"stamp": stamp})
+                    write_memo(self._dataset, name, table, {"stamp": cache_key})
         return table
 
 
 def update_overview(dataset: Path) -> None:
-    """Store the tables that are outdated, each in a task. A failure only costs the next review time."""
-    if LEAST_SAMPLES <= (count := _count_samples(DatasetRecord.load(dataset))) <= MOST_SAMPLES:
+    """Recompute and store the outdated tables of a large dataset, each in its own task.
+
+    A :class:`UserError` or ``OSError`` while doing so is only logged, because it merely slows the start of the next
+    review.
+    """
+    if LEAST_SAMPLES <= (num_samples := _count_samples(DatasetRecord.load(dataset))) <= MOST_SAMPLES:
         try:
             with lease_for_writing(dataset, "build", "build"):
-                store = partial(_store, dataset.absolute())
-                list(map_tasks(store, ["ranking", "fates"], None, memory_bytes=count * _SAMPLE_BYTES, retries=0))
+                store = partial(_update_table, dataset.absolute())
+                list(
+                    map_tasks(
+                        store, ["ranking", "fates"], None, memory_bytes=num_samples * _TASK_BYTES_PER_SAMPLE, retries=0
+                    )
+                )
         except (UserError, OSError) as error:
             logger.warning("the next review of %s will start slowly: %s", dataset, error)
 
 
-def _store(dataset: Path, name: str) -> None:
+def _update_table(dataset: Path, name: str) -> None:
+    """Update the cached ranking if ``name`` is "ranking", and otherwise the outcomes of the build's export, if it has
+    one.
+    """
     overview = ReviewOverview(dataset, stores=True)
     if name == "ranking":
         overview.read_ranking(overview.read_samples)
@@ -125,13 +167,17 @@ def _store(dataset: Path, name: str) -> None:
 
 
 def _count_samples(record: DatasetRecord) -> int:
+    """Return the number of stored samples according to the dataset's record."""
     return sum(shard.samples for shard in record.shards if shard.layer == "base")
 
 
-def _list_versions(folder: Path) -> dict[str, str]:
-    """Hashing local files would take as long as reading them."""
+def _list_file_versions(folder: Path) -> dict[str, str]:
+    """Return, for each file in a folder, a string that changes when the file does.
+
+    Local files use their size and modification time, because hashing them would take as long as reading them.
+    """
     if is_remote(folder):
         return read_file_versions(folder)
     with suppress(FileNotFoundError), os.scandir(folder) as entries:
-        return {each.name: f"{each.stat().st_size} {each.stat().st_mtime_ns}" for each in entries}
+        return {entry.name: f"{entry.stat().st_size} {entry.stat().st_mtime_ns}" for entry in entries}
     return {}
