@@ -1,1 +1,1 @@
-"""``build --person``: who is wanted, and choosing them once the faces are sorted into people."""
+"""Implement ``build --person``: resolve whom the user means, and choose them once the faces are clustered by identity."""

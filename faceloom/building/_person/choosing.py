@@ -1,4 +1,9 @@
-"""The step of a build that sets ``chosen`` in ``people.parquet``, and what it says of the choice."""
+"""Apply ``--person`` to a finished dataset by setting ``chosen`` in ``people.parquet``, and report the choice.
+
+That table has one row per *lane*, a face tracked through one shot. Exports and training use only the samples of chosen
+people. A build that was begun with photos has already *skipped* the faces that are far from them, so those people lack
+samples that only a new build can make.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -30,27 +35,36 @@ from faceloom.shards.dataset import DatasetRecord
 if TYPE_CHECKING:
     from faceloom.managing._people.matching import PersonCandidate, PhotoMatch, PhotoMatcher
 
-_NAMED = 8
+_MAX_LISTED_PEOPLE = 8
 
 
 @dataclass(frozen=True)
 class PersonChoiceResult:
-    """What is ``told`` at the end of the build, or the ``refusal``. That waits until the audit page is written."""
+    """The outcome of :func:`choose_people`.
+
+    Attributes:
+        told: The lines to print at the end of the build.
+        refusal: The error if no choice could be made. It is deferred so that the audit page is still written.
+    """
 
     told: Sequence[str] = ()
     refusal: UserError | None = None
 
     def get_lines_or_raise(self) -> Sequence[str]:
-        """What is told. Raises the refusal."""
+        """Return the lines to print, or raise the deferred error if there is one."""
         if self.refusal is not None:
             raise self.refusal
         return self.told
 
 
-def choose_people(request: BuildRequest, wanted: PersonQuery, config: CurationConfig) -> PersonChoiceResult:
-    """Choose the ``wanted`` people in the complete dataset of ``request``. If none are, an earlier choice stays.
+def choose_people(request: BuildRequest, query: PersonQuery, config: CurationConfig) -> PersonChoiceResult:
+    """Mark the people whom ``--person`` names as chosen in the build's complete dataset.
 
-    It also stays after a refusal. Raises :class:`UserError` if the dataset is damaged or in use.
+    An earlier choice stays if the option was not passed, or if it cannot be resolved. In that last case, the error is
+    returned in the result.
+
+    Raises:
+        UserError: If the dataset is damaged or in use.
     """
     if not config.people.find:
         return PersonChoiceResult()
@@ -61,26 +75,31 @@ def choose_people(request: BuildRequest, wanted: PersonQuery, config: CurationCo
     with lease_for_writing(request.dataset, "build", "build"), lease_people_table(request.dataset, "build"):
         if request.person:
             remove_people_sheet(request)
-        if told := recall_choice(request, wanted):
-            return PersonChoiceResult(told)
+        if lines := recall_choice(request, query):
+            return PersonChoiceResult(lines)
+
         people = read_people(request.dataset)
 
-        def store(chosen: Collection[str] | None) -> pa.Table:
-            table = mark_chosen_people(people, None if chosen is None else pa.array(chosen, pa.string()))
+        def store_choice(chosen_ids: Collection[str] | None) -> pa.Table:
+            """Mark these people as chosen, or everybody for None. Write the table if it has changed, and return it."""
+            table = mark_chosen_people(people, None if chosen_ids is None else pa.array(chosen_ids, pa.string()))
             if not table.equals(people, check_metadata=True):
                 write_people(request.dataset, table, get_base_checksum(people) or "")
             return table
 
         if config.people.photos and not has_person_choice(people):
-            people = store([])  # those who merely look a little like the photos must not be exported
+            # Start with nobody chosen, so that people who merely resemble the photos are not exported if the search
+            # fails.
+            people = store_choice([])
         notes: list[str] = []
         if ALL_PEOPLE in request.person:
-            store(None)
+            store_choice(None)
             return PersonChoiceResult(["kept: everybody"])
-        shares = count_per_person(request.dataset, people)
+
+        totals = count_per_person(request.dataset, people)
         if request.person:
             try:
-                people = store(_Search(wanted, config, people, shares, notes).everybody())
+                people = store_choice(_PersonSearch(query, config, people, totals, notes).find_all_ids())
             except UserError as error:
                 return PersonChoiceResult(refusal=error)
         if not pc.any(people["chosen"], min_count=0).as_py():
@@ -88,14 +107,21 @@ def choose_people(request: BuildRequest, wanted: PersonQuery, config: CurationCo
             return PersonChoiceResult(
                 refusal=UserError(f"nobody is chosen in {request.out}; give --person WHO{remedy}")
             )
-        told = [*_lines(request, config, people, shares), *notes]
-        remember_choice(request, wanted, told)
-    return PersonChoiceResult(told)
+        lines = [*_describe_choice(request, config, people, totals), *notes]
+        remember_choice(request, query, lines)
+    return PersonChoiceResult(lines)
 
 
 @dataclass(frozen=True)
-class _Search:
-    """Finds the ``wanted`` among ``people``, and adds to ``notes``. Its methods raise :class:`UserError`."""
+class _PersonSearch:
+    """Resolves the ids, names and photos of ``--person`` to people of the dataset. Its methods raise :class:`UserError`.
+
+    Attributes:
+        wanted: What the user has asked for.
+        people: The table of ``people.parquet``.
+        shares: How much footage each person has.
+        notes: The list to which notes for the user are appended.
+    """
 
     wanted: PersonQuery
     config: CurationConfig
@@ -103,91 +129,122 @@ class _Search:
     shares: PerPersonTotals
     notes: list[str]
 
-    def everybody(self) -> list[str]:
-        """The ids of all who are wanted."""
-        found = [self._find_by_name(each, "nobody has this id now") for each in self.wanted.ids]
-        found += [self._find_by_name(each, "no clip with this name shows one face alone") for each in self.wanted.names]
-        found += [self._find_by_name(each, "nobody in this footage has this name now") for each in self.wanted.given]
-        named = {person for some in found for person in some}
-        for some in found:
-            self._refuse_skipped(some)
+    def find_all_ids(self) -> list[str]:
+        """Return the sorted ids of all the people whom the user has asked for."""
+        id_groups = [self._find_by_name(person_id, "nobody has this id now") for person_id in self.wanted.ids]
+        id_groups += [
+            self._find_by_name(name, "no clip with this name shows one face alone") for name in self.wanted.names
+        ]
+        id_groups += [
+            self._find_by_name(name, "nobody in this footage has this name now") for name in self.wanted.given
+        ]
+        named_ids = {person for ids in id_groups for person in ids}
+        for ids in id_groups:
+            self._refuse_skipped(ids)
         if self.wanted.photos:
-            from faceloom.managing._people.matching import PhotoMatcher  # imports SciPy
+            from faceloom.managing._people.matching import PhotoMatcher  # Imported late, because it imports SciPy.
             from faceloom.managing._people.run import get_max_distance
 
             dataset = self.wanted.request.dataset
             matcher = PhotoMatcher(dataset, self.people, get_max_distance(DatasetRecord.load(dataset).config))
-            found += [self._in_photos(matcher, *each, named) for each in self.wanted.photos.items()]
-        return sorted({person for some in found for person in some})
-
-    def _find_by_name(self, who: str, why_not: str) -> list[str]:
-        if found := find_people_by_name(self.people, who):
-            return found
-        raise UserError(f"--person {who}: {why_not}; give a photo, or {self._listing}")
-
-    def _in_photos(
-        self, matcher: "PhotoMatcher", given: Path, photos: Sequence[EmbeddedPhoto], named: Collection[str]
-    ) -> list[str]:
-        """Those who are ``named`` by id or name settle a doubt."""
-        match = self._without_strays(matcher, given, photos)
-        doubtful = [each for each in match.others if each.person not in named]
-        if not match.taken:
-            if len(doubtful) < len(match.others):
-                return []
-            raise self._undecided(given, match.others)
-        taken = [each.person for each in match.taken]
-        if not {photo.sha256 for photo in photos} <= set(self.config.people.photos):
-            self._refuse_skipped(taken)
-        for each in doubtful:
-            seconds = self.shares.seconds[each.person]
-            in_photos = self.shares.count_photos([each.person])
-            if seconds or in_photos:
-                amount = format_duration(seconds) if seconds else pluralize(in_photos, "photo")
-                self.notes.append(
-                    f"note: {each.person} ({amount}, {_where(each)}) looks a little like {given}, and is left "
-                    f"out; if it is the same person, add --person {each.person}"
-                )
-        return taken
-
-    def _without_strays(self, matcher: "PhotoMatcher", given: Path, photos: Sequence[EmbeddedPhoto]) -> "PhotoMatch":
-        """The footage tells a photo of somebody who looks alike better than the other photos do."""
-        clear = [(photo, matcher.match(photo.embedding[None]).taken) for photo in photos] if len(photos) > 2 else []
-        votes = [taken[0].person for _, taken in clear if taken]
-        usual = max(votes, key=votes.count, default="")
-        if 2 * votes.count(usual) > len(photos):
-            strays = [
-                photo
-                for photo, taken in clear
-                if taken and all(matcher.are_different_people(usual, each.person) for each in taken)
+            id_groups += [
+                self._find_by_photos(matcher, *path_and_photos, named_ids)
+                for path_and_photos in self.wanted.photos.items()
             ]
-            self.notes.extend(describe_unused_photo(photo, given) for photo in strays)
-            photos = [photo for photo in photos if photo not in strays]
+        return sorted({person for ids in id_groups for person in ids})
+
+    def _find_by_name(self, id_or_name: str, failure_reason: str) -> list[str]:
+        """Return the ids of the people with an id or name. If there are none, raise :class:`UserError` with
+        ``failure_reason``.
+        """
+        if ids := find_people_by_name(self.people, id_or_name):
+            return ids
+        raise UserError(f"--person {id_or_name}: {failure_reason}; give a photo, or {self._listing}")
+
+    def _find_by_photos(
+        self, matcher: "PhotoMatcher", photo_path: Path, photos: Sequence[EmbeddedPhoto], named_ids: Collection[str]
+    ) -> list[str]:
+        """Return the ids of the people who clearly match some photos, and add notes on those who only resemble them.
+
+        Without a clear match, this raises :class:`UserError`, unless the user has also named one of the candidates. It
+        then returns an empty list.
+
+        Args:
+            photo_path: The file or folder that the user passed.
+            named_ids: The people whom the user has also specified by id or name.
+        """
+        match = self._match_without_outliers(matcher, photo_path, photos)
+        doubtful_candidates = [candidate for candidate in match.others if candidate.person not in named_ids]
+        if not match.taken:
+            if len(doubtful_candidates) < len(match.others):
+                return []
+            raise self._make_no_match_error(photo_path, match.others)
+        matched_ids = [candidate.person for candidate in match.taken]
+        if not {photo.sha256 for photo in photos} <= set(self.config.people.photos):
+            self._refuse_skipped(matched_ids)
+        for candidate in doubtful_candidates:
+            seconds = self.shares.seconds[candidate.person]
+            num_photos = self.shares.count_photos([candidate.person])
+            if seconds or num_photos:
+                amount = format_duration(seconds) if seconds else pluralize(num_photos, "photo")
+                self.notes.append(
+                    f"note: {candidate.person} ({amount}, {_describe_sighting(candidate)}) looks a little like "
+                    f"{photo_path}, and is left out; if it is the same person, add --person {candidate.person}"
+                )
+        return matched_ids
+
+    def _match_without_outliers(
+        self, matcher: "PhotoMatcher", photo_path: Path, photos: Sequence[EmbeddedPhoto]
+    ) -> "PhotoMatch":
+        """Match photos against the dataset's people, ignoring photos that clearly show a different person than most
+        others do.
+
+        The footage reveals a photo of a lookalike better than a comparison with the other photos does.
+        """
+        photo_matches = (
+            [(photo, matcher.match(photo.embedding[None]).taken) for photo in photos] if len(photos) > 2 else []
+        )
+        votes = [matches[0].person for _, matches in photo_matches if matches]
+        majority_person = max(votes, key=votes.count, default="")
+        if 2 * votes.count(majority_person) > len(photos):
+            outliers = [
+                photo
+                for photo, matches in photo_matches
+                if matches
+                and all(matcher.are_different_people(majority_person, candidate.person) for candidate in matches)
+            ]
+            self.notes.extend(describe_unused_photo(photo, photo_path) for photo in outliers)
+            photos = [photo for photo in photos if photo not in outliers]
         return matcher.match(np.array([photo.embedding for photo in photos]))
 
-    def _undecided(self, given: Path, candidates: Sequence["PersonCandidate"]) -> UserError:
+    def _make_no_match_error(self, photo_path: Path, candidates: Sequence["PersonCandidate"]) -> UserError:
+        """Create the error for photos without a clear match. If there are candidates, list them and write a sheet of
+        their faces.
+        """
         from faceloom.building._person.sheet import write_people_sheet
 
         if not candidates:
             return UserError(
-                f"--person {given}: nobody in the footage looks like this; give a clearer photo, or {self._listing}"
+                f"--person {photo_path}: nobody in the footage looks like this; give a clearer photo, or {self._listing}"
             )
-        what = (
+        headline = (
             "no one person matches clearly; the nearest are"
             if len(candidates) > 1
             else "nobody matches clearly, but this is the nearest"
         )
         lines = [
-            f"  {each.person}: distance {each.distance:.2f}, {format_duration(self.shares.seconds[each.person])} of samples, "
-            + _where(each)
-            for each in candidates
+            f"  {candidate.person}: distance {candidate.distance:.2f}, "
+            f"{format_duration(self.shares.seconds[candidate.person])} of samples, " + _describe_sighting(candidate)
+            for candidate in candidates
         ]
-        options = " or ".join(f"--person {each.person}" for each in candidates)
+        options = " or ".join(f"--person {candidate.person}" for candidate in candidates)
         remedy = f"if you see the person, add {options} to the same command"
-        sheet = write_people_sheet(self.wanted.request, candidates)
-        return UserError("\n".join([f"--person {given}: {what}:", *lines, sheet, remedy]))
+        sheet_line = write_people_sheet(self.wanted.request, candidates)
+        return UserError("\n".join([f"--person {photo_path}: {headline}:", *lines, sheet_line, remedy]))
 
     def _refuse_skipped(self, ids: Collection[str]) -> None:
-        if sum(self.shares.skipped_s[each] - self.shares.seconds[each] for each in ids) > 0:
+        """Raise :class:`UserError` if the build has skipped more of these people's footage than it has kept."""
+        if sum(self.shares.skipped_s[person_id] - self.shares.seconds[person_id] for person_id in ids) > 0:
             request = self.wanted.request
             raise UserError(
                 f"{request.out} was begun with photos of somebody else, and has skipped {', '.join(ids)}; "
@@ -196,40 +253,57 @@ class _Search:
 
     @property
     def _listing(self) -> str:
+        """The advice to list the dataset's people, with the command."""
         return f"look at the people: faceloom people {quote_path(self.wanted.request.dataset)}"
 
 
-def _where(candidate: "PersonCandidate") -> str:
+def _describe_sighting(candidate: "PersonCandidate") -> str:
+    """Return a phrase with the source and time at which a candidate is seen best."""
     return f"seen in {format_source_time(candidate.lane['source_key'], candidate.lane['best_s'])}"
 
 
-def _lines(request: BuildRequest, config: CurationConfig, people: pa.Table, shares: PerPersonTotals) -> Iterator[str]:
-    """Who is kept, and how much of the others is not."""
+def _describe_choice(
+    request: BuildRequest, config: CurationConfig, people: pa.Table, totals: PerPersonTotals
+) -> Iterator[str]:
+    """Yield the lines that say who is chosen, and how much footage of other people is left out or was skipped."""
     rows = people.filter(people["chosen"]).group_by(["person", "person_name"]).aggregate([]).to_pylist()
     names = {row["person"]: row["person_name"] for row in rows}
 
-    def amount(ids: Collection[str | None]) -> str:
-        samples = sum(shares.samples[each] for each in ids)
-        photos = shares.count_photos(ids)
-        filmed = f"{format_duration(sum(shares.seconds[each] for each in ids))} in {pluralize(samples, 'sample', grouped=True)}"
-        pictured = pluralize(photos, "photo", grouped=True)
-        return f"{filmed} and {pictured}" if samples and photos else pictured if photos else filmed
+    def format_amount(ids: Collection[str | None]) -> str:
+        """Describe how many samples and photos some people have together."""
+        num_samples = sum(totals.samples[person] for person in ids)
+        num_photos = totals.count_photos(ids)
+        samples_text = (
+            f"{format_duration(sum(totals.seconds[person] for person in ids))} in "
+            f"{pluralize(num_samples, 'sample', grouped=True)}"
+        )
+        photos_text = pluralize(num_photos, "photo", grouped=True)
+        return (
+            f"{samples_text} and {photos_text}"
+            if num_samples and num_photos
+            else photos_text
+            if num_photos
+            else samples_text
+        )
 
-    seen = shares.samples.keys() | shares.photos.keys()
-    ranked = sorted(names, key=lambda each: (-shares.seconds[each], -shares.count_photos([each]), each))
-    shown = [each for each in ranked[:_NAMED] if each in seen] or ranked[:1]
-    for at, each in enumerate(shown):
-        yield f"{'' if at else 'kept:':6}{each}{f' ({names[each]})' if names[each] else ''}, {amount([each])}"
-    if rest := [each for each in ranked[_NAMED:] if each in seen]:
-        yield f"      and {len(rest):,} more, {amount(rest)}"
-    if others := seen - names.keys():
-        back = "" if config.people.photos else f"; --person {ALL_PEOPLE} brings them back"
-        yield f"      exports and training leave out {amount(others)} of other people{back}"
-    lost_s = sum(shares.skipped_s[each] for each in names)
-    if skipped_s := sum(seconds for each, seconds in shares.skipped_s.items() if each not in names):
+    people_with_data = totals.samples.keys() | totals.photos.keys()
+    ranked_ids = sorted(names, key=lambda person: (-totals.seconds[person], -totals.count_photos([person]), person))
+    listed_ids = [person for person in ranked_ids[:_MAX_LISTED_PEOPLE] if person in people_with_data] or ranked_ids[:1]
+    for index, person in enumerate(listed_ids):
+        yield (
+            f"{'' if index else 'kept:':6}{person}{f' ({names[person]})' if names[person] else ''}, "
+            f"{format_amount([person])}"
+        )
+    if unlisted_ids := [person for person in ranked_ids[_MAX_LISTED_PEOPLE:] if person in people_with_data]:
+        yield f"      and {len(unlisted_ids):,} more, {format_amount(unlisted_ids)}"
+    if other_ids := people_with_data - names.keys():
+        undo_hint = "" if config.people.photos else f"; --person {ALL_PEOPLE} brings them back"
+        yield f"      exports and training leave out {format_amount(other_ids)} of other people{undo_hint}"
+    lost_s = sum(totals.skipped_s[person] for person in names)
+    if skipped_s := sum(seconds for person, seconds in totals.skipped_s.items() if person not in names):
         yield f"      {format_duration(skipped_s)} of other people's faces were skipped"
     if lost_s:
         yield (
             f"note: {format_duration(lost_s)} of the chosen people were skipped as too unlike the photos; to get them, "
-            f"{suggest_new_build(request)} and --person {ranked[0]}"
+            f"{suggest_new_build(request)} and --person {ranked_ids[0]}"
         )

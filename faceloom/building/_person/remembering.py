@@ -1,4 +1,4 @@
-"""Remembers what was told of a choice, so that the same command with nothing new reads neither ledger nor faces."""
+"""Cache the report of a ``--person`` choice, so that repeating a command reads neither per-clip results nor embeddings."""
 
 import hashlib
 import os
@@ -16,29 +16,39 @@ from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.people import PEOPLE_NAME
 from faceloom.shards.dataset import DatasetRecord
 
-_MEMO, _REVISION = "choice", 1
-"""Raise the revision when a choice or its lines change."""
+_MEMO_NAME = "choice"
+"""The name of the cache file in the dataset's catalogue (its folder of cached tables)."""
+_REVISION = 1
+"""Increase this when the way of choosing or the wording of the report changes."""
 
 
-def recall_choice(request: BuildRequest, wanted: PersonQuery) -> list[str]:
-    """The lines of the last choice, if it was the same and nothing has changed since."""
-    memo, notes = read_memo(request.dataset, _MEMO)
-    is_same = bool(notes) and notes.get("key") == _hash(request, wanted)
+def recall_choice(request: BuildRequest, query: PersonQuery) -> list[str]:
+    """Return the lines of the last choice if the request and the dataset are unchanged, otherwise an empty list."""
+    memo, metadata = read_memo(request.dataset, _MEMO_NAME)
+    is_same = bool(metadata) and metadata.get("key") == _make_cache_key(request, query)
     return list(map(os.fsdecode, memo.column(0).to_pylist())) if is_same else []
 
 
-def remember_choice(request: BuildRequest, wanted: PersonQuery, lines: Sequence[str]) -> None:
-    """Call it after the choice is stored, under the same lease."""
+def remember_choice(request: BuildRequest, query: PersonQuery, lines: Sequence[str]) -> None:
+    """Cache the lines that report a choice, if the dataset may have a catalogue.
+
+    Call this after the choice has been stored, while still holding the same lease (write lock).
+    """
     if may_have_catalogue(request.dataset):
-        told = pa.table({"line": list(map(os.fsencode, lines))})  # a path in them need not be UTF-8
-        write_memo(request.dataset, _MEMO, told, {"key": _hash(request, wanted)})
+        # The lines are stored as bytes, because a path in them need not be UTF-8.
+        line_table = pa.table({"line": list(map(os.fsencode, lines))})
+        write_memo(request.dataset, _MEMO_NAME, line_table, {"key": _make_cache_key(request, query)})
 
 
-def _hash(request: BuildRequest, wanted: PersonQuery) -> str:
-    photos = [(given, [(photo.path, photo.sha256) for photo in some]) for given, some in wanted.photos.items()]
+def _make_cache_key(request: BuildRequest, query: PersonQuery) -> str:
+    """Return a fingerprint of the dataset, its table of people, and the people who are asked for."""
+    photos = [
+        (photo_path, [(photo.path, photo.sha256) for photo in embedded_photos])
+        for photo_path, embedded_photos in query.photos.items()
+    ]
     return fingerprint(
         code=[faceloom.__version__, _REVISION],
         dataset=DatasetRecord.load(request.dataset).checksum,
         people=hashlib.sha256(read_dataset_file(request.dataset, PEOPLE_NAME) or b"").hexdigest(),
-        asked=ascii([str(request.out), request.person, wanted.ids, wanted.names, wanted.given, photos]),
+        asked=ascii([str(request.out), request.person, query.ids, query.names, query.given, photos]),
     )

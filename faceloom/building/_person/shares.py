@@ -1,4 +1,8 @@
-"""How much of a dataset each person has, and how much of them was skipped."""
+"""Count each person's samples, seconds and photos in a dataset, and how much of their footage was skipped.
+
+A *lane* is one face tracked through one shot, and the table of people assigns lanes to people. The *ledger* is the
+table of per-clip results, whose *stretches* are time spans with one outcome.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -22,54 +26,70 @@ _COLUMNS = ["clip_id", "of_clip", "track", "outcome", "stretches"]
 
 @dataclass(frozen=True)
 class PerPersonTotals:
-    """By person's id; under None, what belongs to nobody's lane."""
+    """Totals by person id. The key None collects what cannot be attributed to a person."""
 
     samples: Counter[str | None]
     seconds: Counter[str | None]
-    """Of the samples."""
+    """The duration of each person's samples."""
     skipped_s: Counter[str | None]
-    """Of lanes that were far from the build's photos."""
+    """The duration that was skipped because the face was too unlike the photos with which the build was begun."""
     photos: dict[str | None, list[str]]
-    """The clip ids of their photos in the footage."""
+    """The clip ids of the photos in the footage that show each person."""
 
     def count_photos(self, people: Iterable[str | None]) -> int:
-        """How many photos show any of these ``people``."""
-        return len({photo for each in people for photo in self.photos.get(each, ())})
+        """Return the number of photos that show at least one of these people."""
+        return len({photo for person in people for photo in self.photos.get(person, ())})
 
 
 def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
-    """Count the complete ``dataset``. Raises :class:`UserError` if its ledger cannot be read."""
+    """Count the samples, seconds and photos of each person in a complete dataset.
+
+    Args:
+        people: The table of ``people.parquet``.
+
+    Raises:
+        UserError: If the ledger cannot be read.
+    """
     clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
-    in_photos = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
-    shares = PerPersonTotals(Counter(), Counter(), Counter(), {})
-    for lane in in_photos.select(["person", "clip_id"]).to_pylist():
-        shares.photos.setdefault(lane["person"], []).append(lane["clip_id"])
-    people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
+    photo_lanes = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
+    totals = PerPersonTotals(Counter(), Counter(), Counter(), {})
+    for lane in photo_lanes.select(["person", "clip_id"]).to_pylist():
+        totals.photos.setdefault(lane["person"], []).append(lane["clip_id"])
+
+    lane_parts = people["part"].to_numpy()
+    people = people.select(["clip_id", "lane", "t0_s", "track", "person"])
     blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
-    for first in range(0, len(clips.parts), VOLUME_BLOCKS):
+    for first_part in range(0, len(clips.parts), VOLUME_BLOCKS):
         ledger = concat_ledger_rows(islice(blocks, VOLUME_BLOCKS))
-        lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))
-        kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
-        owners = lanes["person"].take(pc.index_in(get_track_ids(kept), lanes["track"]))
-        shares.samples.update(owners.to_numpy())
-        lists = ledger["stretches"].combine_chunks()
-        stretches = pa.Table.from_struct_array(lists.flatten())
+        lanes = people.filter((first_part <= lane_parts) & (lane_parts < first_part + VOLUME_BLOCKS))
+        sample_rows = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
+        sample_people = lanes["person"].take(pc.index_in(get_track_ids(sample_rows), lanes["track"]))
+        totals.samples.update(sample_people.to_numpy())
+
+        stretch_lists = ledger["stretches"].combine_chunks()
+        stretches = pa.Table.from_struct_array(stretch_lists.flatten())
         seconds = pc.subtract(stretches["t1_s"], stretches["t0_s"])
-        sample = pc.index_in(stretches["sample"], kept["clip_id"])
-        _add(shares.seconds, owners.take(sample.drop_null()), seconds.filter(sample.is_valid()))
-        skipped = pc.and_(sample.is_null(), pc.equal(stretches["rule"], NOT_IN_PHOTOS))
-        stretches = stretches.append_column("clip_id", ledger["clip_id"].take(pc.list_parent_indices(lists)))
-        if len(stretches := stretches.filter(skipped)):
-            lane = pc.index_in(_name_starts(stretches), _name_starts(lanes))
-            _add(shares.skipped_s, lanes["person"].take(lane), seconds.filter(skipped))
-    return shares
+        sample_indices = pc.index_in(stretches["sample"], sample_rows["clip_id"])
+        _add_seconds(
+            totals.seconds, sample_people.take(sample_indices.drop_null()), seconds.filter(sample_indices.is_valid())
+        )
+
+        # A skipped stretch has no sample, so it is matched to its lane by clip, lane number and start time.
+        is_skipped = pc.and_(sample_indices.is_null(), pc.equal(stretches["rule"], NOT_IN_PHOTOS))
+        stretches = stretches.append_column("clip_id", ledger["clip_id"].take(pc.list_parent_indices(stretch_lists)))
+        if len(stretches := stretches.filter(is_skipped)):
+            lane_indices = pc.index_in(_make_lane_keys(stretches), _make_lane_keys(lanes))
+            _add_seconds(totals.skipped_s, lanes["person"].take(lane_indices), seconds.filter(is_skipped))
+    return totals
 
 
-def _name_starts(rows: pa.Table) -> pa.ChunkedArray:
+def _make_lane_keys(rows: pa.Table) -> pa.ChunkedArray:
+    """Return a key for each row, made of its clip id, lane number and start time."""
     return pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in ("clip_id", "lane", "t0_s")), " ")
 
 
-def _add(totals: Counter[str | None], people: pa.ChunkedArray, seconds: pa.ChunkedArray) -> None:
-    names = people.unique()
-    sums = np.bincount(pc.index_in(people, names).to_numpy(), seconds.to_numpy())
-    totals.update(dict(zip(names.to_pylist(), sums.tolist(), strict=True)))
+def _add_seconds(totals: Counter[str | None], people: pa.ChunkedArray, seconds: pa.ChunkedArray) -> None:
+    """Add each duration to the total of the person at the same index."""
+    person_ids = people.unique()
+    sums = np.bincount(pc.index_in(people, person_ids).to_numpy(), seconds.to_numpy())
+    totals.update(dict(zip(person_ids.to_pylist(), sums.tolist(), strict=True)))

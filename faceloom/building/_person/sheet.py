@@ -1,4 +1,4 @@
-"""``people.png``: the faces among which a photo could not decide."""
+"""Write ``people.png``, a contact sheet of the candidates for a ``--person`` photo that matched nobody clearly."""
 
 from collections.abc import Sequence
 from io import BytesIO
@@ -22,60 +22,81 @@ from faceloom.storage._whole_files import write_atomic
 if TYPE_CHECKING:
     from faceloom.managing._people.matching import PersonCandidate
 
-_SIDE = 320
-_LABEL_PX = 44
-_AROUND = 1.6  # with hair and chin
+_FACE_SIZE_PX = 320
+_LABEL_HEIGHT_PX = 44
+_CROP_SCALE = 1.6
+"""The side of the crop relative to the longer side of the face box. It leaves room for hair and chin."""
 _DEADLINE_S = 120.0
 
 
 def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandidate"]) -> str:
-    """Write the faces of ``candidates`` side by side. Returns a sentence that says where they are, or why not."""
+    """Write the candidates' faces side by side, each labelled with its person id. A foreign file at that path is not
+    replaced.
+
+    Returns:
+        A line for the user that gives the sheet's path, or says why there is none.
+    """
     path = request.people_sheet
     if path.exists() and not is_people_sheet(path):
         return f"there are no pictures, because {path} is another file"
-    rows = [_read_row(request.dataset, each) for each in candidates]
-    sources = SourceFinder(request.dataset).find(rows, [each.lane["part"] for each in candidates])
-    asked = [
-        (source, each.lane["best_s"], each.lane["best_box"]) for source, each in zip(sources, candidates, strict=True)
+    rows = [_read_clip_row(request.dataset, candidate) for candidate in candidates]
+    sources = SourceFinder(request.dataset).find(rows, [candidate.lane["part"] for candidate in candidates])
+    face_requests = [
+        (source, candidate.lane["best_s"], candidate.lane["best_box"])
+        for source, candidate in zip(sources, candidates, strict=True)
     ]
-    faces = list(read_in_subprocesses(_face, asked, _DEADLINE_S))
+    faces = list(read_in_subprocesses(_read_face_crop, face_requests, _DEADLINE_S))
     if all(isinstance(face, str) for face in faces):
         return f"there are no pictures: {faces[0]}"
-    sheet = Image.new("RGB", (_SIDE * len(faces), _SIDE + _LABEL_PX), "white")
-    for at, (face, each) in enumerate(zip(faces, candidates, strict=True)):
+
+    sheet = Image.new("RGB", (_FACE_SIZE_PX * len(faces), _FACE_SIZE_PX + _LABEL_HEIGHT_PX), "white")
+    for index, (face, candidate) in enumerate(zip(faces, candidates, strict=True)):
         if not isinstance(face, str):
-            sheet.paste(Image.fromarray(face), (at * _SIDE, 0))
-        middle = at * _SIDE + _SIDE // 2, _SIDE + _LABEL_PX // 2
-        ImageDraw.Draw(sheet).text(middle, each.person, "black", ImageFont.load_default(28), "mm")
-    mark = PngImagePlugin.PngInfo()
+            sheet.paste(Image.fromarray(face), (index * _FACE_SIZE_PX, 0))
+        label_centre = index * _FACE_SIZE_PX + _FACE_SIZE_PX // 2, _FACE_SIZE_PX + _LABEL_HEIGHT_PX // 2
+        ImageDraw.Draw(sheet).text(label_centre, candidate.person, "black", ImageFont.load_default(28), "mm")
+
+    # The mark lets a later run recognise the file as its own.
+    png_info = PngImagePlugin.PngInfo()
     data = BytesIO()
-    mark.add_text("Software", PEOPLE_SHEET_MARK)
-    sheet.save(data, "PNG", pnginfo=mark)
+    png_info.add_text("Software", PEOPLE_SHEET_MARK)
+    sheet.save(data, "PNG", pnginfo=png_info)
     write_atomic(path, data.getvalue())
     return f"pictures: {path}"
 
 
 def remove_people_sheet(request: BuildRequest) -> None:
-    """Delete the sheet of an earlier run."""
+    """Delete the contact sheet if an earlier run wrote one."""
     if request.people_sheet.is_file() and is_people_sheet(request.people_sheet):
         request.people_sheet.unlink()
 
 
-def _read_row(dataset: Path, candidate: "PersonCandidate") -> dict[str, Any]:
-    clip = candidate.lane["clip_id"]
-    return ClipTable(dataset, [candidate.lane["part"]]).find([clip], COLUMNS)[clip]
+def _read_clip_row(dataset: Path, candidate: "PersonCandidate") -> dict[str, Any]:
+    """Read the stored results of the clip in which a candidate is seen best, with the columns needed to open its source."""
+    clip_id = candidate.lane["clip_id"]
+    return ClipTable(dataset, [candidate.lane["part"]]).find([clip_id], COLUMNS)[clip_id]
 
 
-def _face(asked: tuple[CuratedSource, float, Sequence[float]]) -> np.ndarray | str:
-    """A square around the box at that time of the source, uint8 RGB; or why there is none."""
-    source, time_s, box = asked
-    if why := explain_unreadable(source.clip.path):
-        return why
+def _read_face_crop(face_request: tuple[CuratedSource, float, Sequence[float]]) -> np.ndarray | str:
+    """Return a square crop around a face as a uint8 RGB image, or a message that says why it cannot be read.
+
+    Args:
+        face_request: The source, the time in seconds from its first frame, and the box ``(x0, y0, x1, y1)`` as
+            fractions of the frame.
+    """
+    source, time_s, box = face_request
+    if reason := explain_unreadable(source.clip.path):
+        return reason
     try:
         with source.open() as probed:
             (frame,) = FrameReader(probed).frames(np.abs(probed.pts_s - probed.pts_s[0] - time_s).argmin()[None])
-    except Exception as error:  # the message then lacks only this picture
+    except Exception as error:  # Whatever goes wrong, the user should still get the message, without this picture.
         return format_error_note(error)
     corners = np.reshape(box, (2, 2)) * frame.shape[1::-1]
-    (x, y), half = corners.mean(axis=0), _AROUND * np.ptp(corners, axis=0).max() / 2
-    return np.asarray(Image.fromarray(frame).crop((x - half, y - half, x + half, y + half)).resize((_SIDE, _SIDE)))
+    x, y = corners.mean(axis=0)
+    half_side = _CROP_SCALE * np.ptp(corners, axis=0).max() / 2
+    return np.asarray(
+        Image.fromarray(frame)
+        .crop((x - half_side, y - half_side, x + half_side, y + half_side))
+        .resize((_FACE_SIZE_PX, _FACE_SIZE_PX))
+    )

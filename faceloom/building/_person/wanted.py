@@ -1,4 +1,8 @@
-"""What ``--person`` asks for, as far as that can be checked before any work."""
+"""Parse and check the values of ``--person`` before any footage is processed.
+
+A value is a person's id, a name from the list of clips, a name that a reviewer gave, a photo or folder of photos, or
+the keyword for everybody. A new build that is given nothing but photos *skips* the faces that are far from them.
+"""
 
 import difflib
 import os
@@ -22,50 +26,69 @@ from faceloom.shards._decisions.decisions import list_active_decisions, read_dec
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.reviewed_people import revert_review
 
-_GENEROUS = 1.1
-"""A face is skipped at this multiple of the distance at which two photos show two people."""
-_MOST_TURN_DEG = 40
-"""A face in profile is as far from the same face from the front as from somebody else's."""
+_SKIP_DISTANCE_FACTOR = 1.1
+"""By default, a face is skipped beyond this multiple of the distance at which two photos count as different people."""
+_MAX_TURN_DEG = 40
+"""Photos whose face is turned further are ignored.
+
+The embedding of a profile is as far from the same face seen from the front as it is from a stranger's.
+"""
 
 
 def inherit_export_target(request: BuildRequest) -> BuildRequest:
-    """``request`` for the trainer of the build's export, if it changes who is chosen. Else that would keep the others."""
+    """Return the request with the trainer of the existing export as its target, if it has ``--person`` but no ``--for``.
+
+    Without this, the export would keep the people who are no longer chosen. The request is returned unchanged if there
+    is no export, or if that has its own caption, filter, frame rate or pairs.
+    """
     if not request.person or request.target or not (request.export / RECORD).is_file():
         return request
     record = read_record(request.export)
-    by_build = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
-    return replace(request, target=record.trainer) if by_build else request
+    is_build_export = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
+    return replace(request, target=record.trainer) if is_build_export else request
 
 
 def suggest_new_build(request: BuildRequest) -> str:
-    """The remedy if this build cannot serve."""
+    """Return the advice to start a new build that reuses this one."""
     return f"build into a new folder, with --reuse {quote_path(request.out)}"
 
 
 @dataclass(frozen=True)
 class PersonQuery:
-    """The people of a ``request``: by ``ids``, by ``names`` as in ``person_name``, and by the ``photos`` of each."""
+    """The people whom ``--person`` asks for.
+
+    Attributes:
+        ids: The people who are specified by id.
+        names: The names from the list of clips, in the form ``dataset/name`` of the column ``person_name``.
+        notes: Messages for the user about the photos.
+    """
 
     request: BuildRequest
     ids: Sequence[str] = ()
     names: Sequence[str] = ()
     photos: Mapping[Path, Sequence[EmbeddedPhoto]] = field(default_factory=dict)
-    """By file or folder, without those that show somebody else."""
+    """The usable photos by the file or folder that the user passed. Profiles and photos of somebody else are excluded."""
     faces: Mapping[str, np.ndarray] = field(default_factory=dict)
-    """The embeddings of all photos, by their sha256."""
+    """The face embedding of every photo that was read, by the photo's SHA-256."""
     skips_at: float | None = None
-    """If this request begins a build that skips other people: at which distance."""
+    """The embedding distance beyond which faces are skipped, if this request begins a build that skips. Otherwise None."""
     notes: Sequence[str] = ()
     given: Sequence[str] = ()
-    """The names that are a reviewer's, and not of the user's list."""
+    """The names that a reviewer assigned, as opposed to those from the list of clips."""
 
     @classmethod
     def from_request(
         cls, request: BuildRequest, config: CurationConfig, manifest: Path, reused: Sequence[Path], *, downloads: bool
     ) -> "PersonQuery":
-        """Look up what ``request`` names: in ``manifest``, among the people of its dataset or the ``reused`` one, or on disk.
+        """Resolve the values of ``--person`` to ids, names and embedded photos.
 
-        Without ``downloads``, photos are read only if the networks are here. Raises :class:`UserError`.
+        Args:
+            manifest: The list of clips, in which names are looked up.
+            reused: The datasets of ``--reuse``. Ids and reviewers' names are looked up there, and in the build's own.
+            downloads: Whether models may be downloaded. If not, and one is missing, the query holds only a note.
+
+        Raises:
+            UserError: If a value is unknown or ambiguous, a photo is unusable, or the build's settings conflict.
         """
         is_new = request.read_stored_settings() is None
         if is_new and config.people.photos:
@@ -73,63 +96,85 @@ class PersonQuery:
         if not request.person:
             return cls(request)
         if ALL_PEOPLE in request.person:
-            _check_everybody(request, config)
+            _check_all_people_option(request, config)
             return cls(request)
         if not config.people.find:
             remedy = (
                 "leave people.find, character.each and run.store_analysis on" if is_new else suggest_new_build(request)
             )
             raise UserError(f"--person needs people.find, which this build does not have; {remedy}")
-        ids, names, given, paths = _sorted(request, manifest, reused)
-        files = {path: list_photo_files(path) for path in paths}
-        if not files:
-            return cls(request, ids, names, given=given)
+
+        ids, names, reviewer_names, photo_paths = _classify_person_values(request, manifest, reused)
+        files_by_path = {path: list_photo_files(path) for path in photo_paths}
+        if not files_by_path:
+            return cls(request, ids, names, given=reviewer_names)
         if not downloads and needs_download(config.people.model):
             return cls(request, notes=["note: the photos are checked when the build has fetched its networks"])
-        read, apart = read_photos([file for some in files.values() for file in some], config.people.model)
-        by_path = {photo.path: photo for photo in read}
-        photos = {path: _of_one_person(path, [by_path[file] for file in some], apart) for path, some in files.items()}
-        unused = [(by_path[file], path) for path in files for file in files[path] if by_path[file] not in photos[path]]
-        notes = [describe_unused_photo(*each) for each in unused]
-        limit = config.people.max_photo_distance
+        embedded_photos, stranger_distance = read_photos(
+            [file for photo_files in files_by_path.values() for file in photo_files], config.people.model
+        )
+        photo_by_file = {photo.path: photo for photo in embedded_photos}
+        photos = {
+            path: _select_photos_of_one_person(path, [photo_by_file[file] for file in photo_files], stranger_distance)
+            for path, photo_files in files_by_path.items()
+        }
+        unused_photos = [
+            (photo_by_file[file], path)
+            for path in files_by_path
+            for file in files_by_path[path]
+            if photo_by_file[file] not in photos[path]
+        ]
+        notes = [describe_unused_photo(*photo_and_path) for photo_and_path in unused_photos]
+
+        max_distance = config.people.max_photo_distance
         if "max_photo_distance" not in config.people.model_fields_set:
-            limit = round(_GENEROUS * apart, 2)
-        skips_at = limit if is_new and not (ids or names or given) else None
-        faces = {photo.sha256: photo.embedding for photo in read}
-        return cls(request, ids, names, photos, faces, skips_at, notes, given)
+            max_distance = round(_SKIP_DISTANCE_FACTOR * stranger_distance, 2)
+        skips_at = max_distance if is_new and not (ids or names or reviewer_names) else None
+        faces = {photo.sha256: photo.embedding for photo in embedded_photos}
+        return cls(request, ids, names, photos, faces, skips_at, notes, reviewer_names)
 
     def apply_to_config(self, config: CurationConfig) -> CurationConfig:
-        """``config`` with the photos of a build that skips other people, if this request has them."""
-        begins = {"photos": tuple(sorted(self.faces)), "max_photo_distance": self.skips_at}
-        people = config.people.model_copy(update=begins if self.skips_at else {})
+        """Return the configuration with the photos by which the build skips other people, including their embeddings.
+
+        It is returned unchanged if the build does not skip, or if this query lacks any of the build's photos.
+        """
+        skip_settings = {"photos": tuple(sorted(self.faces)), "max_photo_distance": self.skips_at}
+        people = config.people.model_copy(update=skip_settings if self.skips_at else {})
         if not people.photos or not self.faces.keys() >= set(people.photos):
             return config
         people._faces = tuple(tuple(self.faces[photo].tolist()) for photo in people.photos)
         return config.model_copy(update={"people": people})
 
     def refuse_without_photos(self, config: CurationConfig) -> None:
-        """Raise :class:`UserError` if curating with the fitted ``config`` needs photos that were not given."""
+        """Raise :class:`UserError` if the build was begun with photos that were not passed again.
+
+        Args:
+            config: The result of :meth:`apply_to_config`.
+        """
         if config.people.photos and not config.people._faces:
-            photos = pluralize(len(config.people.photos), "photo")
+            photos_text = pluralize(len(config.people.photos), "photo")
             raise UserError(
-                f"{self.request.out} was begun with {photos}, of which it keeps nothing, and skips other people; to go on, "
-                f"give the same to --person again; for somebody else, {suggest_new_build(self.request)}"
+                f"{self.request.out} was begun with {photos_text}, of which it keeps nothing, and skips other people; "
+                f"to go on, give the same to --person again; for somebody else, {suggest_new_build(self.request)}"
             )
 
     def describe(self, config: CurationConfig) -> str:
-        """For the plan."""
-        skipped = "; faces that are far from the photos are skipped" if config.people.photos else ""
-        return ", ".join(map(str, self.request.person)) + skipped
+        """Describe the query in one line for the build's plan."""
+        skip_text = "; faces that are far from the photos are skipped" if config.people.photos else ""
+        return ", ".join(map(str, self.request.person)) + skip_text
 
 
 def describe_unused_photo(photo: EmbeddedPhoto, folder: Path) -> str:
-    """What the user is told of a ``photo`` that does not count."""
-    if photo.turn_deg > _MOST_TURN_DEG:
+    """Return the note for a photo that is ignored, because it shows a profile or else seems to show another person."""
+    if photo.turn_deg > _MAX_TURN_DEG:
         return f"note: {photo.path} shows the face from the side, and does not count"
     return f"note: {photo.path} seems to show somebody else than the other photos in {folder}, and does not count"
 
 
-def _check_everybody(request: BuildRequest, config: CurationConfig) -> None:
+def _check_all_people_option(request: BuildRequest, config: CurationConfig) -> None:
+    """Raise :class:`UserError` if the keyword for everybody is combined with other values, or the build has skipped
+    people.
+    """
     if len(request.person) > 1:
         raise UserError(f"--person {ALL_PEOPLE} takes everybody; give it alone")
     if config.people.photos:
@@ -138,82 +183,102 @@ def _check_everybody(request: BuildRequest, config: CurationConfig) -> None:
         )
 
 
-def _sorted(
+def _classify_person_values(
     request: BuildRequest, manifest: Path, reused: Sequence[Path]
 ) -> tuple[list[str], list[str], list[str], list[Path]]:
-    """The ids, the list's names, the reviewers' names and the paths among ``request.person``.
+    """Sort the values of ``--person`` into ids, names from the list of clips, reviewers' names and paths of photos.
 
-    A name comes first: footage often lies in folders by name.
+    A value is tried as a name before it is tried as a path, because footage often lies in folders named after people.
+
+    Raises:
+        UserError: If a value is none of these, or a name occurs in several datasets of the list.
     """
-    listed = pq.read_table(manifest, columns=["dataset", "person_id"]).drop_null()
-    listed = listed.group_by(listed.column_names).aggregate([])
-    known_names = {f"{row['dataset']}/{row['person_id']}": row["person_id"] for row in listed.to_pylist()}
-    known_ids = set(_known_ids(request.dataset, reused))
-    known_given = set(_given_names(request.dataset, reused))
+    manifest_people = pq.read_table(manifest, columns=["dataset", "person_id"]).drop_null()
+    manifest_people = manifest_people.group_by(manifest_people.column_names).aggregate([])
+    known_names = {f"{row['dataset']}/{row['person_id']}": row["person_id"] for row in manifest_people.to_pylist()}
+    known_ids = set(_iter_known_ids(request.dataset, reused))
+    known_reviewer_names = set(_iter_reviewer_names(request.dataset, reused))
     ids = []
     names = []
-    given = []
-    paths = []
-    for who in dict.fromkeys(request.person):
-        if isinstance(who, str) and normalise_person_name(who) in known_given:
-            given.append(normalise_person_name(who))
+    reviewer_names = []
+    photo_paths = []
+    for value in dict.fromkeys(request.person):
+        if isinstance(value, str) and normalise_person_name(value) in known_reviewer_names:
+            reviewer_names.append(normalise_person_name(value))
             continue
-        path = Path(os.path.expanduser(who))  # noqa: PTH111 - leaves an unknown ~name as it is
-        meant = [who] if who in known_names else sorted(full for full, name in known_names.items() if name == who)
-        if len(meant) > 1:
+        path = Path(os.path.expanduser(value))  # noqa: PTH111 - leaves an unknown ~name as it is
+        matching_names = (
+            [value]
+            if value in known_names
+            else sorted(full_name for full_name, name in known_names.items() if name == value)
+        )
+        if len(matching_names) > 1:
             raise UserError(
-                f"--person {who}: several datasets have this name; give one of {', '.join(map(str, meant))}"
+                f"--person {value}: several datasets have this name; give one of {', '.join(map(str, matching_names))}"
             )
-        if meant:
-            names.append(str(meant[0]))
-        elif isinstance(who, str) and who.lower() in known_ids:
-            ids.append(who.lower())
-        elif who and os.path.exists(path):  # noqa: PTH110 - raises nothing on a closed folder
-            paths.append(path)
+        if matching_names:
+            names.append(str(matching_names[0]))
+        elif isinstance(value, str) and value.lower() in known_ids:
+            ids.append(value.lower())
+        elif value and os.path.exists(path):  # noqa: PTH110 - raises nothing on a closed folder
+            photo_paths.append(path)
         else:
-            raise _unknown(request, str(who), [*known_names.values(), *known_given, *known_ids], bool(known_ids))
-    return ids, names, given, paths
+            raise _make_unknown_person_error(
+                request, str(value), [*known_names.values(), *known_reviewer_names, *known_ids], bool(known_ids)
+            )
+    return ids, names, reviewer_names, photo_paths
 
 
-def _known_ids(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+def _iter_known_ids(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+    """Yield the person ids of the build's dataset and the reused ones, with repetitions."""
     for root in (dataset, *reused):
         people = read_people(root)
-        for view in (people, revert_review(people)):  # an id that was merged away still finds its person
-            yield from view["person"].unique().to_pylist()
+        # Include the ids from before the review, because an id that was merged away still finds its person.
+        for people_table in (people, revert_review(people)):
+            yield from people_table["person"].unique().to_pylist()
 
 
-def _given_names(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+def _iter_reviewer_names(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+    """Yield the normalised names that reviewers have assigned in the build's dataset and the reused ones."""
     for root in (dataset, *reused):
-        named = (each.text for each in list_active_decisions(read_decisions(root)) if each.action == "name")
-        yield from filter(None, (normalise_person_name(text or "") for text in named))
+        name_texts = (
+            decision.text for decision in list_active_decisions(read_decisions(root)) if decision.action == "name"
+        )
+        yield from filter(None, (normalise_person_name(text or "") for text in name_texts))
 
 
-def _unknown(request: BuildRequest, who: str, known: Sequence[str], has_people: bool) -> UserError:
-    if "://" in who:
-        return UserError(f"--person {who}: photos must be on this machine; download it first")
-    by_lower = {each.lower(): each for each in known}
+def _make_unknown_person_error(
+    request: BuildRequest, value: str, known_values: Sequence[str], has_people: bool
+) -> UserError:
+    """Create the error for a value of ``--person`` that matches nothing, suggesting a similar name or id if there is one."""
+    if "://" in value:
+        return UserError(f"--person {value}: photos must be on this machine; download it first")
+    known_by_lower_case = {known_value.lower(): known_value for known_value in known_values}
     remedy = "give a photo, or a folder of photos"
-    if nearest := difflib.get_close_matches(who.lower(), by_lower, n=1):
-        remedy = f"the nearest is {by_lower[nearest[0]]}"
+    if close_matches := difflib.get_close_matches(value.lower(), known_by_lower_case, n=1):
+        remedy = f"the nearest is {known_by_lower_case[close_matches[0]]}"
     elif has_people:
         remedy += f", or list the people: faceloom people {quote_path(request.dataset)}"
-    return UserError(f"--person {who}: there is no such file, name in the list of clips, or person's id; {remedy}")
+    return UserError(f"--person {value}: there is no such file, name in the list of clips, or person's id; {remedy}")
 
 
-def _of_one_person(folder: Path, photos: Sequence[EmbeddedPhoto], apart: float) -> list[EmbeddedPhoto]:
-    """Those ``photos`` from the front that are within ``apart`` of the most typical.
+def _select_photos_of_one_person(
+    folder: Path, photos: Sequence[EmbeddedPhoto], stranger_distance: float
+) -> list[EmbeddedPhoto]:
+    """Return the photos that are not profiles and lie within ``stranger_distance`` of the most typical one.
 
-    Raises :class:`UserError` unless most are.
+    Raises:
+        UserError: If all photos are profiles, or at most half of the others are that close.
     """
-    if not (photos := [photo for photo in photos if photo.turn_deg <= _MOST_TURN_DEG]):
+    if not (photos := [photo for photo in photos if photo.turn_deg <= _MAX_TURN_DEG]):
         raise UserError(f"--person {folder}: the face is turned too far to be recognised; give a photo from the front")
-    faces = np.array([photo.embedding for photo in photos])
-    typical = faces[np.argmin([np.linalg.norm(faces - face, axis=1).sum() for face in faces])]
-    own = [photo for photo in photos if np.linalg.norm(photo.embedding - typical) <= apart]
-    if 2 * len(own) <= len(photos):
-        other = next(photo for photo in photos if photo not in own)
+    embeddings = np.array([photo.embedding for photo in photos])
+    medoid = embeddings[np.argmin([np.linalg.norm(embeddings - embedding, axis=1).sum() for embedding in embeddings])]
+    matching_photos = [photo for photo in photos if np.linalg.norm(photo.embedding - medoid) <= stranger_distance]
+    if 2 * len(matching_photos) <= len(photos):
+        outlier = next(photo for photo in photos if photo not in matching_photos)
         raise UserError(
-            f"--person {folder}: the photos seem to show several people, such as {own[0].path.name} and "
-            f"{other.path.name}; give each person a folder and a --person of their own"
+            f"--person {folder}: the photos seem to show several people, such as {matching_photos[0].path.name} and "
+            f"{outlier.path.name}; give each person a folder and a --person of their own"
         )
-    return own
+    return matching_photos
