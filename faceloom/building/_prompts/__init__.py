@@ -1,1 +1,1 @@
-"""The prompts of a build: from what it measured, from ``--caption`` or from a captioner, and with a trigger."""
+"""Make the prompts of a build: captions from measurements, from ``--caption`` or from a model, plus a trigger word."""

@@ -1,4 +1,9 @@
-"""One run of a build's captioner: which samples it is asked about, and what becomes of its answers."""
+"""Choose the samples that a build sends to its captioner (the model of ``--captioner``), and store the answers.
+
+Captions are stored per *part*, the files of one block of clips. Each caption records its *source*, meaning who wrote
+it. Until the captioner answers, a sample has a placeholder: a sentence made from measurements, or the text of
+``--caption``.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -33,20 +38,28 @@ logger = getLogger("faceloom.curation.captions.run")
 
 
 def strip_max_tokens_hint(reason: str) -> str:
-    """``reason`` without the option that only `faceloom captions` has."""
+    """Remove the advice to raise ``--max-tokens`` from a message, because only ``faceloom captions`` has that option."""
     return reason.replace("raise --max-tokens, or ", "")
 
 
 def track_captioner_failures(
     failures: CaptionFailureCounter, answer: CaptionAnswer, name: str, *, failed_before: bool
 ) -> None:
-    """Count an ``answer`` of the model ``name``. Raises :class:`UserError` if it fails again and again."""
+    """Count an answer of the captioner, and log it if it is a failure.
+
+    Args:
+        name: The model's name, for the error message.
+        failed_before: Whether this sample also failed in an earlier run. A repeated failure is not counted.
+
+    Raises:
+        UserError: If the captioner has failed or refused too often.
+    """
     if answer.failure is None:
         failures.count(answer)
         return
     reason = strip_max_tokens_hint(answer.failure.message)
     logger.warning("%s: no caption: %s", answer.clip_id, reason)
-    # Clips at which it always fails follow each other in a later run, and must not end each one.
+    # In a later run, the clips that always fail come one after another. They must not abort every such run.
     if not failed_before and (fault := failures.count(answer)):
         raise UserError(
             f"--captioner: {name} {fault}: {reason}; the same command resumes from here, and with --captioner none it "
@@ -55,14 +68,22 @@ def track_captioner_failures(
 
 
 class SampleCaptioningWork:
-    """A :class:`faceloom.managing.captions._captioning.CaptionWorkload` on the dataset ``root``, whose samples all have a caption.
+    """The samples of a dataset that the captioner should describe, and the storage of its answers.
 
-    Nobody is asked about people who were not chosen, or about dropped clips. Samples at which the captioner has failed are
-    asked about only ``again``.
+    This implements :class:`faceloom.managing.captions._captioning.CaptionWorkload`. The samples must already have
+    placeholder captions. Dropped clips, and the samples of people who were not chosen, are skipped.
+
+    Args:
+        view: The crop and length of the clips that the trainer gets.
+        again: Retry the samples on which the captioner has failed before.
+
+    Attributes:
+        blocks: The number of parts.
+        open: The previous captions of each part that has been handed out and not yet saved.
     """
 
     name = ""
-    """Of the model, once it is known."""
+    """The model's name, which the caller sets once it is known."""
 
     def __init__(self, root: Path, view: ClipFormat, *, again: bool) -> None:
         self._root = root
@@ -70,67 +91,78 @@ class SampleCaptioningWork:
         self._again = again
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, dict[str, Caption]] = {}
-        self._unwanted = set(get_always_left_out_ids(SampleTable(root).read_left_out()).to_pylist())
+        self._left_out_ids = set(get_always_left_out_ids(SampleTable(root).read_left_out()).to_pylist())
         self._answers: dict[str, str | None] = {}
         self._failures = CaptionFailureCounter()
 
     def is_needed(self) -> bool:
-        """Whether any sample waits for an answer."""
-        return next(self._find_waiting(), None) is not None
+        """Return whether any sample still needs a caption from the captioner."""
+        return next(self._iter_pending_parts(), None) is not None
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Each part with the samples to ask for."""
+        """Yield the number of every part, with its samples that need a caption. The list may be empty."""
         taken_down = kept_out(self._root)
-        unanswered = set(self._find_waiting())
+        pending_parts = set(self._iter_pending_parts())
         finder = SourceFinder(self._root)
         for part in range(self.blocks):
-            if part not in unanswered:
+            if part not in pending_parts:
                 self.open[part] = {}
                 yield part, []
                 continue
             self.open[part] = read_captions(self._root, part)
-            waiting = self._waiting(self.open[part])
+            pending_ids = self._find_pending_ids(self.open[part])
             samples = [
-                sample for sample, _ in iter_kept_samples(self._root, part, taken_down) if sample.clip_id in waiting
+                sample for sample, _ in iter_kept_samples(self._root, part, taken_down) if sample.clip_id in pending_ids
             ]
-            yield part, list(self._show(part, samples, finder))
+            yield part, list(self._attach_frames(part, samples, finder))
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Keep an answer until its part is saved. Raises :class:`UserError` if the captioner fails again and again."""
+        """Hold an answer until its part is saved. Raise :class:`UserError` if the captioner has failed too often."""
         self._answers[answer.clip_id] = answer.text
-        before = next(part[answer.clip_id] for part in self.open.values() if answer.clip_id in part)
+        old_caption = next(
+            part_captions[answer.clip_id] for part_captions in self.open.values() if answer.clip_id in part_captions
+        )
         track_captioner_failures(
-            self._failures, answer, self.name, failed_before=before.source.endswith(CAPTIONER_FAILED_SUFFIX)
+            self._failures, answer, self.name, failed_before=old_caption.source.endswith(CAPTIONER_FAILED_SUFFIX)
         )
 
     def save(self, number: int) -> None:
-        """Store the answers that a part has so far."""
-        before = self.open.pop(number)
-        captions = dict(before)
-        for clip in before.keys() & self._answers.keys():
-            text, source = before[clip]
-            if answer := to_single_line(self._answers.pop(clip) or ""):
-                captions[clip] = Caption(answer, BUILD_SOURCE_PREFIX + self.name)
+        """Store the answers that a part has so far. After a failed or empty answer, the old text stays and is marked as
+        failed.
+        """
+        old_captions = self.open.pop(number)
+        captions = dict(old_captions)
+        for clip_id in old_captions.keys() & self._answers.keys():
+            text, source = old_captions[clip_id]
+            if answer := to_single_line(self._answers.pop(clip_id) or ""):
+                captions[clip_id] = Caption(answer, BUILD_SOURCE_PREFIX + self.name)
             else:
-                stand_in = source.removesuffix(CAPTIONER_FAILED_SUFFIX) if is_placeholder_source(source) else MEASURED
-                captions[clip] = Caption(text, stand_in + CAPTIONER_FAILED_SUFFIX)
-        if captions != before:
+                placeholder_source = (
+                    source.removesuffix(CAPTIONER_FAILED_SUFFIX) if is_placeholder_source(source) else MEASURED
+                )
+                captions[clip_id] = Caption(text, placeholder_source + CAPTIONER_FAILED_SUFFIX)
+        if captions != old_captions:
             write_captions(self._root, number, captions)
 
-    def _show(self, part: int, samples: list[Sample], finder: SourceFinder) -> Iterator[Sample]:
-        """The undamaged ``samples``, as the trainer gets them. They come file by file, so that each is fetched once."""
+    def _attach_frames(self, part: int, samples: list[Sample], finder: SourceFinder) -> Iterator[Sample]:
+        """Yield the undamaged samples, set up so that the captioner sees the clip that the trainer will get.
+
+        They are sorted by source file, so that each file is fetched once.
+        """
         rows = ClipTable(self._root, [part]).find((sample.clip_id for sample in samples), COLUMNS)
         sources = finder.find([rows[sample.clip_id] for sample in samples], [part] * len(samples))
-        found = zip(samples, sources, describe_samples(self._root, part, samples, self._view), strict=True)
-        for sample, source, each in sorted(found, key=lambda one: one[1].clip.path):
-            if isinstance(each, ClipDescription):
-                pictures = partial(read_captioner_frames, sample, each.meta, source, self._view)
-                yield replace(sample, _shown=_CaptionImages(pictures, each.told))
+        entries = zip(samples, sources, describe_samples(self._root, part, samples, self._view), strict=True)
+        for sample, source, description in sorted(entries, key=lambda entry: entry[1].clip.path):
+            if isinstance(description, ClipDescription):
+                read_frames = partial(read_captioner_frames, sample, description.meta, source, self._view)
+                yield replace(sample, _shown=_CaptionImages(read_frames, description.told))
 
-    def _find_waiting(self) -> Iterator[int]:
+    def _iter_pending_parts(self) -> Iterator[int]:
+        """Yield the numbers of the parts that have a sample for the captioner."""
         tables = StoredCaptions(self._root).read(range(self.blocks))
-        return (part for part, table in enumerate(tables) if self._waiting(by_clip(table)))
+        return (part for part, table in enumerate(tables) if self._find_pending_ids(by_clip(table)))
 
-    def _waiting(self, captions: dict[str, Caption]) -> set[str]:
-        waiting = (clip for clip, caption in captions.items() if needs_captioner(caption, again=self._again))
-        return {clip for clip in waiting if clip not in self._unwanted}
+    def _find_pending_ids(self, captions: dict[str, Caption]) -> set[str]:
+        """Return the ids of the clips among these captions that the captioner should describe."""
+        clip_ids = (clip_id for clip_id, caption in captions.items() if needs_captioner(caption, again=self._again))
+        return {clip_id for clip_id in clip_ids if clip_id not in self._left_out_ids}

@@ -1,4 +1,8 @@
-"""Describes the clips of one part of a dataset, as the trainer gets them."""
+"""Describe samples from their measurements, for the crop and time span that the trainer will get.
+
+A *part* holds the files of one block of clips. The *analysis* is the stored face tracks of a whole clip, which are
+needed if the exported clip is longer than the sample.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -18,18 +22,24 @@ from faceloom.managing.captions.sources import Sample
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.analysis import ClipTables
 
-_AT_ONCE = 16
-"""Samples that are read side by side, since remote storage answers slowly."""
-_HEARD = {
+_NUM_READER_THREADS = 16
+"""The number of samples that are read concurrently, because remote storage has a high latency."""
+_SPEECH_HINTS = {
     "own": "The person is talking.",
     "other": "The person does not talk.",
     None: "Do not say whether the person talks.",
 }
-"""What a captioner, which hears nothing, is told."""
+"""The hint for the captioning model, which gets no audio, by whose voice is heard."""
 
 
 class ClipDescription(NamedTuple):
-    """The measured ``text``, what a captioner is ``told``, and the sample's ``meta``."""
+    """What the measurements say about a clip.
+
+    Attributes:
+        text: The caption that is composed from the measurements.
+        told: A sentence for the captioning model on whether the person talks.
+        meta: The sample's ``meta.json``.
+    """
 
     text: str
     told: str
@@ -39,41 +49,54 @@ class ClipDescription(NamedTuple):
 def describe_samples(
     root: Path, part: int, samples: Sequence[Sample], view: ClipFormat
 ) -> Iterator[ClipDescription | UserError]:
-    """One result for each of these ``samples``: the error if it is damaged."""
+    """Yield a description for each sample of one part, in order. For a damaged sample, yield the error instead.
+
+    Args:
+        view: The crop and length of the clips that the trainer gets.
+    """
     if not samples:
         return
-    (ledger,) = ClipTable(root, [part]).iter_samples(["of_clip"])
-    clips = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in ledger.to_pylist()}
-    analysis = open_analysis(root, part)
+    (sample_rows,) = ClipTable(root, [part]).iter_samples(["of_clip"])
+    parent_clip_ids = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in sample_rows.to_pylist()}
+    read_analysis = open_analysis(root, part)
     try:
-        words = read_transcripts(root, part, [sample.clip_id for sample in samples])
-    except UserError:  # an export that quotes them says so
-        words = {}
-    with ThreadPoolExecutor(_AT_ONCE) as pool:
-        for start in range(0, len(samples), _AT_ONCE):
-            batch = samples[start : start + _AT_ONCE]
-            for sample, fields in zip(batch, pool.map(_read, batch), strict=True):
+        transcripts = read_transcripts(root, part, [sample.clip_id for sample in samples])
+    except UserError:  # Carry on without the transcripts. An export that quotes them reports the damage.
+        transcripts = {}
+    with ThreadPoolExecutor(_NUM_READER_THREADS) as pool:
+        for start in range(0, len(samples), _NUM_READER_THREADS):
+            batch = samples[start : start + _NUM_READER_THREADS]
+            for sample, fields in zip(batch, pool.map(_read_fields, batch), strict=True):
                 if isinstance(fields, UserError):
                     yield fields
                     continue
-                key = sample.clip_id
-                yield describe_fields(fields, view, words.get(key), partial(analysis, clips[key]))
+                clip_id = sample.clip_id
+                yield describe_fields(
+                    fields, view, transcripts.get(clip_id), partial(read_analysis, parent_clip_ids[clip_id])
+                )
 
 
 def describe_fields(
-    fields: Mapping[str, Any], view: ClipFormat, said: Transcript | None, fetch_analysis: Callable[[], ClipTables]
+    fields: Mapping[str, Any], view: ClipFormat, transcript: Transcript | None, fetch_analysis: Callable[[], ClipTables]
 ) -> ClipDescription:
-    """Describe the sample with these decoded ``fields``."""
+    """Describe one sample from its decoded fields.
+
+    Args:
+        view: The crop and length of the clips that the trainer gets.
+        transcript: The sample's transcript, if it has one.
+        fetch_analysis: Returns the stored analysis of the sample's clip. It is called only if needed.
+    """
     meta = fields["meta.json"]
-    seconds = view.get_duration_s(meta)
+    duration_s = view.get_duration_s(meta)
     crop = view.find_crop(meta)
-    motion = find_motion(fields, seconds, fetch_analysis)
-    voice = identify_voice(meta, seconds, said, motion.lips_hz)
-    shot = None if crop is None else motion.classify_framing(meta["statistics"]["face_height_px"], crop)
-    return ClipDescription(compose_measured_caption(motion, shot, voice), _HEARD[voice], meta)
+    motion = find_motion(fields, duration_s, fetch_analysis)
+    voice = identify_voice(meta, duration_s, transcript, motion.lips_hz)
+    framing = None if crop is None else motion.classify_framing(meta["statistics"]["face_height_px"], crop)
+    return ClipDescription(compose_measured_caption(motion, framing, voice), _SPEECH_HINTS[voice], meta)
 
 
-def _read(sample: Sample) -> dict[str, Any] | UserError:
+def _read_fields(sample: Sample) -> dict[str, Any] | UserError:
+    """Return the decoded fields that a description needs, or the error if the sample is damaged."""
     try:
         return {name: sample.field(name) for name in FIELDS}
     except UserError as error:

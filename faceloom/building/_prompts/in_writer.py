@@ -1,4 +1,4 @@
-"""Gives a new sample its caption in the writer of its block, which has the sample's bytes anyway."""
+"""Caption new samples in the task that writes their block (group of clips), where their bytes are in memory anyway."""
 
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -21,41 +21,57 @@ from faceloom.storage._whole_files import part_tables, remove_temporaries
 
 def caption_sample(
     view: ClipFormat,
-    given: str | None,
+    caption_option: str | None,
     decision: Decision,
     fields: EncodedFields,
     fetch_analysis: Callable[[], ClipTables],
 ) -> Caption | None:
-    """The caption that :func:`stand_ins` would give the stored sample; None leaves it to that."""
+    """Return the caption that :func:`make_fallback_captions` would give a new sample, or None to leave it to that
+    function.
+
+    The user's label comes first, then ``--caption``, then a sentence from the measurements.
+
+    Args:
+        view: The crop and length of the clips that the trainer gets.
+        caption_option: The text of ``--caption``, if any.
+        decision: The result of curating the sample.
+        fetch_analysis: Returns the face tracks and other analysis of the sample's clip.
+    """
     try:
-        if own := get_label_caption(decision.clip.labels):
-            return own
-        if given:
-            return Caption(given, CAPTION_OPTION_SOURCE)
-        said, texts = None, decision.texts
-        if (words := texts.get(WORDS_COLUMN)) is not None:
-            said = Transcript.from_json(
-                texts.get(LANGUAGE_COLUMN) or "", words, decision.statistics.get(CONFIDENCE_COLUMN)
+        if label_caption := get_label_caption(decision.clip.labels):
+            return label_caption
+        if caption_option:
+            return Caption(caption_option, CAPTION_OPTION_SOURCE)
+        transcript = None
+        texts = decision.texts
+        if (words_json := texts.get(WORDS_COLUMN)) is not None:
+            transcript = Transcript.from_json(
+                texts.get(LANGUAGE_COLUMN) or "", words_json, decision.statistics.get(CONFIDENCE_COLUMN)
             )
-        decoded = {name: decode_field(name, fields[name]) for name in FIELDS}
-        return Caption(describe_fields(decoded, view, said, fetch_analysis).text, MEASURED)
-    except (ValueError, TypeError, LookupError, AttributeError):  # a caption must not cost the block
+        decoded_fields = {name: decode_field(name, fields[name]) for name in FIELDS}
+        return Caption(describe_fields(decoded_fields, view, transcript, fetch_analysis).text, MEASURED)
+    except (ValueError, TypeError, LookupError, AttributeError):  # A failure to caption must not lose the whole block.
         return None
 
 
 def clear_uncommitted_captions(root: Path, committed: Collection[int]) -> set[int]:
-    """Delete the captions that killed writers have left. Returns the blocks that still have captions.
+    """Delete the caption files that killed writers have left for unfinished blocks, and return the blocks that still
+    have one.
 
-    A block whose ledger fragment the user has deleted keeps its captions, which may have cost much.
+    A file stays if the dataset's inventory lists it, or if it has a caption that a writer would not make. The user may
+    have deleted a finished block's results to redo it, and its captions may have been expensive.
+
+    Args:
+        committed: The numbers of the blocks that were written completely.
     """
     remove_temporaries(root / CAPTIONS_FOLDER)
-    captioned = {int(path.stem.removeprefix("part-")) for path in part_tables(root / CAPTIONS_FOLDER)}
-    expected = read_inventory(root).files
-    for part in (part for part in captioned.difference(committed) if captions_file(part) not in expected):
+    captioned_parts = {int(path.stem.removeprefix("part-")) for path in part_tables(root / CAPTIONS_FOLDER)}
+    expected_files = read_inventory(root).files
+    for part in (part for part in captioned_parts.difference(committed) if captions_file(part) not in expected_files):
         if all(
-            each.source in (MEASURED, CAPTION_OPTION_SOURCE, CAPTION_FROM_LABEL)
-            for each in read_captions(root, part).values()
+            caption.source in (MEASURED, CAPTION_OPTION_SOURCE, CAPTION_FROM_LABEL)
+            for caption in read_captions(root, part).values()
         ):
             (root / captions_file(part)).unlink(missing_ok=True)
-            captioned.remove(part)
-    return captioned
+            captioned_parts.remove(part)
+    return captioned_parts

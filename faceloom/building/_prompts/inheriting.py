@@ -1,4 +1,8 @@
-"""Gives a new cut the captions that ``faceloom captions`` has stored in an earlier build. A build cannot make them again."""
+"""Carry the captions that ``faceloom captions`` stored in an earlier build over to a build that reuses it.
+
+A build cannot make these captions again. Its samples may be cut differently, so they are matched to the earlier ones by
+source video, time span and face. Captions are stored per *part*, the files of one block of clips.
+"""
 
 from collections import defaultdict
 from pathlib import Path
@@ -19,48 +23,69 @@ from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.captions import Caption, StoredCaptions, by_clip, write_captions
 
-_Given = list[tuple[dict[str, Any], Caption]]
-"""Earlier samples, each with its caption."""
-_LEAST_SHARE = 0.5
+_CaptionedSamples = list[tuple[dict[str, Any], Caption]]
+"""The rows of earlier samples, each with its caption."""
+_MIN_OVERLAP_FRACTION = 0.5
 
 
 def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
-    """Store these captions of ``earlier`` in ``dataset``, unless it has its own. Returns lines that tell of it.
+    """Copy the captions that a build cannot regenerate from an earlier dataset, and return lines that report it.
 
-    A sample gets the caption of the earlier one that it overlaps most, if that is half of the shorter of the two. If a table
-    gave several samples of a source one caption, and none another, every sample of the source gets it.
+    A sample gets the caption of the earlier sample that it overlaps most, provided that they share at least half of the
+    shorter one. Failing that, it gets the caption of its source, if the source had several samples and a table gave all
+    of them the same one. A sample that already has such an irreplaceable caption keeps it.
     """
     replaced = read_replaced(earlier)
-    if not (given := _read_given(earlier, replaced)):
+    if not (captioned_samples := _read_inheritable_captions(earlier, replaced)):
         return []
     samples = read_replaced(dataset).drop_replaced(read_sample_spans(dataset))
     renaming = SourceRenaming(earlier, dataset)
-    given = [each for each in given if not renaming.is_other_video((each[0]["dataset"], each[0]["source_key"]))]
-    found = _match_places(given, samples, renaming)
-    of_sources = _captions_of_sources(given, replaced.drop_replaced(read_sample_spans(earlier)), renaming)
-    by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
-    for number, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
-        if (source := (row["dataset"], row["source_key"])) in of_sources:
-            by_part[row["part"]][row["clip_id"]] = found.get(number) or of_sources[source]
-    taken = lacking = 0
+    captioned_samples = [
+        entry
+        for entry in captioned_samples
+        if not renaming.is_other_video((entry[0]["dataset"], entry[0]["source_key"]))
+    ]
+    caption_by_row = _match_by_overlap(captioned_samples, samples, renaming)
+    caption_by_source = _find_source_captions(
+        captioned_samples, replaced.drop_replaced(read_sample_spans(earlier)), renaming
+    )
+    offers_by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
+    for row_index, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
+        if (source := (row["dataset"], row["source_key"])) in caption_by_source:
+            offers_by_part[row["part"]][row["clip_id"]] = caption_by_row.get(row_index) or caption_by_source[source]
+
+    num_inherited = num_unmatched = 0
     with lease_for_writing(dataset, "build", "captions") as lease:
-        before = map(by_clip, StoredCaptions(dataset).read(list(by_part)))
-        for (part, offered), stored in zip(by_part.items(), before, strict=True):
-            wanting = [clip for clip in offered if clip not in stored or _is_remade(stored[clip])]
-            if new := {clip: caption for clip in wanting if (caption := offered[clip])}:
+        stored_by_part = map(by_clip, StoredCaptions(dataset).read(list(offers_by_part)))
+        for (part, offers), stored_captions in zip(offers_by_part.items(), stored_by_part, strict=True):
+            replaceable_ids = [
+                clip_id
+                for clip_id in offers
+                if clip_id not in stored_captions or _can_be_regenerated(stored_captions[clip_id])
+            ]
+            if new_captions := {clip_id: caption for clip_id in replaceable_ids if (caption := offers[clip_id])}:
                 lease.check()
-                write_captions(dataset, part, stored | new)
-            taken, lacking = taken + len(new), lacking + len(wanting) - len(new)
-    lines = [f"took over the captions of {pluralize(taken, 'sample', grouped=True)} from {earlier}"] if taken else []
-    if lacking:
+                write_captions(dataset, part, stored_captions | new_captions)
+            num_inherited += len(new_captions)
+            num_unmatched += len(replaceable_ids) - len(new_captions)
+
+    lines = (
+        [f"took over the captions of {pluralize(num_inherited, 'sample', grouped=True)} from {earlier}"]
+        if num_inherited
+        else []
+    )
+    if num_unmatched:
         lines.append(
-            f"note: no caption of {earlier} fits {pluralize(lacking, 'sample', grouped=True)} of the captioned videos; "
+            f"note: no caption of {earlier} fits {pluralize(num_unmatched, 'sample', grouped=True)} of the captioned videos; "
             "to describe them, run `faceloom captions` here, too"
         )
     return lines
 
 
-def _is_remade(caption: Caption) -> bool:
+def _can_be_regenerated(caption: Caption) -> bool:
+    """Return whether a build can make a caption again: it is a build's own, a measured one, or from a sidecar file or
+    label.
+    """
     return caption.source.startswith(BUILD_SOURCE_PREFIX) or caption.source in (
         FROM_FILE,
         CAPTION_FROM_LABEL,
@@ -68,45 +93,64 @@ def _is_remade(caption: Caption) -> bool:
     )
 
 
-def _read_given(earlier: Path, replaced: ReplacedRows) -> _Given:
+def _read_inheritable_captions(earlier: Path, replaced: ReplacedRows) -> _CaptionedSamples:
+    """Return the earlier dataset's samples whose captions cannot be regenerated, omitting samples that were replaced."""
     captions = SampleCaptions(earlier, reviewed=False)
-    given = []
+    captioned_samples = []
     parts = list_committed_parts(earlier)
-    for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts), VOLUME_BLOCKS)):
-        stored = by_clip(captions.read_table(some))
-        if own := clean_captions({clip: each for clip, each in stored.items() if not _is_remade(each)}):
-            rows = replaced.drop_replaced(read_sample_spans(earlier, some)).to_pylist()
-            given += [(row, own[row["clip_id"]]) for row in rows if row["clip_id"] in own]
-    return given
+    for part_batch in (parts[start : start + VOLUME_BLOCKS] for start in range(0, len(parts), VOLUME_BLOCKS)):
+        stored_captions = by_clip(captions.read_table(part_batch))
+        if inheritable := clean_captions(
+            {clip_id: caption for clip_id, caption in stored_captions.items() if not _can_be_regenerated(caption)}
+        ):
+            rows = replaced.drop_replaced(read_sample_spans(earlier, part_batch)).to_pylist()
+            captioned_samples += [(row, inheritable[row["clip_id"]]) for row in rows if row["clip_id"] in inheritable]
+    return captioned_samples
 
 
-def _match_places(given: _Given, samples: pa.Table, renaming: SourceRenaming) -> dict[int, Caption]:
-    """By row of ``samples``."""
-    places = FaceSpanIndex(samples)
-    best = dict[int, tuple[float, Caption]]()
-    for old, caption in given:
-        for place in renaming.rename_face_spans((get_face_span(old, old["clip_id"]),)):
-            for row in places.find_overlapping(place).tolist():
-                starts, ends = np.array([[place.t0_s, places.t0_s[row]], [place.t1_s, places.t1_s[row]]], float)
-                shared_s = float(
-                    np.nan_to_num(ends.min() - starts.max(), nan=np.inf)
-                )  # without times, the id has matched
-                if not shared_s < _LEAST_SHARE * (ends - starts).min() and shared_s > best.get(row, (0.0,))[0]:
-                    best[row] = shared_s, caption
-    return {row: caption for row, (_, caption) in best.items()}
+def _match_by_overlap(
+    captioned_samples: _CaptionedSamples, samples: pa.Table, renaming: SourceRenaming
+) -> dict[int, Caption]:
+    """Return the caption of the earlier sample that overlaps most, by row of ``samples``, where the overlap is large
+    enough.
+    """
+    span_index = FaceSpanIndex(samples)
+    best_by_row = dict[int, tuple[float, Caption]]()
+    for old_sample, caption in captioned_samples:
+        for span in renaming.rename_face_spans((get_face_span(old_sample, old_sample["clip_id"]),)):
+            for row in span_index.find_overlapping(span).tolist():
+                starts, ends = np.array([[span.t0_s, span_index.t0_s[row]], [span.t1_s, span_index.t1_s[row]]], float)
+                # A sample without times was matched by its id, which counts as a full overlap.
+                overlap_s = float(np.nan_to_num(ends.min() - starts.max(), nan=np.inf))
+                if (
+                    not overlap_s < _MIN_OVERLAP_FRACTION * (ends - starts).min()
+                    and overlap_s > best_by_row.get(row, (0.0,))[0]
+                ):
+                    best_by_row[row] = overlap_s, caption
+    return {row: caption for row, (_, caption) in best_by_row.items()}
 
 
-def _captions_of_sources(given: _Given, before: pa.Table, renaming: SourceRenaming) -> dict[SourceName, Caption | None]:
-    """Each captioned source, under its present names, with the caption of the whole source if it has one."""
-    counts = before.group_by(["dataset", "source_key"]).aggregate([([], "count_all")]).to_pylist()
-    sizes = {(row["dataset"], row["source_key"]): row["count_all"] for row in counts}
-    by_source: dict[SourceName, list[Caption]] = defaultdict(list)
-    for row, caption in given:
-        by_source[row["dataset"], row["source_key"]].append(caption)
-    found: dict[SourceName, Caption | None] = {}
-    for source, captions in by_source.items():
-        is_whole = len(captions) == sizes[source] > 1 and len(set(captions)) == 1 and captions[0].source == "table"
-        found[source] = captions[0] if is_whole else None
-        for name in set(renaming.get_current_names(source)) - sizes.keys():
-            found[name] = found[source]
-    return found
+def _find_source_captions(
+    captioned_samples: _CaptionedSamples, earlier_samples: pa.Table, renaming: SourceRenaming
+) -> dict[SourceName, Caption | None]:
+    """Map each source with an inheritable caption to the caption that applies to the whole source, or to None if there
+    is none.
+
+    A source that has been renamed is also entered under its current names.
+    """
+    counts = earlier_samples.group_by(["dataset", "source_key"]).aggregate([([], "count_all")]).to_pylist()
+    num_samples_by_source = {(row["dataset"], row["source_key"]): row["count_all"] for row in counts}
+    captions_by_source: dict[SourceName, list[Caption]] = defaultdict(list)
+    for row, caption in captioned_samples:
+        captions_by_source[row["dataset"], row["source_key"]].append(caption)
+    caption_by_source: dict[SourceName, Caption | None] = {}
+    for source, captions in captions_by_source.items():
+        is_source_caption = (
+            len(captions) == num_samples_by_source[source] > 1
+            and len(set(captions)) == 1
+            and captions[0].source == "table"
+        )
+        caption_by_source[source] = captions[0] if is_source_caption else None
+        for name in set(renaming.get_current_names(source)) - num_samples_by_source.keys():
+            caption_by_source[name] = caption_by_source[source]
+    return caption_by_source

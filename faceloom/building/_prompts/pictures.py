@@ -1,4 +1,8 @@
-"""The frames that a captioner sees of a clip: those of the export, which is not cut yet."""
+"""Read the frames that the captioning model sees of a clip.
+
+They should match the exported clip, which has not been cut yet. So they come from the source video if the stored sample
+lacks some of its crop or time span.
+"""
 
 import threading
 from collections.abc import Iterable
@@ -29,14 +33,18 @@ from faceloom.shards.video import decode_video
 
 logger = getLogger("faceloom.curation.captions.run")
 
-_LONGEST_PX = 832
-"""Models charge by the pixel."""
-_COPIES = 2
-"""Threads pass from one source to the next in any order."""
+_MAX_SIDE_PX = 832
+"""Images are shrunk to this longer side, because the cost of a model grows with the pixels."""
+_NUM_CACHED_SOURCES = 2
+"""The number of fetched sources that are kept. One is not enough, because threads move on to the next source in any
+order.
+"""
 
 
-class _Footage:
-    """The threads of a process take turns at it, so that a source is fetched once for all its clips."""
+class _SourceFrameReader:
+    """Reads frames from source videos. The threads of a process take turns, so that a source is fetched once for all
+    its clips.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -46,44 +54,58 @@ class _Footage:
     def read(
         self, sample: Sample, meta: dict[str, Any], source: CuratedSource, view: ClipFormat
     ) -> Iterable[np.ndarray]:
+        """Return evenly spaced frames of the clip that would be exported from a sample, cropped as in the export."""
         with self._lock:
-            self._opener = self._opener or SourceOpener(view.storage, _COPIES)
-            with self._opener.open(source) as (opened, _):
-                whole = align_meta_times(view.extend_meta(meta), opened)
-                probed = match_curated_format(opened, whole)
-                shown = shown_frames(probed, whole, view.fps, view.lengths[0])
-                shown = shown[: max(each for each in view.lengths if each <= len(shown))]
+            self._opener = self._opener or SourceOpener(view.storage, _NUM_CACHED_SOURCES)
+            with self._opener.open(source) as (source_probe, _):
+                window_meta = align_meta_times(view.extend_meta(meta), source_probe)
+                curated_probe = match_curated_format(source_probe, window_meta)
+                frame_indices = shown_frames(curated_probe, window_meta, view.fps, view.lengths[0])
+                frame_indices = frame_indices[: max(length for length in view.lengths if length <= len(frame_indices))]
                 if view.shapes is None:
-                    crop = get_stored_crop(whole) if view.crop == "framed" else window_of(whole)
+                    crop = get_stored_crop(window_meta) if view.crop == "framed" else window_of(window_meta)
                 else:
                     self._reframer = self._reframer or Reframer(view.shapes)
                     points = dequantise(sample.field("landmarks.u16.npy")[: meta["n_valid"]])
-                    times_s = np.array(align_meta_times(meta, opened)["pts_s"][: meta["n_valid"]])
-                    crop, _ = self._reframer.choose_crop(probed, shown, view.fps, points, times_s, whole)
+                    times_s = np.array(align_meta_times(meta, source_probe)["pts_s"][: meta["n_valid"]])
+                    crop, _ = self._reframer.choose_crop(
+                        curated_probe, frame_indices, view.fps, points, times_s, window_meta
+                    )
                 frames = (
-                    render_window(frame, crop) for frame in FrameReader(probed).frames(_sample_frames_evenly(shown))
+                    render_window(frame, crop)
+                    for frame in FrameReader(curated_probe).frames(_sample_frames_evenly(frame_indices))
                 )
-                # A local file is decoded after the turn, but a copy may be gone by then.
-                return frames if probed.path == source.clip.path else list(frames)
+                # A local file is decoded lazily, after the lock is released. A fetched copy may be gone by then.
+                return frames if curated_probe.path == source.clip.path else list(frames)
 
     def close(self) -> None:
+        """Close the cached sources. The reader can be used again afterwards."""
         with self._lock:
             if self._opener is not None:
                 self._opener.close()
             self._opener = self._reframer = None
 
 
-SOURCE_FRAME_READER = _Footage()
+SOURCE_FRAME_READER = _SourceFrameReader()
+"""The reader that all threads of this process share."""
 
 
 def read_captioner_frames(
     sample: Sample, meta: dict[str, Any], source: CuratedSource, view: ClipFormat
 ) -> list[Image.Image]:
-    """Four frames of the clip in this ``view``, from its first to its last. Raises :class:`UserError`.
+    """Return four frames of the clip that the trainer will get, evenly spaced from its first frame to its last.
 
-    They come from the ``sample`` if that has all of the clip, if the ``source`` is gone, or if there will be no clip.
+    They come from the stored sample if that shows the whole clip, if the source is gone or cannot be decoded, or if no
+    clip can be exported from it. Otherwise they come from the source.
+
+    Args:
+        meta: The sample's ``meta.json``.
+        view: The crop and length of the clips that the trainer gets.
+
+    Raises:
+        UserError: If the source cannot be fetched, or the sample is damaged.
     """
-    # Nothing is read before the turn: slow storage would shuffle the threads, and with them the sources.
+    # Read nothing before taking the reader's lock. Slow storage would reorder the threads, and with them the sources.
     if not view.is_in_sample(meta):
         try:
             with suppress(UnfitError):
@@ -95,17 +117,18 @@ def read_captioner_frames(
             logger.warning("%s: the captioner sees only the sample: %s", sample.clip_id, error)
         except (FetchError, OSError) as error:
             raise UserError(str(error)) from None
-    frames = int(
+
+    num_frames = int(
         (np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= view.get_duration_s(meta) + 1e-3).sum()
     )
     x0, x1 = meta["valid_x0x1"]
     return [
         Image.fromarray(frame)
-        for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4"))[:frames, :, x0:x1])
+        for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4"))[:num_frames, :, x0:x1])
     ]
 
 
 def shrink_for_captioner(picture: Image.Image) -> Image.Image:
-    """``picture`` in RGB, no larger than a captioner needs."""
-    picture.thumbnail((_LONGEST_PX, _LONGEST_PX))
+    """Shrink an image in place to the largest size that a captioner needs, and return it converted to RGB."""
+    picture.thumbnail((_MAX_SIDE_PX, _MAX_SIDE_PX))
     return picture.convert("RGB")

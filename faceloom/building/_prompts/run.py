@@ -1,4 +1,12 @@
-"""What a build does about its prompts: before it curates, and when the samples are made."""
+"""Manage a build's ``--caption``, ``--trigger`` and ``--captioner``, and give every sample a caption.
+
+The options are stored in the dataset's ``prompts.json``. Each sample first gets a caption that needs no model: the
+user's own, the text of ``--caption``, or a sentence made from measurements. If possible, the *writer* of its block
+(group of clips) does this during curation. A captioner then replaces the captions that are not the user's own.
+
+A *view* is the crop and length of the clips that the trainer gets, which the captions describe. A *lease* is a write
+lock.
+"""
 
 import shlex
 from collections.abc import Collection, Iterator, Sequence
@@ -35,89 +43,119 @@ from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 _OPTIONS = ("caption", "trigger", "captioner")
-_NONE = "none"
-"""Takes an option back, as an empty text does, which some shells do not pass on."""
+_CLEAR_KEYWORD = "none"
+"""The value that clears an option. An empty string does so too, but some shells do not pass that on."""
 
 
 class BuildPrompts:
-    """The prompts of ``request``. Options that it leaves out are those of earlier runs; a new build has the caption and
-    the trigger of the datasets that are ``reused``.
+    """The caption options of a build, and the steps that apply them.
 
-    A build that is not ``new`` and has no record was begun by a released version, and keeps its prompts until it gets one of
-    the options. Everything here raises :class:`UserError`.
+    Options that the request omits keep the values of earlier runs. A new build takes the caption and the trigger from
+    the datasets that it reuses. An existing build without ``prompts.json`` was begun by an earlier release, and is left
+    as it is until one of the options is passed.
+
+    The constructor and the methods may raise :class:`UserError`.
+
+    Args:
+        reused: The datasets of ``--reuse``.
+        new: Whether this run begins the build.
     """
 
     def __init__(self, request: BuildRequest, reused: Sequence[Path], *, new: bool) -> None:
         self._request = request
         self._root = request.dataset
-        given = {name: _text(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None}
-        # Options replace a lost record.
-        before = read_prompts(self._root) if not given or has_file(self._root, PROMPTS_NAME) else None
-        self._left_behind = None
-        if before is None and new and (records := list(filter(None, map(read_prompts, reused)))):
-            # Frames and a key go only to an address that the user has named for this build.
-            self._left_behind = (
-                None if "captioner" in given else next(filter(None, (each.captioner for each in records)), None)
+        options = {
+            name: _normalise_option(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None
+        }
+        # A lost record is not read if options were passed, because they replace it.
+        stored_record = read_prompts(self._root) if not options or has_file(self._root, PROMPTS_NAME) else None
+        self._uninherited_captioner = None
+        """The captioner of a reused build, which is suggested to the user but not taken over."""
+        if stored_record is None and new and (records := list(filter(None, map(read_prompts, reused)))):
+            # The captioner is not inherited: frames and an API key go only to an address that the user named for this
+            # build.
+            self._uninherited_captioner = (
+                None if "captioner" in options else next(filter(None, (record.captioner for record in records)), None)
             )
-            for option in (each for each in ("caption", "trigger") if each not in given):
-                given[option], *others = {getattr(each, option) for each in records}
-                if others:
+            for option in (name for name in ("caption", "trigger") if name not in options):
+                options[option], *other_values = {getattr(record, option) for record in records}
+                if other_values:
                     raise UserError(
                         f"{request.reused_build_names} differ in their --{option}; give one for this build, or `none`"
                     )
-        self._active = new or before is not None or bool(given)
-        self._record = (before or PromptsRecord()).model_copy(update=given)
+
+        self._is_active = new or stored_record is not None or bool(options)
+        self._record = (stored_record or PromptsRecord()).model_copy(update=options)
         name = self._record.captioner
         self._captioner = None if name is None else BuildCaptioner(name, trigger=self._record.trigger is not None)
-        self._asked = self._captioner.fingerprint if self._captioner else None
+        self._captioner_fingerprint = self._captioner.fingerprint if self._captioner else None
 
     def describe(self) -> str | None:
-        """For the plan."""
-        if not self._active:
+        """Return a line for the build's plan on where the captions will come from, or None if this build manages no
+        prompts.
+        """
+        if not self._is_active:
             return None
-        words = "the text of --caption" if self._record.caption else "measured"
+        origin = "the text of --caption" if self._record.caption else "measured"
         if self._captioner is not None:
-            words = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.needs_download}"
-        trigger = f"; trigger: {self._record.trigger}" if self._record.trigger else ""
-        return f"{words}, unless you have a caption{trigger}"
+            origin = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.needs_download}"
+        trigger_text = f"; trigger: {self._record.trigger}" if self._record.trigger else ""
+        return f"{origin}, unless you have a caption{trigger_text}"
 
     def check(self, *, downloads: bool = True) -> None:
-        """Refuse a captioner that cannot be used, as far as that is known without ``downloads``."""
+        """Raise :class:`UserError` if the captioner cannot be used.
+
+        Args:
+            downloads: Whether its model may be downloaded. If not, a model that is missing is not checked.
+        """
         if self._captioner is not None and (downloads or not self._captioner.needs_download):
             self._captioner.check()
 
     def prepare(self, view: ClipFormat | None, committed: Collection[int]) -> BlockCaptioning | None:
-        """Store the options, so that a run that resumes has them. Returns how the writers describe new samples.
+        """Store the options before curation, so that a resumed run has them, and return how the writers should caption
+        samples.
 
-        None leaves that to :meth:`apply`: without a ``view``, or if the stored captions are of another one.
+        Args:
+            view: The crop and length that the captions should describe, or None.
+            committed: The blocks that have already been written.
+
+        Returns:
+            None if the writers should make no captions: without a view, if the stored captions describe another view,
+            or if this build manages no prompts. In the first two cases, :meth:`apply` makes them.
         """
-        if not self._active:
+        if not self._is_active:
             return None
         with lease_for_writing(self._root, "build", "captions"):
-            self._save()
-            captioned = clear_uncommitted_captions(self._root, committed)
-            if view is not None and not captioned:
+            self._save_record()
+            captioned_parts = clear_uncommitted_captions(self._root, committed)
+            if view is not None and not captioned_parts:
                 # Without an inventory, a build that has described its samples would count as finished.
                 add_to_inventory(self._root, [PROMPTS_NAME])
-                self._save(described=_fingerprint(view), asked=self._asked)
-        if view is None or self._record.described != _fingerprint(view):
+                self._save_record(described=_fingerprint_view(view), asked=self._captioner_fingerprint)
+        if view is None or self._record.described != _fingerprint_view(view):
             return None
-        return BlockCaptioning(partial(caption_sample, view, self._record.caption), captioned)
+        return BlockCaptioning(partial(caption_sample, view, self._record.caption), captioned_parts)
 
     def apply(self, view: ClipFormat, console: Console) -> None:
-        """Store a caption for each sample of the complete dataset, as the trainer gets it in this ``view``."""
-        if not self._active:
+        """Give each sample of the complete dataset an up-to-date caption, running the captioner if there is one.
+
+        Measured captions are made again if the view has changed. Earlier answers are discarded if the captioner or its
+        question has.
+        """
+        if not self._is_active:
             return
-        described = _fingerprint(view)
-        redescribe = described != self._record.described
-        forget = self._asked != self._record.asked
+        view_fingerprint = _fingerprint_view(view)
+        redescribe = view_fingerprint != self._record.described
+        forget = self._captioner_fingerprint != self._record.asked
         if forget:
-            self.check()  # before the answers of another one are gone
+            self.check()  # Check the new captioner before the old one's answers are discarded.
         with lease_for_writing(self._root, "build", "captions") as lease:
-            if redescribe:  # an interrupted run leaves captions of both kinds
-                self._save(described=None)
-            self._settle(view, lease, redescribe=redescribe, forget=forget)
-            self._save(described=described, asked=self._asked)
+            # Clear the fingerprint first, because an interrupted run would leave captions of both views.
+            if redescribe:
+                self._save_record(described=None)
+            self._store_fallback_captions(view, lease, redescribe=redescribe, forget=forget)
+            self._save_record(described=view_fingerprint, asked=self._captioner_fingerprint)
+
         if self._captioner is not None:
             work = SampleCaptioningWork(self._root, view, again=self._request.captioner is not None)
             if work.is_needed():
@@ -128,56 +166,65 @@ class BuildPrompts:
                     catalogue_captions(self._root)
 
     def format_lines(self) -> Iterator[str]:
-        """Where the prompts are from."""
-        if self._active or self._request.target is not None:
+        """Yield the summary's lines on where the prompts came from, and on a captioner that was not inherited."""
+        if self._is_active or self._request.target is not None:
             yield from describe_prompt_origins(self._root)
-        if self._left_behind:
-            option = shlex.join(["--captioner", self._left_behind])
+        if self._uninherited_captioner:
+            option = shlex.join(["--captioner", self._uninherited_captioner])
             yield f"note: the build that was reused has a captioner; to ask it here, too, run this again with {option}"
 
-    def _settle(self, view: ClipFormat, lease: Lease, *, redescribe: bool, forget: bool) -> None:
-        """Store the captions that the writers have not made, or that must be made again."""
+    def _store_fallback_captions(self, view: ClipFormat, lease: Lease, *, redescribe: bool, forget: bool) -> None:
+        """Store the captions that need no model, where the writers have not made them or they are outdated.
+
+        Args:
+            redescribe: Make the measured captions again.
+            forget: Discard the captioner's answers.
+        """
         root = self._root
-        given = self._record.caption
+        caption_option = self._record.caption
         catalogue_captions(root)
         parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
-        if not (parts := parts if redescribe or forget else list(find_outdated_parts(root, parts, given))):
+        if not (parts := parts if redescribe or forget else list(find_outdated_parts(root, parts, caption_option))):
             return
-        describe = partial(
+        make_captions = partial(
             make_fallback_captions,
             taken_down=kept_out(root),
             view=view,
-            given=given,
+            given=caption_option,
             redescribe=redescribe,
             forget=forget,
         )
         if len(parts) < MIN_CATALOGUE_BLOCKS:
-            described = iter_with_progress((describe(root, part) for part in parts), len(parts), "block")
+            captions_by_part = iter_with_progress((make_captions(root, part) for part in parts), len(parts), "block")
         else:
             connect(self._request.address)
-            described = map_tasks(partial(describe, root.absolute()), parts, "block")
-        for part, captions, before in zip(parts, described, StoredCaptions(root).read(parts), strict=True):
-            if captions != by_clip(before):
+            captions_by_part = map_tasks(partial(make_captions, root.absolute()), parts, "block")
+        for part, captions, stored_table in zip(parts, captions_by_part, StoredCaptions(root).read(parts), strict=True):
+            if captions != by_clip(stored_table):
                 lease.check()
                 write_captions(root, part, captions)
         catalogue_captions(root)
 
-    def _save(self, **changes: str | None) -> None:
+    def _save_record(self, **changes: str | None) -> None:
+        """Apply changes to the record, and write ``prompts.json`` if it is missing or differs."""
         self._record = self._record.model_copy(update=changes)
         if not has_file(self._root, PROMPTS_NAME) or self._record != read_prompts(self._root):
             write_prompts(self._root, self._record)
 
 
-def _fingerprint(view: ClipFormat) -> str:
-    # Another revision would rewrite the stored sentences of every build that has begun.
+def _fingerprint_view(view: ClipFormat) -> str:
+    """Return a fingerprint of the clip lengths, frame rate and crop that measured captions describe."""
+    # Changing the revision would rewrite the stored sentences of every existing build.
     return fingerprint(view=(view.lengths, view.fps, view.crop), revision=1)
 
 
-def _text(option: str, value: object) -> str | None:
-    """What is stored for an option; None if it is taken back."""
+def _normalise_option(option: str, value: object) -> str | None:
+    """Return an option's value as it is stored, or None if the value clears it. Raise :class:`UserError` if it is
+    invalid.
+    """
     if not isinstance(value, str) and not (option == "captioner" and isinstance(value, Path)):
         raise UserError(f'{option}={value!r}: give a text, or "" to take it back')
     text = str(value).strip() if option == "captioner" else to_single_line(str(value))
-    if text.lower() in ("", _NONE):
+    if text.lower() in ("", _CLEAR_KEYWORD):
         return None
     return normalise_captioner(text) if option == "captioner" else text

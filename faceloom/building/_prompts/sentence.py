@@ -1,4 +1,8 @@
-"""Says in one sentence what was measured of a clip. Left and right are those of the picture."""
+"""Compose a one-sentence caption from a clip's measured framing, head pose, smile and voice.
+
+Left and right refer to the image. Angles are in degrees, ``[T]``: positive yaw is to the right, and positive pitch is
+down.
+"""
 
 import numpy as np
 
@@ -13,68 +17,94 @@ from faceloom.managing.captions.measured import (
     _join_with_and,
 )
 
-_AHEAD_DEG = 8.0
-_FRONT_DEG = 12.0
-_SIDE_DEG = 22.0
-_LEVEL_DEG = 20.0
-"""The height of the camera alone makes up to 10°."""
-_TILT_DEG = 14.0
-_LIVELY_DEG = 14.0
-_NOT_SMILING = 0.2
-_MOSTLY = 0.85
+_MAX_AHEAD_YAW_DEG = 8.0
+"""The largest yaw that counts as looking at the camera, for the median or the last frame."""
+_MAX_FRONTAL_YAW_DEG = 12.0
+"""The largest yaw at which a single frame counts as frontal."""
+_MIN_SIDE_YAW_DEG = 22.0
+_MAX_FRONTAL_PITCH_DEG = 20.0
+"""The largest pitch of a frontal frame. It is generous, because the camera's height alone accounts for up to 10°."""
+_MIN_TILT_DEG = 14.0
+_MIN_MOVE_RANGE_DEG = 14.0
+"""If no specific move is found, a head whose angle varies this much is still said to move."""
+_MAX_NEUTRAL_SMILE_SCORE = 0.2
+_MIN_FACING_FRACTION = 0.85
+"""The fraction of the frames in which the person must face one way for the caption to say so."""
 
 
 def compose_measured_caption(motion: _FaceMotion, shot: str | None, voice: VoiceOwner | None) -> str:
-    """``shot`` names the framing, if that is known."""
+    """Return a sentence such as "A close-up of a person who faces the camera and talks."
+
+    Args:
+        shot: The name of the framing, or None if it is unknown.
+        voice: Whose voice is heard, or None if that is unknown.
+    """
     yaw, pitch, roll = (smooth_by_median(angle, motion.fps) for angle in head_pose_deg(motion.pose).T)
     turns = list[str]()
     moves = list[str]()
     if motion.travel < _MAX_HEAD_TRAVEL:
-        turns = _turn(yaw)
+        turns = _describe_turn(yaw)
         # Perspective makes a head that turns seem to tilt.
-        moves = turns + _nod(pitch, "it" if turns and "head" in turns[0] else "their head") or _tilt(roll)
-    if not moves and max(map(np.ptp, (yaw, pitch, roll))) >= _LIVELY_DEG:
+        moves = turns + _describe_nod(pitch, "it" if turns and "head" in turns[0] else "their head") or _describe_tilt(
+            roll
+        )
+    if not moves and max(map(np.ptp, (yaw, pitch, roll))) >= _MIN_MOVE_RANGE_DEG:
         moves = ["moves their head"]
-    does = [*([] if turns else _facing(yaw, pitch)), *(["talks"] if voice == "own" else []), *_smile(motion), *moves]
+
+    actions = [
+        *([] if turns else _describe_facing(yaw, pitch)),
+        *(["talks"] if voice == "own" else []),
+        *_describe_smile(motion),
+        *moves,
+    ]
     text = f"A {shot or 'video'} of a person"
-    text += f" who {_join_with_and(does)}" if does else ""
+    text += f" who {_join_with_and(actions)}" if actions else ""
     return f"{text}{' while someone else speaks' if voice == 'other' else ''}."
 
 
-def _facing(yaw: Floats, pitch: Floats) -> list[str]:
-    ahead = abs(np.median(yaw)) <= _AHEAD_DEG  # not at an interviewer beside the camera
-    shares = {
-        "faces the camera": np.mean(ahead & (np.abs(yaw) <= _FRONT_DEG) & (np.abs(pitch) <= _LEVEL_DEG)),
-        "faces to the right": np.mean(yaw >= _SIDE_DEG),
-        "faces to the left": np.mean(yaw <= -_SIDE_DEG),
+def _describe_facing(yaw: Floats, pitch: Floats) -> list[str]:
+    """Return a phrase for the direction in which the person faces in most frames, or an empty list."""
+    # The strict limit on the median excludes somebody who looks at an interviewer beside the camera.
+    looks_ahead = abs(np.median(yaw)) <= _MAX_AHEAD_YAW_DEG
+    fractions = {
+        "faces the camera": np.mean(
+            looks_ahead & (np.abs(yaw) <= _MAX_FRONTAL_YAW_DEG) & (np.abs(pitch) <= _MAX_FRONTAL_PITCH_DEG)
+        ),
+        "faces to the right": np.mean(yaw >= _MIN_SIDE_YAW_DEG),
+        "faces to the left": np.mean(yaw <= -_MIN_SIDE_YAW_DEG),
     }
-    return [words for words, share in shares.items() if share >= _MOSTLY]
+    return [phrase for phrase, fraction in fractions.items() if fraction >= _MIN_FACING_FRACTION]
 
 
-def _smile(motion: _FaceMotion) -> list[str]:
+def _describe_smile(motion: _FaceMotion) -> list[str]:
+    """Return a phrase for how the person smiles, or an empty list if they do not."""
     smile, blink = (motion.blendshapes[:, pair].mean(axis=1) for pair in (_SMILE_BLENDSHAPES, _BLINK_BLENDSHAPES))
     if not is_smile(smile, blink, motion.fps):
         return []
     smile = smooth_by_median(smile, motion.fps)
-    if smile[-1] >= MIN_SMILE_SCORE and smile[0] <= _NOT_SMILING:
+    if smile[-1] >= MIN_SMILE_SCORE and smile[0] <= _MAX_NEUTRAL_SMILE_SCORE:
         return ["breaks into a smile"]
     return ["smiles" if np.median(smile) >= MIN_SMILE_SCORE else "smiles for a moment"]
 
 
-def _turn(yaw: Floats) -> list[str]:
-    if abs(yaw[-1]) <= _AHEAD_DEG and min(abs(yaw[0]), abs(yaw[0] - yaw[-1])) >= _SIDE_DEG:
+def _describe_turn(yaw: Floats) -> list[str]:
+    """Return a phrase for a clear turn of the head, or an empty list."""
+    if abs(yaw[-1]) <= _MAX_AHEAD_YAW_DEG and min(abs(yaw[0]), abs(yaw[0] - yaw[-1])) >= _MIN_SIDE_YAW_DEG:
         return ["turns towards the camera"]
     if (move := find_head_move(yaw)) is None:
         return []
     return [f"turns their head to the {'right' if move.sign > 0 else 'left'}{' and back' * move.returns}"]
 
 
-def _nod(pitch: Floats, head: str) -> list[str]:
+def _describe_nod(pitch: Floats, head_words: str) -> list[str]:
+    """Return a phrase for raising or lowering the head, or an empty list. The phrase calls the head ``head_words``."""
     if (move := find_head_move(pitch)) is None:
         return []
-    return [f"{'briefly ' * move.returns}{'lowers' if move.sign > 0 else 'raises'} {head}"]
+    return [f"{'briefly ' * move.returns}{'lowers' if move.sign > 0 else 'raises'} {head_words}"]
 
 
-def _tilt(roll: Floats) -> list[str]:
-    """Not for a head that only straightens."""
-    return ["tilts their head"] if np.minimum(np.abs(roll), np.abs(roll - roll[0])).max() >= _TILT_DEG else []
+def _describe_tilt(roll: Floats) -> list[str]:
+    """Return a phrase if the head tilts away from both upright and its first angle, or an empty list. Straightening
+    does not count.
+    """
+    return ["tilts their head"] if np.minimum(np.abs(roll), np.abs(roll - roll[0])).max() >= _MIN_TILT_DEG else []

@@ -1,4 +1,8 @@
-"""Gives every sample of a build a caption without asking a model: the user's own, else ``--caption``, else a measured one."""
+"""Compute the captions that need no model: the user's label, else ``--caption``, else a sentence made from measurements.
+
+Captions are stored per *part*, the files of one block of clips. Each records its *source*, meaning who wrote it.
+Sources that begin with ``build:`` mark captions that a build made and may replace.
+"""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -23,67 +27,98 @@ from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.captions import NO_CAPTIONS, StoredCaptions, by_clip
 from faceloom.shards._side_tables.receipts import KeptOut
 
-_OF_COMMAND = "measured"
-"""What `faceloom captions` calls its sentences about the stored sample."""
+_CAPTIONS_COMMAND_MEASURED = "measured"
+"""The source of the measured sentences of ``faceloom captions``, which describe the stored sample."""
 
 
 def make_fallback_captions(
     root: Path, part: int, taken_down: KeptOut, view: ClipFormat, given: str | None, *, redescribe: bool, forget: bool
 ) -> dict[str, Caption]:
-    """The captions that ``part`` should have. ``given`` is the text of ``--caption``.
+    """Return the captions that one part should have, by clip id. Nothing is written.
 
-    Measured ones stay unless they are to ``redescribe``, and a captioner's stay unless it is to ``forget`` them. A sample
-    that is damaged gets none.
+    Captions that the build did not make stay, except that ``--caption`` displaces the measured ones of
+    ``faceloom captions``. A sample that needs a measured caption but is damaged gets none.
+
+    Args:
+        taken_down: The footage that takedowns have removed. Its samples are skipped.
+        view: The crop and length of the clips that the trainer gets.
+        given: The text of ``--caption``, if any.
+        redescribe: Make the build's measured captions again.
+        forget: Discard the captioner's answers, and the marks of its failures.
     """
     captions = clean_captions(read_captions(root, part))
-    wanting = []
+    samples_to_describe = []
     for sample, labels in iter_kept_samples(root, part, taken_down):
-        clip = sample.clip_id
+        clip_id = sample.clip_id
         source = captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
-        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _OF_COMMAND and given):
+        if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _CAPTIONS_COMMAND_MEASURED and given):
             continue
-        mark = CAPTIONER_FAILED_SUFFIX if source.endswith(CAPTIONER_FAILED_SUFFIX) and not forget else ""
-        if own := get_label_caption(labels):
-            captions[clip] = own
+        failure_suffix = CAPTIONER_FAILED_SUFFIX if source.endswith(CAPTIONER_FAILED_SUFFIX) and not forget else ""
+        if label_caption := get_label_caption(labels):
+            captions[clip_id] = label_caption
         elif source.startswith(BUILD_SOURCE_PREFIX) and not is_placeholder_source(source) and not forget:
             continue
         elif given:
-            captions[clip] = Caption(given, CAPTION_OPTION_SOURCE + mark)
-        elif clip in captions and source.startswith(MEASURED) and not redescribe:
-            captions[clip] = Caption(captions[clip].text, MEASURED + mark)
+            captions[clip_id] = Caption(given, CAPTION_OPTION_SOURCE + failure_suffix)
+        elif clip_id in captions and source.startswith(MEASURED) and not redescribe:
+            captions[clip_id] = Caption(captions[clip_id].text, MEASURED + failure_suffix)
         else:
-            wanting.append((sample, mark))
-    results = describe_samples(root, part, [sample for sample, _ in wanting], view)
-    for (sample, mark), result in zip(wanting, results, strict=True):
+            samples_to_describe.append((sample, failure_suffix))
+
+    results = describe_samples(root, part, [sample for sample, _ in samples_to_describe], view)
+    for (sample, failure_suffix), result in zip(samples_to_describe, results, strict=True):
         if isinstance(result, ClipDescription):
-            captions[sample.clip_id] = Caption(result.text, MEASURED + mark)
+            captions[sample.clip_id] = Caption(result.text, MEASURED + failure_suffix)
         else:
             captions.pop(sample.clip_id, None)
     return captions
 
 
 def find_outdated_parts(root: Path, parts: Sequence[int], given: str | None) -> Iterator[int]:
-    """The parts whose captions :func:`make_fallback_captions` may change, unless it is to redescribe or forget. Reads no sample."""
+    """Yield the parts whose captions :func:`make_fallback_captions` may change without ``redescribe`` or ``forget``.
+
+    This reads only tables, and no sample.
+
+    Args:
+        given: The text of ``--caption``, if any.
+    """
     samples = ClipTable(root, parts).iter_samples(["labels"])
-    for part, kept, stored in zip(parts, samples, StoredCaptions(root).read(parts), strict=True):
-        captions = NO_CAPTIONS if stored is None else stored
-        if not _is_settled(kept, captions.take(pc.index_in(kept["clip_id"], captions["clip_id"])), given):
+    for part, part_samples, stored_table in zip(parts, samples, StoredCaptions(root).read(parts), strict=True):
+        captions = NO_CAPTIONS if stored_table is None else stored_table
+        if not _is_up_to_date(
+            part_samples, captions.take(pc.index_in(part_samples["clip_id"], captions["clip_id"])), given
+        ):
             yield part
 
 
-def _is_settled(samples: pa.Table, captions: pa.Table, given: str | None) -> bool:
+def _is_up_to_date(samples: pa.Table, captions: pa.Table, caption_option: str | None) -> bool:
+    """Return whether a part's captions need no change.
+
+    Args:
+        captions: The stored caption of each row of ``samples``, with nulls where it has none.
+    """
     sources = captions["caption_from"]
     if sources.null_count:
         return False
-    if given and any(each == _OF_COMMAND or each.startswith(MEASURED) for each in sources.unique().to_pylist()):
+
+    # `--caption` displaces measured captions, and texts from an earlier value of it are outdated.
+    if caption_option and any(
+        source == _CAPTIONS_COMMAND_MEASURED or source.startswith(MEASURED) for source in sources.unique().to_pylist()
+    ):
         return False
-    if set(captions["caption"].filter(pc.starts_with(sources, CAPTION_OPTION_SOURCE)).unique().to_pylist()) - {given}:
+    if set(captions["caption"].filter(pc.starts_with(sources, CAPTION_OPTION_SOURCE)).unique().to_pylist()) - {
+        caption_option
+    }:
         return False
-    doubtful = captions.filter(
+
+    # Earlier versions stored a model's refusals as captions.
+    possible_refusals = captions.filter(
         pc.match_substring_regex(captions["caption"], REFUSAL_PREFILTER_PATTERN, ignore_case=True)
     )
-    if not all(clean_stored_caption(*each) for each in by_clip(doubtful).values()):
+    if not all(clean_stored_caption(*caption) for caption in by_clip(possible_refusals).values()):
         return False
+
+    # A caption in the user's labels displaces one that the build made.
     if "labels" not in samples.column_names:
         return True
     labels = samples["labels"].cast(pa.string()).filter(pc.starts_with(sources, BUILD_SOURCE_PREFIX)).unique()
@@ -93,7 +128,14 @@ def _is_settled(samples: pa.Table, captions: pa.Table, given: str | None) -> boo
 
 
 def needs_captioner(caption: Caption | None, *, again: bool) -> bool:
-    """Whether a captioner is asked about a sample with this caption; one at which it has failed only ``again``."""
+    """Return whether the captioner should describe a sample, because its caption is measured or is the text of
+    ``--caption``.
+
+    A sample without a caption is not described.
+
+    Args:
+        again: Whether to retry a sample on which the captioner has failed.
+    """
     if caption is None or caption.source.endswith(CAPTIONER_FAILED_SUFFIX):
         return caption is not None and again
-    return is_placeholder_source(caption.source) or caption.source == _OF_COMMAND
+    return is_placeholder_source(caption.source) or caption.source == _CAPTIONS_COMMAND_MEASURED

@@ -1,4 +1,4 @@
-"""The line at the end of a build that says where its prompts are from."""
+"""Format the line of a build's summary that says where its prompts came from."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from faceloom.managing.captions.store import FROM_FILE
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.captions import COLUMNS
 
-_WORDS = {
+_PHRASE_BY_SOURCE = {
     MEASURED: "measured",
     "measured": "measured",
     CAPTION_OPTION_SOURCE: "from --caption",
@@ -28,27 +28,33 @@ _WORDS = {
 
 
 def describe_prompt_origins(root: Path) -> Iterator[str]:
-    """About the samples of the complete dataset ``root`` that are not left out; nothing if there are none."""
+    """Yield one line that counts the captions of a complete dataset by origin, or nothing if it has no samples.
+
+    Samples that are left out of training are not counted.
+    """
     table = SampleTable(root)
     trigger = table.sources.captions.trigger
-    sources = Counter[str]()
-    different = []
-    unanswered = 0
+    counts_by_phrase = Counter[str]()
+    caption_hashes = []
+    num_failed = 0
     for batch in table.iter_batches(COLUMNS):
-        different.append(np.fromiter(map(hash, batch["caption"].unique().to_pylist()), np.int64))
-        for origin, samples in map(dict.values, batch["caption_from"].value_counts().to_pylist()):
+        caption_hashes.append(np.fromiter(map(hash, batch["caption"].unique().to_pylist()), np.int64))
+        for origin, num_samples in map(dict.values, batch["caption_from"].value_counts().to_pylist()):
             if origin is None:
-                sources["with the default text"] += samples
+                counts_by_phrase["with the default text"] += num_samples
             else:
                 source = origin.removesuffix(CAPTIONER_FAILED_SUFFIX)
-                sources[_WORDS.get(source, f"from {source.removeprefix(BUILD_SOURCE_PREFIX)}")] += samples
-                unanswered += samples * (source != origin)
-    if not sources:
+                counts_by_phrase[_PHRASE_BY_SOURCE.get(source, f"from {source.removeprefix(BUILD_SOURCE_PREFIX)}")] += (
+                    num_samples
+                )
+                num_failed += num_samples * (source != origin)
+    if not counts_by_phrase:
         return
-    texts = 1 + int(np.count_nonzero(np.diff(np.sort(np.concatenate(different)))))  # a set would take gigabytes
-    line = f"prompts: {', '.join(f'{number:,} {words}' for words, number in sources.most_common())}"
-    line += f"; {pluralize(texts, 'different text', grouped=True)}"
+    # Count the distinct hashes by sorting them, because a set would take gigabytes.
+    num_distinct_texts = 1 + int(np.count_nonzero(np.diff(np.sort(np.concatenate(caption_hashes)))))
+    line = f"prompts: {', '.join(f'{count:,} {phrase}' for phrase, count in counts_by_phrase.most_common())}"
+    line += f"; {pluralize(num_distinct_texts, 'different text', grouped=True)}"
     line += f"; trigger: {trigger}" if trigger else ""
-    if unanswered:
-        line += f"; the captioner failed at {pluralize(unanswered, 'sample', grouped=True)} (give it again to retry)"
+    if num_failed:
+        line += f"; the captioner failed at {pluralize(num_failed, 'sample', grouped=True)} (give it again to retry)"
     yield line

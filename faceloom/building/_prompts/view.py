@@ -1,4 +1,7 @@
-"""Which crop and span of a sample the trainer gets."""
+"""Work out which crop and time span of a sample the trainer will get, so that its caption describes exactly that.
+
+An exported clip may be shorter or longer than the stored sample, and may have another crop.
+"""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,16 +16,21 @@ from faceloom.shards._format.inventory import has_file
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.transfers import StorageConfig
 
-_SLACK_S = 0.002
-"""Some files round their times to milliseconds."""
+_TIME_TOLERANCE_S = 0.002
+"""The tolerance when durations are compared, because some files round their timestamps to milliseconds."""
 
 
 @dataclass(frozen=True)
 class ClipFormat:
-    """Clips of these ``lengths`` at ``fps``; without any, the samples as they are stored.
+    """The lengths and crop of the clips that the trainer gets. The defaults stand for the samples as they are stored.
 
-    ``crop`` is ``sample``, ``framed`` for the one that curation chose for the export, or None if the export chooses it
-    among ``shapes``. Sources are fetched as ``storage`` says.
+    Attributes:
+        lengths: The possible numbers of frames of an exported clip. It is empty without an export.
+        fps: The export's frame rate.
+        crop: ``"sample"`` for the sample's own crop, ``"framed"`` for the crop that curation chose for the export, or
+            None if the export chooses one itself.
+        shapes: The crops among which the export chooses, if ``crop`` is None.
+        storage: The settings for fetching source videos.
     """
 
     lengths: tuple[int, ...] = ()
@@ -33,7 +41,9 @@ class ClipFormat:
 
     @classmethod
     def from_request(cls, request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> "ClipFormat":
-        """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
+        """Return the format of the export that a request asks for, else of the build's existing export, else of the
+        samples.
+        """
         if request.target is not None and options is not None:
             target = options.make_target(request.target)
             lengths = options.frames
@@ -50,31 +60,54 @@ class ClipFormat:
         return cls(tuple(map(target.written, lengths)), target.fps, crop, None if crop else shapes, config.storage)
 
     def get_duration_s(self, meta: dict[str, Any]) -> float:
-        """From the first to the last frame of the clip, for the sample with this ``meta.json``."""
-        own = self.extend_meta(meta)
-        lasts_s = float(own.get("last_pts_s", own["pts_s"][own["n_valid"] - 1]) - own["pts_s"][0])
-        spans = [(frames - 1) / self.fps for frames in self.lengths]
-        return max((each for each in spans if each <= lasts_s + _SLACK_S), default=lasts_s)
+        """Return the time from the first to the last frame of the longest clip that fits a sample with this
+        ``meta.json``.
+
+        If no clip fits, or there is no export, this is the time that is available.
+        """
+        window_meta = self.extend_meta(meta)
+        available_s = float(
+            window_meta.get("last_pts_s", window_meta["pts_s"][window_meta["n_valid"] - 1]) - window_meta["pts_s"][0]
+        )
+        clip_spans_s = [(frames - 1) / self.fps for frames in self.lengths]
+        return max(
+            (span_s for span_s in clip_spans_s if span_s <= available_s + _TIME_TOLERANCE_S), default=available_s
+        )
 
     def find_crop(self, meta: dict[str, Any]) -> list[int] | None:
-        """x, y, width and height of the clip's crop in the source; None if it is not chosen yet."""
-        own = self.extend_meta(meta)
-        return None if self.crop is None else list((own["framed"] if self.crop == "framed" else own)["crop_xywh"])
+        """Return the clip's crop in the source as ``[x, y, width, height]``, or None if the export has still to choose
+        it.
+        """
+        window_meta = self.extend_meta(meta)
+        return (
+            None
+            if self.crop is None
+            else list((window_meta["framed"] if self.crop == "framed" else window_meta)["crop_xywh"])
+        )
 
     def is_in_sample(self, meta: dict[str, Any]) -> bool:
-        """Whether the sample's video shows the whole crop and span of the clip."""
+        """Return whether the stored video of the sample with this ``meta.json`` shows the clip's whole crop and time
+        span.
+        """
         if self.crop is None or self.extend_meta(meta) is not meta:
             return False
         return self.crop == "sample" or bool(meta["framed"]["crop_xywh"][2] <= meta["crop_xywh"][2])
 
     def extend_meta(self, meta: dict[str, Any]) -> dict[str, Any]:
-        """``meta`` with the crop and the times of the window that the clip is cut from."""
+        """Return a sample's ``meta.json`` with the crop and times of the span from which its clip is cut.
+
+        That is the longer span around the sample, if one is recorded and the sample is too short for the longest clip.
+        Otherwise the same object is returned.
+        """
         return long_enough(meta, self.fps, self.lengths[-1]) if self.lengths else meta
 
 
 def _find_export(dataset: Path) -> Path | None:
+    """Return the folder of the export that belongs to a dataset, or None if there is none or the dataset does not exist
+    yet.
+    """
     if not has_file(dataset, RECORD_NAME):
         return None
-    from faceloom._takedown.beside import BuildOutputs  # imports DuckDB
+    from faceloom._takedown.beside import BuildOutputs  # Imported late, because it imports DuckDB.
 
     return BuildOutputs.from_dataset(dataset).export
