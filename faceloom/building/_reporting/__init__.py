@@ -1,1 +1,1 @@
-"""What a finished build says: its summary, notes and suggestions."""
+"""Report on a finished build: its summary, notes on the samples, and suggestions for other settings."""

@@ -1,4 +1,9 @@
-"""The changes that would gain a finished build most footage, found by running its selection again."""
+"""Suggest the changes of settings that would gain a finished build the most footage.
+
+The candidates are looser thresholds for *rules* (filters), and other clip lengths. The most promising ones are tested
+by *reselecting*: choosing windows again from the stored analysis of some clips. A *recipe* is the set of options that a
+build is made with, and a *measure* is a plug-in that scores windows and adds rules.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -32,16 +37,20 @@ from faceloom.exports.targets import target_of
 from faceloom.runtime.failures import message_of
 from faceloom.shards._contents.table import SampleTable
 
-_TRIED = 3
-_SHOWN = 2
-_WORK_SHARE, _LEAST_WORK_S, _MOST_WORK_S = 0.4, 150.0, 3600.0
-"""The seconds of followed people that are selected again: a share of the footage, within limits. A build without samples
-gets the most, because advice is all that it gives."""
-_LEAST_SHARE = 0.01
-"""Of the footage: a smaller gain is not worth a build."""
-_STEP = 1.5
-_ANGLE_STEP = 1.25
-_LIMITS = {
+_MAX_CHANGES_TRIED = 3
+_MAX_CHANGES_SHOWN = 2
+_WORK_FRACTION = 0.4
+"""The budget for reselecting, in seconds of tracked faces, as a fraction of the footage's duration."""
+_MIN_WORK_S = 150.0
+"""The smallest budget for reselecting, in seconds of tracked faces."""
+_MAX_WORK_S = 3600.0
+"""The largest budget. A build without samples always gets it, because advice is its only result."""
+_MIN_GAIN_FRACTION = 0.01
+"""A gain below this fraction of the footage is not worth another build."""
+_LOOSENING_FACTOR = 1.5
+"""The factor by which one step loosens a threshold."""
+_ANGLE_LOOSENING_FACTOR = 1.25
+_RULES_BY_ADJUSTABLE_SETTING = {
     "motion.max_yaw_deg": ("yaw", "pose"),
     "motion.max_held_yaw_deg": ("profile",),
     "motion.max_pitch_deg": ("pitch", "pitch_median", "pose"),
@@ -56,17 +65,33 @@ _LIMITS = {
     "sound.min_speech_share": ("no_speech",),
     "text.max_share": ("text",),
 }
-"""Limits that are a matter of taste, and the rules whose losses they reduce. Others keep out what is plainly wrong."""
-_NO_TASTE = frozenset({"company", "cover", "picture", "speaker"})
-_OF_LENGTH = frozenset({LEFTOVER_REASON, "too_short", "shot_too_short", "face_lost", "no_face", "no_window"})
-_SHORTER = 0.6
-_TAKE_FRAMES = 17  # as in the config skyreels_a1
-_WORDING = ("about {} more", "up to {} that was not analysed", "perhaps {} more")
-"""For each field of a :class:`GainEstimate`."""
+"""The thresholds that are a matter of taste, each with the rules whose losses it reduces.
+
+Other thresholds are never suggested, because they reject footage that is plainly unusable.
+"""
+_FIXED_MEASURES = frozenset({"company", "cover", "picture", "speaker"})
+"""The built-in measures whose thresholds are not a matter of taste."""
+_LENGTH_REASONS = frozenset({LEFTOVER_REASON, "too_short", "shot_too_short", "face_lost", "no_face", "no_window"})
+"""The reasons for lost footage that other clip lengths may remove."""
+_SHORTER_CLIP_FRACTION = 0.6
+"""A suggested shorter clip has at most about this fraction of the current length."""
+_SHORT_TAKE_FRAMES = 17
+"""The suggested minimum length for videos that are too short for a full sample, as in the config ``skyreels_a1``."""
+_GAIN_TEMPLATES = ("about {} more", "up to {} that was not analysed", "perhaps {} more")
+"""The wording for each field of a :class:`GainEstimate`, in order."""
 
 
 @dataclass(frozen=True, eq=False)
-class _Change:
+class _CandidateChange:
+    """A change of settings that may gain footage.
+
+    Attributes:
+        words: The change as the user would type it: ``key=value`` for a setting, or an option with its value.
+        recipe: The recipe of a build with this change.
+        question: The query for reselecting with this change.
+        rules: The rules whose losses it may reduce.
+    """
+
     words: str
     recipe: BuildRecipe
     question: ReselectionQuery
@@ -79,9 +104,14 @@ def suggest_changes(
     result: BuildResult,
     note: Callable[[TriedChange], None] = lambda _: None,
 ) -> Iterator[str]:
-    """The best changes to the build of ``request``, whose settings are ``config``, each with its gain and its command.
+    """Yield the lines that suggest the best changes to a finished build, each with its gain and its command.
 
-    ``note`` gets them for the audit page.
+    If the build has no samples and one step of loosening gains nothing, two steps are tried. An error during the search
+    is reported as a note instead of being raised.
+
+    Args:
+        config: The build's settings.
+        note: Receives each suggested change, for the audit page.
     """
     if not can_reselect(request.dataset, config) or (config.export.seconds and request.target is None):
         return
@@ -89,7 +119,7 @@ def suggest_changes(
         lines = list(_suggest_best_changes(request, config, result, 1, note))
         yield from lines if lines or result.samples else list(_suggest_best_changes(request, config, result, 2, note))
         yield from _suggest_trainer_build(request, config, result)
-    except Exception as error:  # the build is finished, and must say so
+    except Exception as error:  # The build has finished, and a failure here must not keep it from saying so.
         yield f"note: no other settings were tried: {message_of(error)}"
 
 
@@ -100,114 +130,176 @@ def _suggest_best_changes(
     steps: int,
     note: Callable[[TriedChange], None] = lambda _: None,
 ) -> Iterator[str]:
-    """As :func:`suggest_changes`, with limits that are so many ``steps`` looser."""
+    """Test the most promising changes, and yield two lines for each of the best: its gain, and its command.
 
-    def lost_s(change: _Change) -> float:
+    Args:
+        steps: By how many steps the thresholds are loosened.
+        note: Receives each suggested change, for the audit page.
+    """
+
+    def sum_lost_s(change: _CandidateChange) -> float:
+        """Return the seconds that the change's rules have rejected, counting each person separately."""
         return sum(reason.full_seconds for reason in result.reasons if reason.name in change.rules)
 
-    least_s = _LEAST_SHARE * result.seconds_in
+    min_gain_s = _MIN_GAIN_FRACTION * result.seconds_in
     recipe = recover_recipe(request.dataset, config)
     recipe = replace(recipe, measures=request.measures or recipe.measures)
-    auto = list(_auto(recipe, config))
-    possible = [*_list_looser_limits(recipe, config, steps), *(() if auto else _shorter(recipe, config))]
-    promising = sorted((each for each in possible if lost_s(each) > least_s), key=lost_s, reverse=True)
-    all_lost_s = sum(reason.full_seconds for reason in result.reasons)
-    if all_lost_s <= least_s or not (tried := [*auto, *promising][:_TRIED]):
-        return
-    work_s = max(_LEAST_WORK_S, _WORK_SHARE * result.seconds_in) if result.seconds_out else _MOST_WORK_S
-    found = _estimate_gains_cached(
-        request.dataset, [each.question for each in tried], steps, result.seconds_in, min(work_s, _MOST_WORK_S)
+    auto_changes = list(_iter_auto_length_change(recipe, config))
+    candidates = [
+        *_list_looser_limits(recipe, config, steps),
+        *(() if auto_changes else _iter_shorter_clip_changes(recipe, config)),
+    ]
+    promising_changes = sorted(
+        (change for change in candidates if sum_lost_s(change) > min_gain_s), key=sum_lost_s, reverse=True
     )
-    gains = {each: gain for each, gain in zip(tried, found, strict=True) if max(gain) > least_s and gain.sure_s >= 0}
-    # Auto comes first, since it lowers no standard. Of what was not analysed or tried, a part at best will pass.
-    worth_s = {each: gain.sure_s + (gain.open_s + gain.untried_s) / 4 for each, gain in gains.items()}
-    best = sorted(gains, key=lambda each: (each not in auto, -worth_s[each]))[:_SHOWN]
-    more = list_rebuild_options(request, recipe)
-    for change in best:
-        parts = zip(_WORDING, gains[change], strict=True)
-        told = (
-            words.format(format_footage_duration(seconds, result.seconds_in))
-            for words, seconds in parts
-            if seconds > least_s
+    total_lost_s = sum(reason.full_seconds for reason in result.reasons)
+    if total_lost_s <= min_gain_s or not (tried_changes := [*auto_changes, *promising_changes][:_MAX_CHANGES_TRIED]):
+        return
+
+    work_s = max(_MIN_WORK_S, _WORK_FRACTION * result.seconds_in) if result.seconds_out else _MAX_WORK_S
+    estimates = _estimate_gains_cached(
+        request.dataset,
+        [change.question for change in tried_changes],
+        steps,
+        result.seconds_in,
+        min(work_s, _MAX_WORK_S),
+    )
+    gains = {
+        change: gain
+        for change, gain in zip(tried_changes, estimates, strict=True)
+        if max(gain) > min_gain_s and gain.sure_s >= 0
+    }
+    # `--frames auto` comes first, since it lowers no standard. Footage that was not analysed or tried counts for a
+    # quarter, because at best a part of it will pass.
+    score_s = {change: gain.sure_s + (gain.open_s + gain.untried_s) / 4 for change, gain in gains.items()}
+    best_changes = sorted(gains, key=lambda change: (change not in auto_changes, -score_s[change]))[:_MAX_CHANGES_SHOWN]
+
+    extra_arguments = list_rebuild_options(request, recipe)
+    for change in best_changes:
+        templates_and_seconds = zip(_GAIN_TEMPLATES, gains[change], strict=True)
+        gain_phrases = (
+            template.format(format_footage_duration(seconds, result.seconds_in))
+            for template, seconds in templates_and_seconds
+            if seconds > min_gain_s
         )
-        several = lost_s(change) > least_s + sum(each.seconds for each in result.reasons if each.name in change.rules)
-        gives = f"{change.words} gives {', and '.join(told)}{', with each person counted' * several}"
+        counts_each_person = sum_lost_s(change) > min_gain_s + sum(
+            reason.seconds for reason in result.reasons if reason.name in change.rules
+        )
+        result_text = (
+            f"{change.words} gives {', and '.join(gain_phrases)}{', with each person counted' * counts_each_person}"
+        )
         options = "--set " * ("=" in change.words) + change.words
-        is_sure = gains[change].sure_s > least_s
-        note(TriedChange(rules=sorted(change.rules), options=options, result=gives, is_sure=is_sure))
-        yield f"try:  {gives}:"
-        yield f"      {format_rebuild_command(request.footage, request.out, change.recipe, more, best.index(change))}"
+        is_sure = gains[change].sure_s > min_gain_s
+        note(TriedChange(rules=sorted(change.rules), options=options, result=result_text, is_sure=is_sure))
+        yield f"try:  {result_text}:"
+        command = format_rebuild_command(
+            request.footage, request.out, change.recipe, extra_arguments, best_changes.index(change)
+        )
+        yield f"      {command}"
 
 
 def _estimate_gains_cached(
-    dataset: Path, questions: list[ReselectionQuery], steps: int, footage_s: float, work_s: float
+    dataset: Path, queries: list[ReselectionQuery], steps: int, footage_s: float, work_s: float
 ) -> list[GainEstimate]:
-    """As :func:`estimate_gains`, remembered."""
-    # No selection reads these settings, and they differ with the hardware.
-    asked = [each.config.model_dump(mode="json", exclude={"run", "storage", "flow", "face"}) for each in questions]
-    estimate = partial(estimate_gains, dataset, questions, footage_s, work_s)
-    found = memoise_in_catalogue(
-        dataset, f"advice_{steps}", estimate, [asked, round(work_s)], lasts=lambda found: not found["damaged"]
+    """Return the result of :func:`estimate_gains` for each query, from the dataset's cache if possible.
+
+    A result that met a damaged analysis is not cached.
+
+    Args:
+        steps: The number of loosening steps. Each number has its own cache entry.
+        footage_s: The duration of all the footage.
+        work_s: The budget for reselecting, in seconds of tracked faces.
+    """
+    # Keep some settings out of the cache key: they do not affect the selection, and they vary with the hardware.
+    query_settings = [
+        query.config.model_dump(mode="json", exclude={"run", "storage", "flow", "face"}) for query in queries
+    ]
+    estimate = partial(estimate_gains, dataset, queries, footage_s, work_s)
+    gains_json = memoise_in_catalogue(
+        dataset,
+        f"advice_{steps}",
+        estimate,
+        [query_settings, round(work_s)],
+        lasts=lambda gains_json: not gains_json["damaged"],
     )
-    return [GainEstimate(*each) for each in found["gains"]]
+    return [GainEstimate(*gain_fields) for gain_fields in gains_json["gains"]]
 
 
-def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int) -> Iterator[_Change]:
-    """Each limit of :data:`_LIMITS` and of the user's measures, so many ``steps`` looser."""
+def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int) -> Iterator[_CandidateChange]:
+    """Yield a change for each adjustable threshold, including those of added measures, loosened by ``steps`` steps."""
     rules = rules_under(config)
-    fixed = tuple(f"measures.{name}." for name in _list_packaged_measures(config) & _NO_TASTE)
-    own = {
+    fixed_prefixes = tuple(f"measures.{name}." for name in _list_packaged_measures(config) & _FIXED_MEASURES)
+    rules_by_measure_setting = {
         rule.threshold.path: (rule.name,)
         for rule in rules[len(RULES) :]
-        if isinstance(rule.threshold, Setting) and not rule.threshold.path.startswith(fixed)
+        if isinstance(rule.threshold, Setting) and not rule.threshold.path.startswith(fixed_prefixes)
     }
-    for key, names in (_LIMITS | own).items():
+    for key, rule_names in (_RULES_BY_ADJUSTABLE_SETTING | rules_by_measure_setting).items():
         if (value := read_setting(config, key)) is None or value <= 0:
             continue
-        step = (_ANGLE_STEP if key.endswith("_deg") else _STEP) ** steps
-        at_most = next(rule.at_most for rule in rules if rule.name == names[0])
-        override = f"{key}={float(f'{value * step if at_most else value / step:.2g}'):g}"
-        with suppress(UserError):  # beyond what the setting takes
-            question = ReselectionQuery(reconfigured(config, None, [override]), frozenset(names))
-            yield _Change(override, override_recipe(recipe, overrides=[override]), question, frozenset(names))
+        factor = (_ANGLE_LOOSENING_FACTOR if key.endswith("_deg") else _LOOSENING_FACTOR) ** steps
+        is_upper_limit = next(rule.at_most for rule in rules if rule.name == rule_names[0])
+        override = f"{key}={float(f'{value * factor if is_upper_limit else value / factor:.2g}'):g}"
+        with suppress(UserError):  # The new value may be outside the range that the setting accepts.
+            query = ReselectionQuery(reconfigured(config, None, [override]), frozenset(rule_names))
+            yield _CandidateChange(
+                override, override_recipe(recipe, overrides=[override]), query, frozenset(rule_names)
+            )
 
 
 def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result: BuildResult) -> Iterator[str]:
-    """A build for the trainer, if this one was begun without ``--for``, and its export lacks samples."""
+    """Yield the suggestion to build again for the trainer, if this build was begun without ``--for`` and its export
+    lacks samples.
+    """
     if result.exported is None or config.export.seconds or request.selection:
         return
     if result.exported < SampleTable(request.dataset).count():
-        begun = override_recipe(recover_recipe(request.dataset, config), request.target)
-        recipe = replace(request.recipe, overrides=begun.overrides, measures=request.measures or begun.measures)
+        original_recipe = override_recipe(recover_recipe(request.dataset, config), request.target)
+        recipe = replace(
+            request.recipe, overrides=original_recipe.overrides, measures=request.measures or original_recipe.measures
+        )
         if target_of(str(request.target), request.fps).loader.several_lengths:
             recipe = override_recipe(recipe, frames=request.frames or AUTO)
         yield f"try:  this build was begun without --for; one that cuts and crops for {request.target} may export more:"
-        yield f"      {format_rebuild_command(request.footage, request.out, recipe, list_rebuild_options(request, recipe), _SHOWN)}"
+        command = format_rebuild_command(
+            request.footage, request.out, recipe, list_rebuild_options(request, recipe), _MAX_CHANGES_SHOWN
+        )
+        yield f"      {command}"
 
 
-def _auto(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_Change]:
-    """All the lengths that the trainer takes, if it takes several and the build has others."""
+def _iter_auto_length_change(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_CandidateChange]:
+    """Yield the change to ``--frames auto``, if the trainer accepts several clip lengths and the build uses other ones."""
     if recipe.target is None or not config.export.seconds:
         return
-    with suppress(UserError):  # the trainer needs one length
-        auto = replace(recipe, frames=AUTO)
-        if (settings := resolve_recipe_config(auto, config)).export.frames != config.export.frames:
-            yield _Change(f"--frames {AUTO}", auto, ReselectionQuery(settings), _OF_LENGTH)
+    with suppress(UserError):  # Resolving the recipe fails if the trainer needs a single length.
+        auto_recipe = replace(recipe, frames=AUTO)
+        if (new_config := resolve_recipe_config(auto_recipe, config)).export.frames != config.export.frames:
+            yield _CandidateChange(f"--frames {AUTO}", auto_recipe, ReselectionQuery(new_config), _LENGTH_REASONS)
 
 
-def _shorter(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_Change]:
-    """Short takes for a dataset. For a trainer, its longest clips that are much shorter, if the windows are then shorter."""
-    if not config.export.seconds and config.window.min_take_frames is None and config.window.min_frames > _TAKE_FRAMES:
-        override = f"window.min_take_frames={_TAKE_FRAMES}"
+def _iter_shorter_clip_changes(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_CandidateChange]:
+    """Yield the change to shorter clips, if there is one.
+
+    For a plain dataset, it admits videos that are too short for a full sample. For an export with a single length, it
+    is the longest valid length that is much shorter, provided that this shortens the windows.
+    """
+    if (
+        not config.export.seconds
+        and config.window.min_take_frames is None
+        and config.window.min_frames > _SHORT_TAKE_FRAMES
+    ):
+        override = f"window.min_take_frames={_SHORT_TAKE_FRAMES}"
         rules = frozenset({"too_short"})
-        question = ReselectionQuery(reconfigured(config, None, [override]), rules)
-        yield _Change(override, override_recipe(recipe, overrides=[override]), question, rules)
+        query = ReselectionQuery(reconfigured(config, None, [override]), rules)
+        yield _CandidateChange(override, override_recipe(recipe, overrides=[override]), query, rules)
     if recipe.target is None or not config.export.seconds or len(config.export.frames) > 1:
         return
     target = target_of(recipe.target, recipe.fps)
-    for frames in range(round(_SHORTER * config.export.seconds * target.fps), 0, -1):
-        with suppress(UserError):  # not a length of this model
-            shorter = replace(recipe, frames=frames)
-            if (settings := resolve_recipe_config(shorter, config)).window.frames < config.window.frames:
-                yield _Change(f"--frames {frames}", shorter, ReselectionQuery(settings), _OF_LENGTH)
+    for frames in range(round(_SHORTER_CLIP_FRACTION * config.export.seconds * target.fps), 0, -1):
+        with suppress(UserError):  # Resolving the recipe fails if the trainer's model does not accept this length.
+            shorter_recipe = replace(recipe, frames=frames)
+            if (new_config := resolve_recipe_config(shorter_recipe, config)).window.frames < config.window.frames:
+                yield _CandidateChange(
+                    f"--frames {frames}", shorter_recipe, ReselectionQuery(new_config), _LENGTH_REASONS
+                )
             return

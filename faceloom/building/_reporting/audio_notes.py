@@ -1,4 +1,4 @@
-"""Says which audio files a build could not use, how much speech it turned up, and how much has music."""
+"""Write the summary's notes on audio: unusable audio files, speech that was amplified, and samples with music."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,49 +14,69 @@ from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.measures import find_measure
 
-_NAMED = 3
+_MAX_NAMED_SOURCES = 3
 
 
 def describe_audio_issues(dataset: Path) -> Iterator[str]:
-    """The notes for the ledger of ``dataset``. Raises :class:`UserError` if it cannot be read."""
-    unused: dict[str, str] = {}
-    raised = 0
-    most = (0.0, "")
+    """Yield notes on the videos whose separate audio file could not be used, and on the samples whose speech was
+    amplified.
+
+    Raises:
+        UserError: If the ledger (the table of per-clip results) cannot be read.
+    """
+    reason_by_source: dict[str, str] = {}
+    num_amplified = 0
+    max_gain_and_source = (0.0, "")
     for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
         if "audio_unused" not in batch.column_names:
             continue
         for row in batch.filter(pc.is_valid(batch["audio_unused"])).to_pylist():
-            unused[row["source_key"]] = row["audio_unused"]
-        louder = batch.filter(pc.and_(pc.equal(batch["outcome"], "kept"), pc.is_valid(batch["audio_gain_db"])))
-        raised += len(louder)
-        most = max([most, *zip(louder["audio_gain_db"].to_pylist(), louder["source_key"].to_pylist(), strict=True)])
-    for source, why in [*unused.items()][:_NAMED]:
-        yield f"note: {source} was read without its audio file: {why}"
-    if len(unused) > _NAMED:
-        yield f"note: so were {pluralize(len(unused) - _NAMED, 'more video')}; see the ledger's column audio_unused"
-    if raised:
+            reason_by_source[row["source_key"]] = row["audio_unused"]
+        amplified_rows = batch.filter(pc.and_(pc.equal(batch["outcome"], "kept"), pc.is_valid(batch["audio_gain_db"])))
+        num_amplified += len(amplified_rows)
+        max_gain_and_source = max(
+            [
+                max_gain_and_source,
+                *zip(
+                    amplified_rows["audio_gain_db"].to_pylist(), amplified_rows["source_key"].to_pylist(), strict=True
+                ),
+            ]
+        )
+
+    for source, reason in [*reason_by_source.items()][:_MAX_NAMED_SOURCES]:
+        yield f"note: {source} was read without its audio file: {reason}"
+    if len(reason_by_source) > _MAX_NAMED_SOURCES:
         yield (
-            f"note: speech was far too quiet in {pluralize(raised, 'sample', grouped=True)}, and was turned up with its "
-            f"noise, most in {most[1]} ({most[0]:.0f} dB); see the ledger's column audio_gain_db"
+            f"note: so were {pluralize(len(reason_by_source) - _MAX_NAMED_SOURCES, 'more video')}; "
+            "see the ledger's column audio_unused"
+        )
+    if num_amplified:
+        yield (
+            f"note: speech was far too quiet in {pluralize(num_amplified, 'sample', grouped=True)}, "
+            f"and was turned up with its noise, most in {max_gain_and_source[1]} ({max_gain_and_source[0]:.0f} dB); "
+            "see the ledger's column audio_gain_db"
         )
 
 
 def describe_music(dataset: Path, config: CurationConfig) -> list[str]:
-    """A note if samples of ``dataset`` have music, whether the build or ``faceloom measure`` found it."""
-    later = find_measure(dataset, ACOUSTICS_MEASURE)
-    if later is None and ACOUSTICS_MEASURE not in config.measures:
+    """Return a note if some samples have music, whether the build or a later ``faceloom measure`` detected it, or an
+    empty list.
+    """
+    added_measure = find_measure(dataset, ACOUSTICS_MEASURE)
+    if added_measure is None and ACOUSTICS_MEASURE not in config.measures:
         return []
     return memoise_in_catalogue(
-        dataset, "music", lambda: [*_count_music(SampleTable(dataset))], later and later.checksum
+        dataset, "music", lambda: [*_iter_music_note(SampleTable(dataset))], added_measure and added_measure.checksum
     )
 
 
-def _count_music(table: SampleTable) -> Iterator[str]:
+def _iter_music_note(table: SampleTable) -> Iterator[str]:
+    """Yield a note with the number of stored samples that have music, if there are any."""
     if MUSIC_COLUMN not in table.schema.names or not pa.types.is_floating(table.schema.field(MUSIC_COLUMN).type):
         return
     batches = table.iter_batches([MUSIC_COLUMN], "stored")
-    if found := sum(len(batch.filter(pc.field(MUSIC_COLUMN) > MIN_MUSIC_SCORE)) for batch in batches):
+    if num_with_music := sum(len(batch.filter(pc.field(MUSIC_COLUMN) > MIN_MUSIC_SCORE)) for batch in batches):
         yield (
-            f"note: music plays in {found:,} of {pluralize(table.count('stored'), 'sample', grouped=True)}; to leave "
-            f'them out, use export-clips --where "{MUSIC_COLUMN} <= {MIN_MUSIC_SCORE}"'
+            f"note: music plays in {num_with_music:,} of {pluralize(table.count('stored'), 'sample', grouped=True)}; "
+            f'to leave them out, use export-clips --where "{MUSIC_COLUMN} <= {MIN_MUSIC_SCORE}"'
         )

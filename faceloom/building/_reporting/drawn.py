@@ -1,4 +1,4 @@
-"""Says how many samples of a build look drawn, from the SigLIP tokens that they have anyway."""
+"""Warn if a build has samples whose faces look drawn or rendered, using the SigLIP face tokens that they already store."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -18,16 +18,18 @@ from faceloom.runtime.failures import message_of
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.weights import hub
 
-_MOST_SAMPLES = 100
-_MOST_PARTS = 20
-_LIMIT = 0.25
-"""The score above which a face counts as drawn; see bench.drawn."""
+_MAX_SAMPLES_CHECKED = 100
+_MAX_PARTS_READ = 20
+_DRAWN_THRESHOLD = 0.25
+"""The score above which a face counts as drawn; see ``bench.drawn``."""
 
 
 def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[str]:
-    """A note, if some samples of the complete ``dataset`` look drawn. Of a large one, only some are looked at.
+    """Yield a note if some samples of a complete dataset look drawn. In a large dataset, only a subset is checked.
 
-    Nothing is downloaded for this, so SigLIP's text tower must be on this machine.
+    The check is skipped if the build has no SigLIP tokens, or already filters drawn faces. It is also skipped if
+    SigLIP's text tower is not on this machine, because nothing is downloaded for it. An error during the check is
+    reported as a note.
     """
     if config.face.encoder != "siglip" or config.measures.get("words", {}).get("max_drawn") is not None:
         return
@@ -36,65 +38,77 @@ def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[st
         return
     try:
         record = DatasetRecord.load_complete(dataset)
-        embedded = config.weights.locate("drawn_captions")
-        judged = memoise_in_catalogue(
-            dataset, "drawn", lambda: _judge(dataset, record, model, embedded), record.checksum
+        embeddings_path = config.weights.locate("drawn_captions")
+        is_drawn_by_id = memoise_in_catalogue(
+            dataset, "drawn", lambda: _classify_samples(dataset, record, model, embeddings_path), record.checksum
         )
-        drawn = [clip_id for clip_id, is_drawn in judged.items() if is_drawn]
-    except Exception as error:  # the build is finished, and must say so
+        drawn_ids = [clip_id for clip_id, is_drawn in is_drawn_by_id.items() if is_drawn]
+    except Exception as error:  # The build has finished, and a failure here must not keep it from saying so.
         yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
         return
-    if drawn:
-        tried = "" if len(judged) == sum(shard.samples for shard in record.shards) else " that were looked at"
+    if drawn_ids:
+        subset_text = (
+            "" if len(is_drawn_by_id) == sum(shard.samples for shard in record.shards) else " that were looked at"
+        )
         yield (
-            f"note: in {len(drawn)} of {pluralize(len(judged), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
-            f"or rendered; to leave these out, build with --measure words --set measures.words.max_drawn={_LIMIT}"
+            f"note: in {len(drawn_ids)} of {pluralize(len(is_drawn_by_id), 'sample')}{subset_text}, "
+            f"such as {drawn_ids[0]}, the face looks drawn or rendered; "
+            f"to leave these out, build with --measure words --set measures.words.max_drawn={_DRAWN_THRESHOLD}"
         )
 
 
-def _judge(dataset: Path, record: DatasetRecord, model: str, embedded: Path) -> dict[str, bool]:
-    """Whether each of some samples looks drawn, by clip id."""
-    if not (samples := _spread(dataset, record)):
+def _classify_samples(dataset: Path, record: DatasetRecord, model: str, embeddings_path: Path) -> dict[str, bool]:
+    """Return whether each sample of an evenly spread subset looks drawn, by clip id."""
+    if not (samples := _pick_spread_samples(dataset, record)):
         return {}
-    score = _load_scorer(model, embedded)
-    # A face is drawn throughout its shot, so borrowed tokens will do.
+    score = _load_scorer(model, embeddings_path)
+    # A drawn face is drawn throughout its shot, so tokens that are borrowed from another sample of the shot will do.
     return {
-        each.clip_id: score(StoredWindow(dataset, each, borrows=True)) > _LIMIT
-        for each in iter_with_progress(samples, len(samples), "sample")
+        sample.clip_id: score(StoredWindow(dataset, sample, borrows=True)) > _DRAWN_THRESHOLD
+        for sample in iter_with_progress(samples, len(samples), "sample")
     }
 
 
-def _load_scorer(model: str, embedded: Path) -> Callable[[Window], float]:
-    """The score of the measure ``words``. For the paper's model, neither tower is loaded.
+def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]:
+    """Return a function that computes the ``drawn`` score of the measure ``words`` for a sample.
 
-    ``embedded`` has that model's embeddings of the captions, by text and times its scale. ``bench.drawn`` writes them.
+    For the paper's SigLIP model, it pools the stored tokens and loads neither the image tower nor the text tower.
+
+    Args:
+        embeddings_path: That model's embeddings of the captions that are compared, by text and multiplied by its logit
+            scale. ``bench.drawn`` writes this file.
     """
     if not (_is_paper_model(model) and (folder := hub.cached(model))):
-        words = Words(model=model)
-        words = words.using(words.load("cpu"))
-        return lambda window: words(window)["drawn"]
-    pool = PoolingHead(folder)
+        words_measure = Words(model=model)
+        words_measure = words_measure.using(words_measure.load("cpu"))
+        return lambda window: words_measure(window)["drawn"]
+    pooling_head = PoolingHead(folder)
     encoder = describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
-    with np.load(embedded, allow_pickle=False) as stored:
-        captions = np.stack([stored[text] for text in (*_DRAWN_FACE_PHRASE.text, *_DRAWN_FACE_PHRASE.against)])
+    with np.load(embeddings_path, allow_pickle=False) as stored_embeddings:
+        caption_embeddings = np.stack(
+            [stored_embeddings[text] for text in (*_DRAWN_FACE_PHRASE.text, *_DRAWN_FACE_PHRASE.against)]
+        )
 
     def score(window: Window) -> float:
         if encoder is None or (tokens := window.face_tokens(encoder.fingerprint)) is None:
             raise ValueError(f"their tokens are not those of {model}")
-        logits = captions @ pool(tokens)
+        logits = caption_embeddings @ pooling_head(tokens)
         odds = np.exp(logits - logits.max())
         return float(odds[: len(_DRAWN_FACE_PHRASE.text)].sum() / odds.sum())
 
     return score
 
 
-def _spread(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
-    """Samples from all over the dataset."""
+def _pick_spread_samples(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
+    """Return a limited number of samples, taken evenly from evenly spaced parts (blocks of clips) of the dataset."""
     parts = [shard.part for shard in record.shards if shard.samples]
-    chosen = [parts[at] for at in _evenly(len(parts), _MOST_PARTS)]
-    samples = [sample for _, of_part in iter_stored_samples(dataset, record, chosen) for sample in of_part]
-    return [samples[at] for at in _evenly(len(samples), _MOST_SAMPLES)]
+    chosen_parts = [parts[index] for index in _pick_even_indices(len(parts), _MAX_PARTS_READ)]
+    samples = [
+        sample for _, part_samples in iter_stored_samples(dataset, record, chosen_parts) for sample in part_samples
+    ]
+    return [samples[index] for index in _pick_even_indices(len(samples), _MAX_SAMPLES_CHECKED)]
 
 
-def _evenly(count: int, most: int) -> list[int]:
-    return [int(at) for at in np.linspace(0, count, min(count, most), endpoint=False)]
+def _pick_even_indices(count: int, max_indices: int) -> list[int]:
+    """Return up to ``max_indices`` evenly spaced indices below ``count``."""
+    return [int(position) for position in np.linspace(0, count, min(count, max_indices), endpoint=False)]

@@ -1,4 +1,13 @@
-"""Estimates what other settings would gain: selects again in a few clips that lost time, and scales up by the ledger."""
+"""Estimate how much footage other settings would gain, without building again.
+
+The *ledger* (the table of per-clip results) divides each clip into *stretches*, time spans with one outcome and the
+rule that caused it. It is read for some random *parts* (blocks of clips). Clips that lost time to the changed rules are
+drawn until a budget is spent, and are *reselected*: their windows are chosen again from the stored analysis. The gain
+is then extrapolated to the other losses, and to the whole footage.
+
+A loss is *within reach* if the ledger suggests that it would pass under the new settings. The *census* is the sparse
+face detection that precedes tracking.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -29,20 +38,31 @@ from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 _LEDGER_S = 1200.0
-"""The footage whose ledger is read."""
-_UNTRACKED = frozenset(rule.name for rule in RULES if rule.scope == "census")
-_OF_WINDOWS = frozenset(rule.name for rule in RULES if rule.scope == "window")
-_FAILING = 4
-"""Where windows fail, one is tried every few frames. A second of that counts as so many."""
-_UNLIKELY = 0.1
-"""The weight of lost time that the ledger does not show to be within reach. It has one value for a whole stretch."""
-_LEAST_TRIED = 0.1
-"""A smaller share of the losses says less than the ledger."""
-_TOO_SHORT = frozenset({"too_short", "shot_too_short"})
+"""The duration of the footage whose ledger is read."""
+_CENSUS_RULES = frozenset(rule.name for rule in RULES if rule.scope == "census")
+"""The rules that reject footage before any face is tracked."""
+_WINDOW_RULES = frozenset(rule.name for rule in RULES if rule.scope == "window")
+_FAILING_WINDOW_COST = 4
+"""The relative cost of reselecting a second in which windows fail. It is high because a window is tried every few frames.
+"""
+_UNLIKELY_LOSS_WEIGHT = 0.1
+"""The weight of lost time that is not within reach. It is not 0, because the ledger has only one value for a whole
+stretch.
+"""
+_MIN_TRIED_FRACTION = 0.1
+"""If no more than this fraction of the losses was reselected, the ledger alone gives the better estimate."""
+_TOO_SHORT_RULES = frozenset({"too_short", "shot_too_short"})
 
 
 class GainEstimate(NamedTuple):
-    """Seconds that pass, that lack an analysis, and that the ledger shows within reach if too little was tried."""
+    """The seconds of footage that a change of settings may gain.
+
+    Attributes:
+        sure_s: The gain that reselection has shown, extrapolated. It is negative for a loss.
+        open_s: Further footage that may pass, but lacks the analysis that would tell.
+        untried_s: The losses within reach according to the ledger. This replaces the other two if too little was
+            reselected.
+    """
 
     sure_s: float
     open_s: float
@@ -50,7 +70,12 @@ class GainEstimate(NamedTuple):
 
 
 class Gains(TypedDict):
-    """As JSON: the fields of a :class:`GainEstimate` for each question, and whether an analysis was ``damaged``."""
+    """The result of :func:`estimate_gains`, in a form that can be stored as JSON.
+
+    Attributes:
+        gains: The fields of a :class:`GainEstimate` for each query.
+        damaged: Whether any of the stored analysis that was used is damaged.
+    """
 
     gains: list[Sequence[float]]
     damaged: bool
@@ -58,123 +83,184 @@ class Gains(TypedDict):
 
 @dataclass(frozen=True)
 class _RecoverableLoss:
-    """The clip in ``row`` of ``part`` has ``lost_s`` that a ``question`` may win, and takes ``work_s`` to try."""
+    """The time that one clip has lost and that one query may recover.
+
+    Attributes:
+        question: The index of the query.
+        row: The clip's row among the clips that were read from its part.
+        lost_s: The seconds that were lost to the query's rules, counting each person separately.
+        work_s: The cost of reselecting the clip, in seconds of tracked faces.
+    """
 
     question: int
     part: int
     row: int
     lost_s: float
     likely_s: float
-    """The part of that which is within reach."""
+    """The part of ``lost_s`` that is within reach."""
     unseen_s: float
-    """The part of ``likely_s`` that was too short to be analysed, and so gives no sure gain."""
+    """The part of ``likely_s`` that was too short to be analysed, and so cannot give a sure gain."""
     work_s: float
 
     @property
     def weight(self) -> float:
-        return self.likely_s + _UNLIKELY * (self.lost_s - self.likely_s)
+        """The lost seconds, discounting those that are not within reach. It is used for drawing clips and for
+        extrapolating.
+        """
+        return self.likely_s + _UNLIKELY_LOSS_WEIGHT * (self.lost_s - self.likely_s)
 
 
 def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage_s: float, work_s: float) -> Gains:
-    """The gains in all ``footage_s`` of ``dataset``. All questions together select in ``work_s`` of followed people.
+    """Estimate the gain of each query for a whole dataset, counting each person's seconds separately.
 
-    Each person counts. Raises :class:`UserError` if the ledger cannot be read.
+    Args:
+        questions: The changed settings to evaluate.
+        footage_s: The duration of all the dataset's footage.
+        work_s: The budget for all queries together, in seconds of tracked faces that are reselected.
+
+    Raises:
+        UserError: If the ledger cannot be read.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips = pick_random_blocks(dataset, parts, _LEDGER_S)
-    scale = 1.0 if len(clips) == len(parts) else footage_s / sum(map(_count_footage_s, clips.values()))
-    losses = [_list_losses(clips, number, each) for number, each in enumerate(questions)]
-    rows: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-    tried: list[list[_RecoverableLoss]] = [[] for _ in questions]
-    for loss in filter(None, chain.from_iterable(zip_longest(*losses))):
+    clips_by_part = pick_random_blocks(dataset, parts, _LEDGER_S)
+    scale = 1.0 if len(clips_by_part) == len(parts) else footage_s / sum(map(_count_footage_s, clips_by_part.values()))
+    losses_by_query = [_list_losses(clips_by_part, query_index, query) for query_index, query in enumerate(questions)]
+
+    # The queries take turns at spending the budget.
+    rows_to_reselect: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
+    tried_by_query: list[list[_RecoverableLoss]] = [[] for _ in questions]
+    for loss in filter(None, chain.from_iterable(zip_longest(*losses_by_query))):
         if loss.work_s <= work_s:
             work_s -= loss.work_s
-            tried[loss.question].append(loss)
-            rows[loss.part, loss.question].append(loss.row)
-    outlooks = [ReselectionTotals() for _ in questions]
-    analysed = set(list_analysed_parts(dataset))
+            tried_by_query[loss.question].append(loss)
+            rows_to_reselect[loss.part, loss.question].append(loss.row)
+
+    totals_by_query = [ReselectionTotals() for _ in questions]
+    analysed_parts = set(list_analysed_parts(dataset))
     taken_down = kept_out(dataset)
-    for (part, number), own in rows.items():
-        block = ReselectionBlock(part, clips[part].take(own), part in analysed)
-        outlooks[number].add(
-            reselect_block(dataset, block, [replace(questions[number], each_person=True)], taken_down)[0][0]
+    for (part, query_index), row_indices in rows_to_reselect.items():
+        block = ReselectionBlock(part, clips_by_part[part].take(row_indices), part in analysed_parts)
+        totals_by_query[query_index].add(
+            reselect_block(dataset, block, [replace(questions[query_index], each_person=True)], taken_down)[0][0]
         )
     return {
-        "gains": [[scale * seconds for seconds in gain] for gain in map(_extrapolate_gain, outlooks, tried, losses)],
-        "damaged": any(outlook.damage for outlook in outlooks),
+        "gains": [
+            [scale * seconds for seconds in gain]
+            for gain in map(_extrapolate_gain, totals_by_query, tried_by_query, losses_by_query)
+        ],
+        "damaged": any(totals.damage for totals in totals_by_query),
     }
 
 
 def _extrapolate_gain(
-    outlook: ReselectionTotals, tried: Sequence[_RecoverableLoss], losses: Sequence[_RecoverableLoss]
+    totals: ReselectionTotals, tried_losses: Sequence[_RecoverableLoss], losses: Sequence[_RecoverableLoss]
 ) -> GainEstimate:
-    """The gain in all ``losses``, from the ``outlook`` of the ``tried`` ones."""
-    weight, tried_weight = (sum(each.weight for each in some) for some in (losses, tried))
-    if tried_weight <= _LEAST_TRIED * weight:
-        return GainEstimate(0.0, 0.0, sum(each.likely_s for each in losses))
-    unseen_s, tried_unseen_s = (sum(each.unseen_s for each in some) for some in (losses, tried))
-    seen = weight - unseen_s
-    tried_seen = tried_weight - tried_unseen_s
-    lost_s = sum(each.lost_s for each in losses)
-    sure_s = min(lost_s, outlook.gain_s * (seen / tried_seen if tried_seen > max(0, _LEAST_TRIED * seen) else 1))
-    open_s = max(outlook.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
+    """Extrapolate from the reselected losses of one query to all of its losses, by their weights.
+
+    Args:
+        totals: The result of reselecting ``tried_losses``.
+    """
+    weight, tried_weight = (sum(loss.weight for loss in group) for group in (losses, tried_losses))
+    if tried_weight <= _MIN_TRIED_FRACTION * weight:
+        return GainEstimate(0.0, 0.0, sum(loss.likely_s for loss in losses))
+    unseen_s, tried_unseen_s = (sum(loss.unseen_s for loss in group) for group in (losses, tried_losses))
+    analysed_weight = weight - unseen_s
+    tried_analysed_weight = tried_weight - tried_unseen_s
+    lost_s = sum(loss.lost_s for loss in losses)
+    sure_s = min(
+        lost_s,
+        totals.gain_s
+        * (
+            analysed_weight / tried_analysed_weight
+            if tried_analysed_weight > max(0, _MIN_TRIED_FRACTION * analysed_weight)
+            else 1
+        ),
+    )
+    open_s = max(totals.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
     return GainEstimate(sure_s, min(lost_s - sure_s, open_s), 0.0)
 
 
-def _list_losses(clips: Mapping[int, pa.Table], number: int, question: ReselectionQuery) -> list[_RecoverableLoss]:
-    """The clips that lost time to the question's rules, or to any. Their order is a seeded draw by weight."""
+def _list_losses(
+    clips_by_part: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
+) -> list[_RecoverableLoss]:
+    """Return the clips that lost time to a query's rules, or to any rule if it names none.
+
+    The order is a reproducible random draw in which clips with a larger weight tend to come first.
+    """
     losses = []
-    rules = question.rules
-    is_in_reach = _judge_reach(question)
-    for part, rows in clips.items():
-        for at, row in enumerate(rows.to_pylist()):
-            stretches = [each for each in row.get("stretches") or () if each["t1_s"] != PHOTO_DURATION_S]
-            kept = [each for each in stretches if each["outcome"] == "kept"]
-            lost = [each for each in stretches if rules is None or each["rule"] in rules]
-            if lost_s := round(_count_s([*kept, *lost]) - _count_s(kept), 3):
-                # Even where nobody was followed, the census is read.
-                work_s = max(sum(map(_count_work_s, stretches)), _count_s(stretches, each_person=False) / 4)
-                likely = [*filter(is_in_reach, lost)]
-                unseen = [each for each in likely if each["rule"] in _TOO_SHORT]
-                likely_s, unseen_s = (_count_s([*kept, *some]) - _count_s(kept) for some in (likely, unseen))
-                losses.append(_RecoverableLoss(number, part, at, lost_s, likely_s, unseen_s, work_s))
-    lots = np.random.default_rng(0).exponential(size=len(losses)) / [each.weight for each in losses]
-    return [losses[at] for at in np.argsort(lots, kind="stable")]
+    rules = query.rules
+    is_in_reach = _make_reach_test(query)
+    for part, rows in clips_by_part.items():
+        for row_index, row in enumerate(rows.to_pylist()):
+            stretches = [stretch for stretch in row.get("stretches") or () if stretch["t1_s"] != PHOTO_DURATION_S]
+            kept_stretches = [stretch for stretch in stretches if stretch["outcome"] == "kept"]
+            lost_stretches = [stretch for stretch in stretches if rules is None or stretch["rule"] in rules]
+            if lost_s := round(
+                _count_stretch_s([*kept_stretches, *lost_stretches]) - _count_stretch_s(kept_stretches), 3
+            ):
+                # Even where no face was tracked, reading the census takes some time.
+                work_s = max(sum(map(_count_work_s, stretches)), _count_stretch_s(stretches, each_person=False) / 4)
+                likely_stretches = [*filter(is_in_reach, lost_stretches)]
+                unseen_stretches = [stretch for stretch in likely_stretches if stretch["rule"] in _TOO_SHORT_RULES]
+                likely_s, unseen_s = (
+                    _count_stretch_s([*kept_stretches, *group]) - _count_stretch_s(kept_stretches)
+                    for group in (likely_stretches, unseen_stretches)
+                )
+                losses.append(_RecoverableLoss(query_index, part, row_index, lost_s, likely_s, unseen_s, work_s))
+
+    # Sorting by exponential noise divided by the weight is weighted sampling without replacement.
+    sort_keys = np.random.default_rng(0).exponential(size=len(losses)) / [loss.weight for loss in losses]
+    return [losses[row_index] for row_index in np.argsort(sort_keys, kind="stable")]
 
 
-def _judge_reach(question: ReselectionQuery) -> Callable[[Stretch], bool]:
-    """Tells whether a stretch's value passes the new limit of its rule, or whether other lengths may use its time."""
-    config = question.config
-    take = {"duration_s": 0.0}  # a short take has the lowest limits
-    limits = {rule.name: (rule.at_most, evaluate(rule.threshold, take, config)) for rule in rules_under(config)}
+def _make_reach_test(query: ReselectionQuery) -> Callable[[Stretch], bool]:
+    """Return a function that says whether a lost stretch is within reach of a query.
+
+    If the query loosens rules, the stretch's value must pass the new threshold. If it names no rules, the stretch must
+    be left over between windows, or have been too short and now be long enough.
+    """
+    config = query.config
+    # Thresholds may depend on the duration. A very short video has the lowest ones.
+    short_take_statistics = {"duration_s": 0.0}
+    limits = {
+        rule.name: (rule.at_most, evaluate(rule.threshold, short_take_statistics, config))
+        for rule in rules_under(config)
+    }
 
     def is_in_reach(stretch: Stretch) -> bool:
         rule = stretch["rule"]
         value = stretch["value"]
-        if question.rules is None:
-            fits = (value or 0.0) * config.video.fps >= config.window.min_frames - 1
-            return bool(rule == LEFTOVER_REASON or (rule in _TOO_SHORT and fits))
-        at_most, limit = limits[rule]
-        return value is not None and bool(value <= limit if at_most else value >= limit)
+        if query.rules is None:
+            is_long_enough = (value or 0.0) * config.video.fps >= config.window.min_frames - 1
+            return bool(rule == LEFTOVER_REASON or (rule in _TOO_SHORT_RULES and is_long_enough))
+        is_upper_limit, limit = limits[rule]
+        return value is not None and bool(value <= limit if is_upper_limit else value >= limit)
 
     return is_in_reach
 
 
 def _count_footage_s(rows: pa.Table) -> float:
-    """Where damage or a change of size divides a clip, ``duration_s`` has only one part."""
+    """Return the total duration of some clips.
+
+    Where damage or a change of size divides a clip, ``duration_s`` covers only one section, so the time that its
+    stretches cover is used if that is longer.
+    """
     lengths = (
-        (row["duration_s"] or 0, _count_s(row.get("stretches") or (), each_person=False)) for row in rows.to_pylist()
+        (row["duration_s"] or 0, _count_stretch_s(row.get("stretches") or (), each_person=False))
+        for row in rows.to_pylist()
     )
     return float(sum(map(max, lengths)))
 
 
 def _count_work_s(stretch: Stretch) -> float:
-    if stretch["lane"] is None or stretch["rule"] in _UNTRACKED:
+    """Return the cost of reselecting a stretch, in seconds of tracked faces. It is 0 if no face was tracked."""
+    if stretch["lane"] is None or stretch["rule"] in _CENSUS_RULES:
         return 0.0
-    return float(stretch["t1_s"] - stretch["t0_s"]) * (_FAILING if stretch["rule"] in _OF_WINDOWS else 1)
+    return float(stretch["t1_s"] - stretch["t0_s"]) * (_FAILING_WINDOW_COST if stretch["rule"] in _WINDOW_RULES else 1)
 
 
-def _count_s(stretches: Sequence[Stretch], *, each_person: bool = True) -> float:
+def _count_stretch_s(stretches: Sequence[Stretch], *, each_person: bool = True) -> float:
+    """Return the time that some stretches cover. With ``each_person``, simultaneous faces each count in full."""
     return count_covered_seconds(
-        [(each["t0_s"], each["t1_s"], each["lane"]) for each in stretches], each_person=each_person
+        [(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in stretches], each_person=each_person
     )

@@ -1,6 +1,6 @@
-"""Notes on how many samples of a build look ungraded or squeezed, move in uneven steps, or are declared as generated.
+"""Write the summary's notes on image quality: ungraded colour, distorted faces, uneven motion and generated footage.
 
-Each function raises :class:`UserError` if the ledger cannot be read.
+Each function reads the *ledger*, the dataset's table of per-clip results, and raises :class:`UserError` if it cannot.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,48 +15,60 @@ from faceloom.host._plural import pluralize
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.photos import PHOTO_RULE
 
-_NARROWEST, _WIDEST = 0.78, 1.3  # see bench.picture
-_MOST_SPREAD = 0.3
-"""The standard deviation of the steps over their mean. From 24 to 16 fps it is 0.33, and from 30 to 16 it is 0.18."""
+_MIN_FACE_STRETCH = 0.78
+"""A face with a lower ``picture_face_stretch`` looks squeezed; see ``bench.picture``."""
+_MAX_FACE_STRETCH = 1.3
+"""A face with a higher ``picture_face_stretch`` looks stretched; see ``bench.picture``."""
+_MAX_STEP_VARIATION = 0.3
+"""Motion is uneven if the standard deviation of the steps in source frames, divided by their mean, exceeds this.
+
+That ratio is 0.33 when going from 24 to 16 fps, and 0.18 from 30 to 16 fps.
+"""
 
 
 def describe_ungraded_samples(dataset: Path) -> Iterator[str]:
-    """A note, if samples of ``dataset`` look ungraded."""
-    ungraded, samples, example = _count(dataset, "ungraded", lambda flags: flags == 1)
-    if ungraded:
+    """Yield a note if some samples look ungraded, with the grey image of a camera whose LUT has not been applied."""
+    num_ungraded, num_samples, example = _count_matching_samples(dataset, "ungraded", lambda flags: flags == 1)
+    if num_ungraded:
         yield (
-            f"note: in {ungraded:,} of {pluralize(samples, 'sample', grouped=True)}, such as those of {example}, the "
+            f"note: in {num_ungraded:,} of {pluralize(num_samples, 'sample', grouped=True)}, such as those of {example}, the "
             "picture looks ungraded, and a model would learn its grey; apply the camera's LUT to such footage first"
         )
 
 
 def describe_squeezed_faces(dataset: Path) -> Iterator[str]:
-    """A note, if faces in ``dataset`` look squeezed or stretched."""
-    odd, _, example = _count(dataset, "picture_face_stretch", lambda ratio: (ratio < _NARROWEST) | (ratio > _WIDEST))
-    if odd:
+    """Yield a note if the faces of some samples look squeezed or stretched."""
+    num_distorted, _, example = _count_matching_samples(
+        dataset, "picture_face_stretch", lambda ratio: (ratio < _MIN_FACE_STRETCH) | (ratio > _MAX_FACE_STRETCH)
+    )
+    if num_distorted:
         yield (
-            f"note: the face looks squeezed or stretched in {pluralize(odd, 'sample', grouped=True)}, for example "
+            f"note: the face looks squeezed or stretched in {pluralize(num_distorted, 'sample', grouped=True)}, for example "
             f"in {example}; correct the aspect ratio of such footage first"
         )
 
 
 def describe_generated_footage(dataset: Path) -> Iterator[str]:
-    """A note, if the files of samples or photos in ``dataset`` declare that they are generated."""
-    samples = 0
-    photos = 0
+    """Yield a note if the files of some samples or photos declare that they are generated."""
+    num_samples = 0
+    num_photos = 0
     example = ""
     for batch in ClipTable(dataset).iter_batches(["outcome", "rule", "source_key", GENERATED_STATISTIC]):
         if GENERATED_STATISTIC in batch.column_names:
             is_used = (pc.field("outcome") == "kept") | (pc.field("rule") == PHOTO_RULE)
-            if len(found := batch.filter(is_used & (pc.field(GENERATED_STATISTIC) == 1))):
-                kept = found["rule"].null_count
-                samples, photos = samples + kept, photos + len(found) - kept
-                example = example or found["source_key"][0].as_py()
+            if len(generated_rows := batch.filter(is_used & (pc.field(GENERATED_STATISTIC) == 1))):
+                # Samples have no rule, whereas photos have `PHOTO_RULE`.
+                num_batch_samples = generated_rows["rule"].null_count
+                num_samples += num_batch_samples
+                num_photos += len(generated_rows) - num_batch_samples
+                example = example or generated_rows["source_key"][0].as_py()
     if example:
         counts = (
-            pluralize(count, name, grouped=True) for count, name in ((samples, "sample"), (photos, "photo")) if count
+            pluralize(count, name, grouped=True)
+            for count, name in ((num_samples, "sample"), (num_photos, "photo"))
+            if count
         )
-        remedy = f'; export-clips --where "{GENERATED_STATISTIC} = 0" leaves out such samples' if samples else ""
+        remedy = f'; export-clips --where "{GENERATED_STATISTIC} = 0" leaves out such samples' if num_samples else ""
         yield (
             f"note: declared as wholly or partly generated: {' and '.join(counts)}, for example in {example}{remedy}. "
             "Signatures are not verified, and a file that declares nothing may be generated too"
@@ -64,33 +76,47 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
 
 
 def describe_uneven_motion(dataset: Path, export: ExportConfig) -> Iterator[str]:
-    """A note, if samples of ``dataset`` move in uneven steps at the rate of the ``export``."""
+    """Yield a note if converting some samples to the export's frame rate makes their motion uneven.
+
+    There is no note without an export, or if ``export.even_steps`` interpolates the frames.
+    """
     if export.even_steps or not export.frames:
         return
 
     def is_uneven(source_fps: np.ndarray) -> np.ndarray:
         step = source_fps / export.fps
-        longer = step % 1  # the share of the steps that are rounded up
-        return np.asarray((step > 1) & (np.sqrt(longer * (1 - longer)) > _MOST_SPREAD * step))
+        # Each step advances a whole number of source frames, and this fraction of them is rounded up.
+        rounded_up_fraction = step % 1
+        return np.asarray(
+            (step > 1) & (np.sqrt(rounded_up_fraction * (1 - rounded_up_fraction)) > _MAX_STEP_VARIATION * step)
+        )
 
-    uneven, samples, example = _count(dataset, "source_fps", is_uneven)
-    if uneven:
+    num_uneven, num_samples, example = _count_matching_samples(dataset, "source_fps", is_uneven)
+    if num_uneven:
         yield (
-            f"note: in {uneven:,} of {pluralize(samples, 'sample', grouped=True)}, such as those of {example}, motion at "
-            f"{export.fps} fps takes uneven steps of one or two source frames; a new build with "
+            f"note: in {num_uneven:,} of {pluralize(num_samples, 'sample', grouped=True)}, such as those of {example}, "
+            f"motion at {export.fps} fps takes uneven steps of one or two source frames; a new build with "
             "--set export.even_steps=true interpolates them"
         )
 
 
-def _count(dataset: Path, column: str, matches: Callable[[np.ndarray], np.ndarray]) -> tuple[int, int, str]:
-    """The samples whose ``column`` (NaN if null) ``matches``, all samples, and the source of the first match."""
-    count = 0
-    samples = 0
+def _count_matching_samples(
+    dataset: Path, column: str, matches: Callable[[np.ndarray], np.ndarray]
+) -> tuple[int, int, str]:
+    """Return the number of samples that match, the number of all samples, and the source of the first match or "".
+
+    Args:
+        matches: Maps the values of ``column``, with NaN for null, to a boolean mask.
+    """
+    num_matches = 0
+    num_samples = 0
     example = ""
     for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", column]):
-        kept = batch.filter(pc.equal(batch["outcome"], "kept"))
-        samples += len(kept)
-        if column in kept.column_names and len(found := kept.filter(matches(np.asarray(kept[column], float)))):
-            count = count + len(found)
-            example = example or found["source_key"][0].as_py()
-    return count, samples, example
+        sample_rows = batch.filter(pc.equal(batch["outcome"], "kept"))
+        num_samples += len(sample_rows)
+        if column in sample_rows.column_names and len(
+            matching_rows := sample_rows.filter(matches(np.asarray(sample_rows[column], float)))
+        ):
+            num_matches = num_matches + len(matching_rows)
+            example = example or matching_rows["source_key"][0].as_py()
+    return num_matches, num_samples, example

@@ -1,4 +1,4 @@
-"""The summary at the end of a build, made from the results of its steps."""
+"""Assemble the summary that is printed at the end of a build, from the results of its steps."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -35,35 +35,53 @@ from faceloom.shards._side_tables.measures import find_measure
 
 @dataclass(frozen=True)
 class BuildTotals:
-    """The counts of the whole dataset, and the lines on what training gets and does not get of it."""
+    """The counts of a whole dataset, and the notes on what training gets from it.
+
+    Attributes:
+        drops: Notes on failed clips, on samples that are left out, and on differences from the tars or the export.
+        variety: Notes on a lack of variety, or on a trigger word that covers several people.
+    """
 
     result: BuildResult
     drops: Sequence[str]
     variety: Sequence[str] = ()
     compared: Mapping[Path, Mapping[str, Any]] = field(default_factory=dict)
-    """For each dataset of ``--reuse``, what has changed."""
+    """The result of :func:`compare_builds` for each dataset of ``--reuse``."""
 
 
 def count_yield(
     request: BuildRequest, exported: ExportSummary, stills: int = 0, reused: Sequence[Path] = ()
 ) -> BuildTotals:
-    """Count the complete dataset, and bring its inventory and its card up to date."""
+    """Count what a complete dataset holds, and update its inventory and its dataset card.
+
+    Args:
+        stills: The number of stills (single training images) to report.
+        reused: The datasets of ``--reuse``, with which this one is compared.
+    """
     table = SampleTable(request.dataset)
-    of_tars = record_contents(table, exported=request.target is not None)
-    old = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
-    of_old = [f"note: exports and training leave out {describe_barred(old)}"] if len(old) else []
+    tar_notes = record_contents(table, exported=request.target is not None)
+    replaced_rows = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
+    replaced_notes = (
+        [f"note: exports and training leave out {describe_barred(replaced_rows)}"] if len(replaced_rows) else []
+    )
     result = replace(compute_build_result(request, exported.clips), stills=stills)
-    retry = ["note: to try the failed clips again, add --retry-failed"] if may_retry(result) else []
-    differs = compare_counts(table.count(), exported.clips)
-    of_export = [f"note: {differs}"] if differs else []
-    drops = [*retry, *of_old, *describe_drops(table), *of_tars, *of_export]
-    compared = {earlier: compare_builds(request.dataset, earlier) for earlier in reused}
-    return BuildTotals(result, drops, list(describe_variety(table)), compared)
+    retry_notes = ["note: to try the failed clips again, add --retry-failed"] if may_retry(result) else []
+    count_mismatch = compare_counts(table.count(), exported.clips)
+    export_notes = [f"note: {count_mismatch}"] if count_mismatch else []
+    drops = [*retry_notes, *replaced_notes, *describe_drops(table), *tar_notes, *export_notes]
+    comparisons = {earlier: compare_builds(request.dataset, earlier) for earlier in reused}
+    return BuildTotals(result, drops, list(describe_variety(table)), comparisons)
 
 
 @dataclass(frozen=True)
 class SampleNotes:
-    """Lines on the finished samples, by subject."""
+    """The summary's lines about the finished samples, by subject.
+
+    Attributes:
+        other_voices: The note on samples in which somebody else is heard.
+        quality: The notes on image and audio quality.
+        prompts: Where the captions came from, and what was not taken over from reused builds.
+    """
 
     other_voices: Sequence[str]
     quality: Sequence[str]
@@ -71,15 +89,22 @@ class SampleNotes:
 
 
 def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
-    """Read the ledger and the captions for what the user should know."""
+    """Inspect the finished samples and their captions, and return the notes for the user. Some are cached in the dataset."""
     from faceloom.building._reporting.drawn import describe_drawn_samples
 
     dataset = setup.request.dataset
-    voices = []
-    transcribes = setup.transcripts is not None or TRANSCRIPT_MEASURE in setup.config.measures
-    if transcribes and setup.request.target is None and (marked := _count_other_voices(dataset)):
-        voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
-    looks, audio = memoise_in_catalogue(
+    voice_notes = []
+    has_transcripts = setup.transcripts is not None or TRANSCRIPT_MEASURE in setup.config.measures
+    if (
+        has_transcripts
+        and setup.request.target is None
+        and (other_voices_text := _describe_other_voices_cached(dataset))
+    ):
+        voice_notes.append(
+            f"note: transcripts, and exports for models that train on audio, leave out {other_voices_text}"
+        )
+
+    image_notes, audio_notes = memoise_in_catalogue(
         dataset,
         "notes",
         lambda: [
@@ -91,16 +116,23 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
             [*describe_audio_issues(dataset)],
         ],
     )
-    picture = [*looks, *describe_drawn_samples(dataset, setup.config)]
-    audio = [*audio, *describe_music(dataset, setup.config)]
-    picture += memoise_in_catalogue(dataset, "steps", lambda: [*describe_uneven_motion(dataset, setup.config.export)])
-    not_reused = [note for each in setup.earlier for note in each.describe_uninherited()]
-    return SampleNotes(voices, [*picture, *audio], [*setup.prompts.format_lines(), *not_reused])
+    visual_notes = [*image_notes, *describe_drawn_samples(dataset, setup.config)]
+    audio_notes = [*audio_notes, *describe_music(dataset, setup.config)]
+    visual_notes += memoise_in_catalogue(
+        dataset, "steps", lambda: [*describe_uneven_motion(dataset, setup.config.export)]
+    )
+    uninherited_notes = [note for earlier_build in setup.earlier for note in earlier_build.describe_uninherited()]
+    return SampleNotes(voice_notes, [*visual_notes, *audio_notes], [*setup.prompts.format_lines(), *uninherited_notes])
 
 
-def _count_other_voices(dataset: Path) -> str | None:
-    later = find_measure(dataset, SPEAKER_MEASURE)
-    return memoise_in_catalogue(dataset, "voices", lambda: describe_other_voices(dataset), later and later.checksum)
+def _describe_other_voices_cached(dataset: Path) -> str | None:
+    """Return a phrase that counts the samples with another person's voice, or None if there are none, using the
+    dataset's cache.
+    """
+    added_measure = find_measure(dataset, SPEAKER_MEASURE)
+    return memoise_in_catalogue(
+        dataset, "voices", lambda: describe_other_voices(dataset), added_measure and added_measure.checksum
+    )
 
 
 def format_build_summary(
@@ -111,21 +143,42 @@ def format_build_summary(
     advice: Sequence[str],
     notes: SampleNotes,
 ) -> list[str]:
-    """Return the summary's lines. What the user acts on comes last, where it stays on the screen."""
+    """Return the lines of the summary. What the user should act on comes last, where it stays on the screen.
+
+    Args:
+        beyond_limit: The number of clips that ``--limit`` has left for a later run.
+        updated: The results of the steps after curation.
+        advice: The lines that suggest other settings.
+    """
     result = totals.result
     config = setup.config
-    following = suggest_next_command(result, setup.request.target, config, setup.request.config, setup.request.address)
+    next_command = suggest_next_command(
+        result, setup.request.target, config, setup.request.config, setup.request.address
+    )
     if beyond_limit:
-        following = f"the same command without --limit, which goes on with {pluralize(beyond_limit, 'more clip')}"
-    footage = [*describe_yield(result, config), *suggest_review_command(result)]
-    left_out = [*updated.copies, *totals.drops, *notes.other_voices]
-    captions = [*updated.file_notes, *notes.prompts]
-    export = [*updated.stills.lines, *updated.exported.report]
-    small = [name for name in ("preview", "stand_in") if following.endswith(f"--config {name}")]
-    real = [
-        f"note: {name} is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1" for name in small
+        next_command = f"the same command without --limit, which goes on with {pluralize(beyond_limit, 'more clip')}"
+    footage_lines = [*describe_yield(result, config), *suggest_review_command(result)]
+    left_out_lines = [*updated.copies, *totals.drops, *notes.other_voices]
+    caption_lines = [*updated.file_notes, *notes.prompts]
+    export_lines = [*updated.stills.lines, *updated.exported.report]
+    small_configs = [name for name in ("preview", "stand_in") if next_command.endswith(f"--config {name}")]
+    small_model_notes = [
+        f"note: {name} is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1"
+        for name in small_configs
     ]
-    asked = setup.request.overrides
-    changed = [line for root, found in totals.compared.items() for line in describe_comparison(found, root, asked)]
-    actions = [*totals.variety, *advice, *real, *changed, f"next: {following}"]
-    return [*footage, *updated.people, *left_out, *notes.quality, *captions, *export, *actions]
+    overrides = setup.request.overrides
+    comparison_lines = [
+        line
+        for root, comparison in totals.compared.items()
+        for line in describe_comparison(comparison, root, overrides)
+    ]
+    action_lines = [*totals.variety, *advice, *small_model_notes, *comparison_lines, f"next: {next_command}"]
+    return [
+        *footage_lines,
+        *updated.people,
+        *left_out_lines,
+        *notes.quality,
+        *caption_lines,
+        *export_lines,
+        *action_lines,
+    ]

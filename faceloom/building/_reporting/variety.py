@@ -1,4 +1,4 @@
-"""Notes on a dataset from which a model would learn something that the user does not mean."""
+"""Warn if a model would learn something unintended from a dataset, such as the background of one dominant shot."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -7,40 +7,49 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.stills import resolve_still_decisions
 
-_MOST_SAMPLES = 10_000
+_MAX_SAMPLES_CHECKED = 10_000
 """A larger dataset is not read for these notes."""
-_LEAST_ALIKE = 4
-_OF_SHOT = 0.3
-_OF_SOURCE = 0.6
+_MIN_DOMINANT_SAMPLES = 4
+_DOMINANT_SHOT_FRACTION = 0.3
+"""The fraction of all samples from which one shot counts as dominant."""
+_DOMINANT_SOURCE_FRACTION = 0.6
+"""The fraction of all samples from which one of several source videos counts as dominant."""
 
 
 def describe_variety(table: SampleTable) -> Iterator[str]:
-    """Say if a trigger word stands for several people, and if one shot or source dominates what training gets."""
-    if table.count() > _MOST_SAMPLES:
+    """Yield a note if the trigger word covers several people, and one if a single shot or source dominates the training
+    samples.
+
+    A large dataset is not checked.
+    """
+    if table.count() > _MAX_SAMPLES_CHECKED:
         return
     rows = table.read([name for name in ("source_key", "track", "person") if name in table.schema.names]).to_pylist()
-    review = f"faceloom review {quote_path(table.sources.root)}"
+    review_command = f"faceloom review {quote_path(table.sources.root)}"
     trigger = table.sources.captions.trigger
     stills = [row for row in resolve_still_decisions(table.sources.root) if not row["left_out"]] if trigger else []
-    people = Counter(filter(None, (row.get("person") for row in rows + stills)))
-    if trigger and len(people) > 1:
+    counts_by_person = Counter(filter(None, (row.get("person") for row in rows + stills)))
+    if trigger and len(counts_by_person) > 1:
         nouns = " and ".join(["samples"] * bool(rows) + ["stills"] * bool(stills))
-        person, samples = people.most_common(1)[0]
+        person, count = counts_by_person.most_common(1)[0]
         yield (
-            f"note: the trigger word {trigger} goes to {len(people):,} different people; choose one, as with --person "
-            f"{person} ({samples:,} of {len(rows + stills):,} {nouns}), or merge them in: {review}"
+            f"note: the trigger word {trigger} goes to {len(counts_by_person):,} different people; "
+            f"choose one, as with --person {person} ({count:,} of {len(rows + stills):,} {nouns}), "
+            f"or merge them in: {review_command}"
         )
     if not rows:
         return
-    shots = Counter((row["source_key"], row.get("track") or at) for at, row in enumerate(rows))
-    sources = Counter(row["source_key"] for row in rows)
-    (source, _), samples = shots.most_common(1)[0]
+
+    counts_by_shot = Counter((row["source_key"], row.get("track") or index) for index, row in enumerate(rows))
+    counts_by_source = Counter(row["source_key"] for row in rows)
+    (source, _), count = counts_by_shot.most_common(1)[0]
     origin = f"one shot of {source}"
-    if samples < max(_LEAST_ALIKE, _OF_SHOT * len(rows)):  # a long take has a track for each piece
-        origin, samples = sources.most_common(1)[0]
-        if len(sources) == 1 or samples < max(_LEAST_ALIKE, _OF_SOURCE * len(rows)):
+    # Check whole sources too: a long shot is processed in pieces, and has a separate track in each.
+    if count < max(_MIN_DOMINANT_SAMPLES, _DOMINANT_SHOT_FRACTION * len(rows)):
+        origin, count = counts_by_source.most_common(1)[0]
+        if len(counts_by_source) == 1 or count < max(_MIN_DOMINANT_SAMPLES, _DOMINANT_SOURCE_FRACTION * len(rows)):
             return
     yield (
-        f"note: {samples:,} of {len(rows):,} samples are from {origin}, so a model may learn its clothes and background; "
-        f"add other footage, or drop some in: {review}"
+        f"note: {count:,} of {len(rows):,} samples are from {origin}, so a model may learn its clothes and background; "
+        f"add other footage, or drop some in: {review_command}"
     )

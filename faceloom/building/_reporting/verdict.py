@@ -1,4 +1,7 @@
-"""The end of a build for programs: whether it has met the user's limits, and its summary as JSON."""
+"""Report the end of a build to scripts: whether it has met the user's limits, and its summary as JSON.
+
+The *yield* is the fraction of the footage's seconds that became samples.
+"""
 
 import logging
 from collections.abc import Iterator, Sequence
@@ -15,36 +18,48 @@ logger = logging.getLogger("faceloom.build")
 
 @dataclass(frozen=True)
 class BuildSuccessLimits:
-    """The shares of ``--min-yield`` and ``--max-failed``. They decide only the exit code, so nothing stores them."""
+    """The fractions of ``--min-yield`` and ``--max-failed``, or None. They only decide the exit code, so they are not
+    stored.
+    """
 
     min_yield: float | None = None
     max_failed: float | None = None
 
     def __post_init__(self) -> None:
-        for option, share in {"--min-yield": self.min_yield, "--max-failed": self.max_failed}.items():
-            if share is not None and not 0 <= share <= 1:
-                raise UserError(f"{option} {share:g}: give a share from 0 to 1, such as 0.2 for 20 %")
+        for option, fraction in {"--min-yield": self.min_yield, "--max-failed": self.max_failed}.items():
+            if fraction is not None and not 0 <= fraction <= 1:
+                raise UserError(f"{option} {fraction:g}: give a share from 0 to 1, such as 0.2 for 20 %")
 
     def list_breaches(self, result: BuildResult, exported: ExportSummary) -> Iterator[str]:
-        """Yield a message for each limit that is broken. If no footage could be read, the yield counts as 0."""
-        if self.min_yield is not None and (share := _compute_yield(result) or 0.0) < self.min_yield:
+        """Yield a message for each limit that the build violates. If no footage could be read, the yield counts as 0.
+
+        ``--max-failed`` applies to curation and to the export separately.
+        """
+        if self.min_yield is not None and (yield_fraction := _compute_yield(result) or 0.0) < self.min_yield:
             yield (
-                f"the yield is {_format_share(share, self.min_yield)} ({result.seconds_out:.1f} of "
+                f"the yield is {_format_fraction(yield_fraction, self.min_yield)} ({result.seconds_out:.1f} of "
                 f"{result.seconds_in:.1f} s), below --min-yield {self.min_yield:g}"
             )
-        cut = (exported.clips or 0) + exported.failed
-        for failed, clips, where in ((result.failed, result.clips, ""), (exported.failed, cut, " in the export")):
-            if self.max_failed is not None and failed and failed / clips > self.max_failed:
+        num_export_clips = (exported.clips or 0) + exported.failed
+        for num_failed, num_clips, scope_text in (
+            (result.failed, result.clips, ""),
+            (exported.failed, num_export_clips, " in the export"),
+        ):
+            if self.max_failed is not None and num_failed and num_failed / num_clips > self.max_failed:
                 yield (
-                    f"the share of failed clips{where} is {_format_share(failed / clips, self.max_failed)} "
-                    f"({failed} of {clips}), above --max-failed {self.max_failed:g}"
+                    f"the share of failed clips{scope_text} is {_format_fraction(num_failed / num_clips, self.max_failed)} "
+                    f"({num_failed} of {num_clips}), above --max-failed {self.max_failed:g}"
                 )
 
 
 def report_build_verdict(
-    result: BuildResult, exported: ExportSummary, limits: BuildSuccessLimits, said: Sequence[str]
+    result: BuildResult, exported: ExportSummary, limits: BuildSuccessLimits, printed_lines: Sequence[str]
 ) -> dict[str, Any]:
-    """Log the totals, and return what ``build --json`` prints. ``said`` has the lines that were printed for people."""
+    """Log the build's totals, and return what ``build --json`` prints.
+
+    Args:
+        printed_lines: The lines that were printed for the user. The notes and the next command are extracted from them.
+    """
     breaches = list(limits.list_breaches(result, exported))
     failure = describe_failure(result)
     totals = _count_totals(result, exported)
@@ -60,12 +75,13 @@ def report_build_verdict(
         **totals,
         "reasons": [reason for reason in reasons if reason["outcome"] != "failed"],
         "failures": [reason for reason in reasons if reason["outcome"] == "failed"],
-        "notes": _find_labelled(said, "note: "),
-        "next": next(reversed(_find_labelled(said, "next: ")), None),
+        "notes": _extract_labelled_texts(printed_lines, "note: "),
+        "next": next(reversed(_extract_labelled_texts(printed_lines, "next: ")), None),
     }
 
 
 def _count_totals(result: BuildResult, exported: ExportSummary) -> dict[str, Any]:
+    """Return the build's counts as JSON values, for both the log and ``build --json``."""
     export = {"clips": exported.clips, "left_out": exported.left_out, "failed": exported.failed}
     return {
         "videos": result.videos,
@@ -85,24 +101,28 @@ def _count_totals(result: BuildResult, exported: ExportSummary) -> dict[str, Any
 
 
 def _compute_yield(result: BuildResult) -> float | None:
+    """Return the fraction of the footage's seconds that became samples, or None if there was no footage."""
     # Sums of seconds have rounding errors, which must not fail a build that keeps everything.
     return round(result.seconds_out / result.seconds_in, 9) if result.seconds_in else None
 
 
-def _format_share(share: float, limit: float) -> str:
-    """Three digits, or all if these would hide on which side of ``limit`` it lies."""
-    short = f"{share:.3g}"
-    return short if (float(short) - limit) * (share - limit) > 0 else str(share)
+def _format_fraction(fraction: float, limit: float) -> str:
+    """Format a fraction with three digits, or in full if rounding would hide on which side of ``limit`` it lies."""
+    rounded = f"{fraction:.3g}"
+    return rounded if (float(rounded) - limit) * (fraction - limit) > 0 else str(fraction)
 
 
-def _find_labelled(lines: Sequence[str], label: str) -> list[str]:
-    """Return the texts that begin with ``label``, without it. An indented line belongs to the line before it."""
+def _extract_labelled_texts(lines: Sequence[str], label: str) -> list[str]:
+    """Return the texts of the lines that begin with ``label``, without it.
+
+    Indented lines continue the text before them, unless its own line is indented too.
+    """
     texts: list[str] = []
-    is_open = False
+    can_continue = False
     for line in lines:
         if line.lstrip().startswith(label):
             texts.append(line.lstrip().removeprefix(label))
-            is_open = not line.startswith(" ")
-        elif is_open := is_open and line.startswith(" "):
+            can_continue = not line.startswith(" ")
+        elif can_continue := can_continue and line.startswith(" "):
             texts[-1] += f"\n{line}"
     return texts

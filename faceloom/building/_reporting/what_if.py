@@ -1,4 +1,9 @@
-"""``what-if`` for a build with a stored analysis: what a second cut would deliver, and its command."""
+"""Implement ``faceloom what-if`` for builds with a stored analysis: predict what a rebuild with other settings would
+give.
+
+The *analysis* holds the shots and face tracks of the footage, so the windows (runs of frames that become samples) can
+be selected again from it. The *ledger* is the table of per-clip results, from which simpler questions are answered.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,51 +26,77 @@ from faceloom.shards.dataset import DatasetRecord
 
 @dataclass(frozen=True)
 class SecondCut:
-    """What a second cut would deliver, and the ``command`` that makes it; None if the dataset is not a finished build's."""
+    """The prediction for a rebuild with other settings.
+
+    Attributes:
+        command: The command that makes this build, or None if the dataset is not that of a finished build.
+    """
 
     report: SelectionReport
     command: str | None
 
     def format_lines(self) -> list[str]:
-        """The same as text."""
+        """Return the report as lines of text, followed by the command if there is one."""
         return [*self.report.format_lines(), *([f"to build it: {self.command}"] if self.command else [])]
 
 
 def predict_rebuild(
     dataset: Path, asked: BuildRecipe, hours: float, limit: int, samples: Path | None
 ) -> SecondCut | None:
-    """Select again from about ``hours`` of footage, with the settings of ``dataset`` and what is ``asked`` on top.
+    """Predict the samples of a rebuild by selecting windows again from the stored analysis.
 
-    None if the ledger tells all there is to tell. See :func:`report_selection` for the other arguments and the errors.
+    Args:
+        asked: The options and settings to apply on top of the dataset's own.
+        hours: About how much footage to examine.
+        limit: How many of the samples that come or go are listed.
+        samples: A CSV file to which all predicted samples are written, or None.
+
+    Returns:
+        None if the caller should answer from the ledger instead, because nothing is asked that needs the analysis, or
+        because the analysis is missing or does not apply.
+
+    Raises:
+        UserError: If the export options or ``samples`` need an analysis that is missing or does not apply, or if the
+            CSV file cannot be written.
     """
     record = DatasetRecord.load(dataset)
-    was = recorded_config(record.config)
-    reshaped = any((asked.target, asked.frames, asked.size, asked.framing))
-    if not can_reselect(dataset, was):
-        if reshaped or samples is not None:
+    old_config = recorded_config(record.config)
+    changes_export = any((asked.target, asked.frames, asked.size, asked.framing))
+    if not can_reselect(dataset, old_config):
+        if changes_export or samples is not None:
             raise UserError(
                 f"{dataset} has no stored analysis, which --for, --frames, --size, --framing and --samples need; a new "
                 "`faceloom build` stores one"
             )
         return None
-    if not (reshaped or asked.config or asked.overrides or samples):
+    if not (changes_export or asked.config or asked.overrides or samples):
         return None
-    beside = BuildOutputs.from_dataset(dataset)
+
+    outputs = BuildOutputs.from_dataset(dataset)
     recipe = None
-    is_build = beside.manifest is not None and (beside.export is not None or not was.export.seconds)
-    if reshaped or asked.config or is_build:
-        recipe = recover_recipe(dataset, was)
+    is_build = outputs.manifest is not None and (outputs.export is not None or not old_config.export.seconds)
+    if changes_export or asked.config or is_build:
+        recipe = recover_recipe(dataset, old_config)
         if asked.config:
             recipe = replace_config(recipe, asked.config)
         recipe = override_recipe(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
-    config = reconfigured(was, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, was)
-    same_pieces = config.video.piece_s == was.video.piece_s and config.video.piece_frames in (0, was.video.piece_frames)
-    if not (same_pieces and config._fills_shots):
-        if reshaped or samples is not None:
+    config = (
+        reconfigured(old_config, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, old_config)
+    )
+
+    # The analysis applies only if long clips are split into the same pieces, and shots are filled with windows.
+    has_same_pieces = config.video.piece_s == old_config.video.piece_s and config.video.piece_frames in (
+        0,
+        old_config.video.piece_frames,
+    )
+    if not (has_same_pieces and config._fills_shots):
+        if changes_export or samples is not None:
             raise UserError("the stored analysis says nothing about other pieces, or about a clip's best windows")
         return None
     report = report_selection(dataset, config, hours * 3600, limit, samples)
     return SecondCut(
         report,
-        format_rebuild_command(beside.manifest, beside.manifest.parent, recipe) if recipe and beside.manifest else None,
+        format_rebuild_command(outputs.manifest, outputs.manifest.parent, recipe)
+        if recipe and outputs.manifest
+        else None,
     )
