@@ -73,7 +73,7 @@ def main() -> None:
     if dataset.config.face.per != "shot" or not wan.config.export.sizes:
         parser.error("give a build of the paper's dataset on CPUs, and then one for musubi")
     cv2.setNumThreads(1)
-    print(f"{_HEAD}\nCOSTS = {_as_code(costs_of(dataset, wan))}")
+    print(f"{_HEAD}\nMEASURED_COSTS = {_as_code(costs_of(dataset, wan))}")
 
 
 def costs_of(dataset: Built, wan: Built) -> MeasuredCosts:
