@@ -1,1 +1,1 @@
-"""Writes the kept clips of a dataset as folders that other trainers read."""
+"""Export the kept clips of a dataset as folders that other video trainers can read."""

@@ -1,4 +1,4 @@
-"""A set of clip ids in 16 bytes each, since an export may have millions."""
+"""A compact set of clip ids. It takes 16 bytes per id, because an export may have millions of clips."""
 
 from collections.abc import Iterable, Iterator
 from itertools import compress, islice
@@ -7,7 +7,11 @@ import numpy as np
 
 
 class ClipIds:
-    """The distinct ``ids``."""
+    """An immutable set of clip ids, stored as a sorted array.
+
+    Args:
+        ids: Ids of at most 16 ASCII characters. They must be distinct, because duplicates are not removed.
+    """
 
     def __init__(self, ids: Iterable[str]) -> None:
         self._sorted = np.fromiter(ids, "S16")
@@ -16,18 +20,20 @@ class ClipIds:
     def __len__(self) -> int:
         return len(self._sorted)
 
-    def __contains__(self, clip: str) -> bool:
-        at = int(np.searchsorted(self._sorted, key := clip.encode()))
-        return at < len(self) and bool(self._sorted[at] == key)
+    def __contains__(self, clip_id: str) -> bool:
+        index = int(np.searchsorted(self._sorted, key := clip_id.encode()))
+        return index < len(self) and bool(self._sorted[index] == key)
 
     def exclude_files(self, files: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-        """Those ``files``, each a clip id and a path, whose ids are not among them."""
-        while some := list(islice(files, 65_536)):
-            keys = np.array([clip for clip, _ in some], "S16")
-            yield from compress(some, self._sorted.searchsorted(keys) == self._sorted.searchsorted(keys, "right"))
+        """Yield the ``(clip id, path)`` pairs whose id is not in this set."""
+        while batch := list(islice(files, 65_536)):
+            keys = np.array([clip_id for clip_id, _ in batch], "S16")
+
+            # An id is absent exactly when its left and right insertion points are equal.
+            yield from compress(batch, self._sorted.searchsorted(keys) == self._sorted.searchsorted(keys, "right"))
 
     def count_outside(self, other: "ClipIds") -> int:
-        """How many of them ``other`` lacks."""
-        first = other._sorted.searchsorted(self._sorted)
-        stop = other._sorted.searchsorted(self._sorted, "right")
-        return int(np.count_nonzero(first == stop))
+        """Return how many ids of this set are not in ``other``."""
+        left = other._sorted.searchsorted(self._sorted)
+        right = other._sorted.searchsorted(self._sorted, "right")
+        return int(np.count_nonzero(left == right))

@@ -1,4 +1,9 @@
-"""What a model that was trained on an export's control videos needs for inference: such a video, and its portrait."""
+"""Prepare the inference inputs for a model that was trained on the control videos of an export.
+
+An *export* is a folder of clips for another trainer, and a *control video* shows a drawing of the face's landmarks.
+This module retargets the motion of a driving video onto a portrait, and draws it with the frame rate, crop and line
+thickness of the export.
+"""
 
 import hashlib
 import io
@@ -33,87 +38,113 @@ from faceloom.storage._whole_files import replacement, write_atomic
 from faceloom.storage.overwriting import refuse_foreign
 
 Report = Callable[[str], None]
+"""A function that shows one line to the user."""
 
-_MARK = "faceloom"
-_SHORT_SIDE = 540  # of a driving frame, at least: the network would skip pixels of a face in 4K
-_SAMPLES = ExportConfig(sizes=((WIDTH, HEIGHT),), framing="auto")
+_CHECKSUM_KEY = "faceloom"
+"""The key of the PNG text chunk that holds the checksum of a portrait's pixels."""
+_MIN_SHORT_SIDE_PX = 540
+"""Large driving frames are downscaled, but their short side not below this. In 4K, the landmark model would skip pixels
+of the face.
+"""
+_SAMPLE_CROP_CONFIG = ExportConfig(sizes=((WIDTH, HEIGHT),), framing="auto")
+"""The size and framing for an export that has none of its own, and uses the crops of the dataset's samples."""
 
 
 def retarget_for_export(
     export: Path, portrait: Path, driving: Path, out: Path, frames: int | None, smoothed: bool, report: Report
 ) -> None:
-    """Write the control video ``out``, and beside it the ``portrait`` in the same crop. ``export`` may be its build.
+    """Write a control video in which the portrait's face moves like the driving face, and the portrait in the same crop.
 
-    By default, there are as many ``frames`` as the model takes of ``driving``, up to those of the export's longest clips.
-    Raises :class:`UserError`.
+    Args:
+        export: The export whose format is matched, or the build folder that contains it.
+        out: The control video. The cropped portrait is written next to it, as ``NAME_portrait.png``.
+        frames: The length of the control video. By default, it is the longest that the model accepts and the driving
+            video provides, up to the length of the export's longest clips.
+        smoothed: Whether to smooth the driving landmarks over time.
+        report: Receives notes, and a line for each written file.
+
+    Raises:
+        UserError: If an input cannot be used, or an output cannot be written or would overwrite a file of the user.
     """
-    record = _read_export(export)
+    record = _read_export_record(export)
     target = record.target
     if frames is not None and not target.takes(frames):
         raise UserError(f"--frames {frames}: the model takes {target.lengths}, such as {record.frames}")
     check_writable(out)
-    image = out.with_name(f"{out.stem}_portrait.png")
-    # Only its portrait tells such a video from an exported clip.
-    refuse_foreign(out, lambda path: image.exists() and is_video(path), inputs=(portrait, driving))
-    refuse_foreign(image, _is_portrait, inputs=(portrait, driving))
+    portrait_out = out.with_name(f"{out.stem}_portrait.png")
+    # Only the portrait next to it distinguishes an earlier output of this command from an exported clip.
+    refuse_foreign(out, lambda path: portrait_out.exists() and is_video(path), inputs=(portrait, driving))
+    refuse_foreign(portrait_out, _is_unedited_portrait, inputs=(portrait, driving))
     if not target.parts & {"control", "landmarks"}:
         report(f"note: {export} has no control videos; to train on some, export with --control landmarks")
-    picture = read_image(portrait)
+
+    portrait_image = read_image(portrait)
     with FaceReader("mediapipe", "faceloom landmarks retarget") as reader:
         with naming(portrait, "portrait"):
-            picture = _frame_portrait(picture, record.crops or _SAMPLES, reader, report)
-            face, _ = find_portrait(picture, reader)
+            portrait_image = _crop_portrait(portrait_image, record.crops or _SAMPLE_CROP_CONFIG, reader, report)
+            portrait_landmarks, _ = find_portrait(portrait_image, reader)
         with naming(driving, "driving"):
-            motion = _read_motion(driving, face, record, frames, reader, report)
+            motion = _read_motion(driving, portrait_landmarks, record, frames, reader, report)
     motion = smooth(motion) if smoothed else motion
-    size = (face.width, face.height)
-    seen = np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
-    if lost := int((~seen).sum()):
-        report(f"note: {driving} shows no face in {pluralize(lost, 'frame')}, where the drawing holds still")
-    shown = forward_fill_indices(seen)
-    points_px = reader.backend.onto(motion, face)[shown] * np.array(size, np.float32)
-    add_head_translation(points_px, motion, shown, reader.backend, Box(0, 0, *size))
+
+    # Retarget the motion onto the portrait. A frame without a face holds the previous drawing.
+    size = (portrait_landmarks.width, portrait_landmarks.height)
+    has_face = np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
+    if num_missing := int((~has_face).sum()):
+        report(f"note: {driving} shows no face in {pluralize(num_missing, 'frame')}, where the drawing holds still")
+    frame_indices = forward_fill_indices(has_face)
+    points_px = reader.backend.onto(motion, portrait_landmarks)[frame_indices] * np.array(size, np.float32)
+    add_head_translation(points_px, motion, frame_indices, reader.backend, Box(0, 0, *size))
+
     try:
         with replacement(out) as stream:
             write_control(stream, "control", points_px, size, target.fps, record.line_thickness)
-            write_atomic(image, _encode_portrait(picture))
+            write_atomic(portrait_out, _encode_portrait(portrait_image))
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
-    report(f"{out}: {pluralize(len(shown), 'frame')} at {target.fps} per second, width {size[0]}, height {size[1]}")
-    report(f"{image}: the portrait in the same crop")
+    report(
+        f"{out}: {pluralize(len(frame_indices), 'frame')} at {target.fps} per second, width {size[0]}, height {size[1]}"
+    )
+    report(f"{portrait_out}: the portrait in the same crop")
 
 
-def _read_export(given: Path) -> ExportRecord:
+def _read_export_record(export_or_build: Path) -> ExportRecord:
+    """Read the record of an export, given its folder or that of its build. Raise :class:`UserError` if there is none."""
     try:
-        for folder in (given, given / "export"):
+        for folder in (export_or_build, export_or_build / "export"):
             if read_bytes_if_exists(folder / RECORD) is not None:
                 return read_record(folder)
     except OSError as error:
-        raise UserError(f"--like {given}: cannot read it: {error.strerror or error}") from None
-    raise UserError(f"--like {given}: there is no {RECORD}; name an export, or a build that was made with --for")
+        raise UserError(f"--like {export_or_build}: cannot read it: {error.strerror or error}") from None
+    raise UserError(
+        f"--like {export_or_build}: there is no {RECORD}; name an export, or a build that was made with --for"
+    )
 
 
-def _frame_portrait(picture: Picture, crops: ExportConfig, reader: FaceReader, report: Report) -> Picture:
-    """Its largest face, framed like a clip. A picture in one of the export's sizes is taken as it is."""
-    height, width = picture.shape[:2]
+def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, report: Report) -> Picture:
+    """Crop the portrait around its largest face, as a clip would be framed.
+
+    An image that already has one of the export's sizes is returned unchanged.
+    """
+    height, width = portrait.shape[:2]
     if (width, height) in crops.all_sizes:
-        return picture
-    record, faces = find_portrait(picture, reader)
+        return portrait
+    record, faces = find_portrait(portrait, reader)
     points = record.points
     box = landmark_box(points[0], width, height)
     face_px = float(face_height_px(points, width, height)[0])
-    others = [each.box for each in faces if not each.box.continues(box)]
-    if others:
-        report(f"note: the portrait shows {len(others) + 1} faces; the largest is taken")
-    heads = [Box(*head) for head in head_boxes(boxes_to_array(others)).tolist()]
-    subject = CropSubject(boxes_to_array([box]), face_px, (0, 0, width, height), heads)
-    most = CropConfig().max_upscale
-    crop = choose_export_crop(subject, crops, most, CharacterConfig().min_face_window_share)
-    if crop.upscale > most:
+    other_boxes = [face.box for face in faces if not face.box.continues(box)]
+    if other_boxes:
+        report(f"note: the portrait shows {len(other_boxes) + 1} faces; the largest is taken")
+    other_heads = [Box(*head) for head in head_boxes(boxes_to_array(other_boxes)).tolist()]
+    subject = CropSubject(boxes_to_array([box]), face_px, (0, 0, width, height), other_heads)
+    max_upscale = CropConfig().max_upscale
+    crop = choose_export_crop(subject, crops, max_upscale, CharacterConfig().min_face_window_share)
+    if crop.upscale > max_upscale:
         report(f"note: the portrait is enlarged {crop.upscale:.1f} times; a larger one would be sharper")
     if crop.part_inside(box) < 0.98:
         report("note: the crop cuts the face; take a portrait with more room around the head")
-    return render_window(picture, crop)
+    return render_window(portrait, crop)
 
 
 def _read_motion(
@@ -124,39 +155,54 @@ def _read_motion(
     reader: FaceReader,
     report: Report,
 ) -> LandmarkRecord:
-    """The face from the video's start on, measured as in an exported clip."""
+    """Return the landmarks of the driving face from the start of the video, measured as in an exported clip.
+
+    Args:
+        portrait: The portrait's landmarks. They are used only for notes to the user.
+        frames: The number of frames to read, or None for the longest length that the model accepts, up to that of the
+            export's longest clips.
+
+    Raises:
+        UserError: If the video is too short.
+    """
     target = record.target
     probed = probe(str(driving))
-    shown = sample_indices(probed.pts_s, target.fps)
-    most = max(filter(target.takes, range(len(shown) + 1)), default=0)
-    if most < (frames or 2):
-        needed = f"--frames asks for {frames}" if frames else f"the model takes {target.lengths}"
-        raise UserError(f"it has only {pluralize(len(shown), 'frame')} at {target.fps} per second, and {needed}")
-    if frames is None and most > record.frames:
-        report(f"note: taking the first {record.frames / target.fps:.1f} s of {driving}; for all, add --frames {most}")
-    block = max(1, min(probed.width, probed.height) // _SHORT_SIDE)
-    height, width = (side // block * block for side in (probed.height, probed.width))
+    frame_indices = sample_indices(probed.pts_s, target.fps)
+    max_frames = max(filter(target.takes, range(len(frame_indices) + 1)), default=0)
+    if max_frames < (frames or 2):
+        requirement = f"--frames asks for {frames}" if frames else f"the model takes {target.lengths}"
+        raise UserError(
+            f"it has only {pluralize(len(frame_indices), 'frame')} at {target.fps} per second, and {requirement}"
+        )
+    if frames is None and max_frames > record.frames:
+        report(
+            f"note: taking the first {record.frames / target.fps:.1f} s of {driving}; for all, add --frames {max_frames}"
+        )
+
+    downscale_factor = max(1, min(probed.width, probed.height) // _MIN_SHORT_SIDE_PX)
+    height, width = (side // downscale_factor * downscale_factor for side in (probed.height, probed.width))
 
     def decode() -> Iterator[Picture]:
-        for picture in FrameReader(probed).frames(shown[: frames or min(most, record.frames)]):
-            yield block_means(picture[:height, :width], block) if block > 1 else picture
+        for frame in FrameReader(probed).frames(frame_indices[: frames or min(max_frames, record.frames)]):
+            yield block_means(frame[:height, :width], downscale_factor) if downscale_factor > 1 else frame
 
-    casting = DrivingFaceSelector(decode, target.fps, reader)
-    motion = casting.read(max_gap=0, in_place=True)
-    for note in casting.describe(driving, motion, portrait):
+    selector = DrivingFaceSelector(decode, target.fps, reader)
+    motion = selector.read(max_gap=0, in_place=True)
+    for note in selector.describe(driving, motion, portrait):
         report(f"note: {note}")
     return interpolate_missing(motion, int(_MAX_GAP_S * target.fps))
 
 
-def _encode_portrait(picture: Picture) -> bytes:
-    """A PNG with the checksum of its pixels, so that a retouched one counts as the user's."""
-    mark = PngImagePlugin.PngInfo()
-    file = io.BytesIO()
-    mark.add_text(_MARK, hashlib.sha256(picture.tobytes()).hexdigest())
-    Image.fromarray(picture).save(file, "PNG", pnginfo=mark)
-    return file.getvalue()
+def _encode_portrait(portrait: Picture) -> bytes:
+    """Encode a portrait as a PNG that includes the checksum of its pixels, so that a retouched file counts as the user's."""
+    png_info = PngImagePlugin.PngInfo()
+    buffer = io.BytesIO()
+    png_info.add_text(_CHECKSUM_KEY, hashlib.sha256(portrait.tobytes()).hexdigest())
+    Image.fromarray(portrait).save(buffer, "PNG", pnginfo=png_info)
+    return buffer.getvalue()
 
 
-def _is_portrait(path: Path) -> bool:
+def _is_unedited_portrait(path: Path) -> bool:
+    """Return whether a PNG file was written by :func:`_encode_portrait`, and still has the same pixels."""
     with Image.open(path, formats=["PNG"]) as image:
-        return _MARK in image.info and image.info[_MARK] == hashlib.sha256(image.tobytes()).hexdigest()
+        return _CHECKSUM_KEY in image.info and image.info[_CHECKSUM_KEY] == hashlib.sha256(image.tobytes()).hexdigest()

@@ -1,4 +1,8 @@
-"""Finds the files that an export has of one clip, without reading its lists."""
+"""Find the files of one clip in an export, without reading the export's lists.
+
+A clip is *set aside* if it was left out after it had been cut. Its files are then kept in a separate folder of the
+export. A *packed* export stores its clips in tar shards instead of loose files.
+"""
 
 from contextlib import suppress
 from pathlib import Path
@@ -11,16 +15,35 @@ from faceloom.storage.transfers import current, download
 
 
 def find_exported_video(export: Path, clip_id: str, block: int | None = None) -> Path | None:
-    """The video that the trainer gets of this sample, even if it is set aside; None if ``export`` has none, or is none.
+    """Return the path of the video that was exported for a sample, even if the clip is set aside.
 
-    Of a remote export, this is a copy in the scratch folder. So it is of a clip in a shard, which is found only by its
-    ``block``. Raises :class:`UserError` if its record is damaged.
+    Args:
+        block: The dataset block that holds the sample. A clip in a shard cannot be found without it.
+
+    Returns:
+        A local path. For a remote export or a clip in a shard, this is a copy in the scratch folder. None if there is
+        no such video, or if the folder is not an export.
+
+    Raises:
+        UserError: If the export's record is damaged.
     """
     return find_exported_file(export, "video", clip_id, block)
 
 
 def find_exported_file(export: Path, part: Part, clip_id: str, block: int | None = None) -> Path | None:
-    """The same for any ``part``."""
+    """Return the path of one of a clip's files in an export, even if the clip is set aside.
+
+    Args:
+        part: The kind of file, such as ``"video"`` or ``"sound"``.
+        block: The dataset block that holds the sample. A clip in a shard cannot be found without it.
+
+    Returns:
+        A local path. For a remote export or a clip in a shard, this is a copy in the scratch folder. None if there is
+        no such file, or if the folder is not an export.
+
+    Raises:
+        UserError: If the export's record is damaged.
+    """
     try:
         target = read_record(export).target
     except (FileNotFoundError, NotADirectoryError):
@@ -28,14 +51,15 @@ def find_exported_file(export: Path, part: Part, clip_id: str, block: int | None
     if part not in target.parts or Path(clip_id).name != clip_id:
         return None
     if target._packed and block is not None and (data := read_packed_video(export, block, clip_id, part)):
-        (copy := current().scratch.file(".mp4")).write_bytes(data)
-        return copy
+        (local_copy := current().scratch.file(".mp4")).write_bytes(data)
+        return local_copy
+
     name = target.file(part, clip_id)
     paths = export / name, export / ASIDE / name
     if not is_remote(export):
         return next((path for path in paths if path.is_file()), None)
     for path in paths:
         with suppress(FileNotFoundError):
-            download(path, copy := current().scratch.file(path.suffix))
-            return copy
+            download(path, local_copy := current().scratch.file(path.suffix))
+            return local_copy
     return None

@@ -1,4 +1,8 @@
-"""The state of ``export-clips``, which is recorded in the export's folder."""
+"""Record and read the state of the ``export-clips`` command, which is stored in the export's folder.
+
+A *job* is one run of a command. Its file stays until the command finishes. A *lease* is the lock file that keeps a
+second writer out of the export.
+"""
 
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
@@ -15,7 +19,11 @@ EXPORT_JOB_NAME = "export"
 
 
 def open_export_job(out: Path) -> AbstractContextManager[object]:
-    """The job of ``export-clips``. It writes nothing into a folder that the command is going to refuse."""
+    """Return the context manager that records the job of ``export-clips`` in ``out``.
+
+    It does nothing unless the folder is an export, empty or absent, so nothing is written where the command will refuse
+    to work.
+    """
     with suppress(OSError):
         names = exclude_job_files(file_names(out))
         if RECORD in names or not (names or out.is_file()):
@@ -24,18 +32,18 @@ def open_export_job(out: Path) -> AbstractContextManager[object]:
 
 
 def find_export_jobs(out: Path) -> list[JobStatus] | None:
-    """The commands that have not finished in the export ``out``; None if it is no export, and none was begun there."""
+    """Return the unfinished commands of the export ``out``, or None if it is not an export and none was begun there."""
     if jobs := [job for job in find_unfinished_jobs(out) if job.name == EXPORT_JOB_NAME]:
         return jobs
     if read_bytes_if_exists(out / RECORD) is None:
         return None
-    # A build, a review or an earlier release may be its writer.
-    if (found := sighting(lease_path(out))) is not None and found.at_work:
-        return [JobStatus.from_lease(EXPORT_JOB_NAME, found)]
+    # There is no job file, but the export may be written by a build, a review or an earlier release.
+    if (lease_sighting := sighting(lease_path(out))) is not None and lease_sighting.at_work:
+        return [JobStatus.from_lease(EXPORT_JOB_NAME, lease_sighting)]
     if read_record(out).complete:
         return []
     return [
-        JobStatus.from_lease(EXPORT_JOB_NAME, found)
-        if found
+        JobStatus.from_lease(EXPORT_JOB_NAME, lease_sighting)
+        if lease_sighting
         else JobStatus(EXPORT_JOB_NAME, EXPORT_JOB_NAME, "stopped")
     ]

@@ -1,4 +1,8 @@
-"""``export.json``: the options of an export, and the state of the dataset that it follows."""
+"""Read ``export.json``, the *record* of an export: its options, and the state of the dataset that it reflects.
+
+A *part* is one block of the dataset's clips, stored in its own tar. A *takedown* removes footage from a dataset for
+good, and leaves a *receipt* there. Most optional fields are omitted from the file while they have their default value.
+"""
 
 import hashlib
 from dataclasses import replace
@@ -17,97 +21,120 @@ from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath, location
 
 RECORD = "export.json"
+"""The file name of the record."""
 
 
 class ExportRecord(SealedRecord):
-    """``export.json``: what an export is made of. Another run must not add clips that were made otherwise."""
+    """The contents of ``export.json``, which say how an export is made. A later run must not add clips that are made
+    differently.
+    """
 
     dataset: str
     """The dataset's checksum."""
     trainer: str
+    """The name that was passed to ``--for``."""
     frames: int
-    """Of the longest clips."""
+    """The number of frames of the longest clips."""
     caption: str
+    """The caption for clips that have none of their own."""
     fps: int | None = Field(None, exclude_if=lambda fps: fps is None)
-    """The rate of ``--fps``."""
+    """The frame rate that was passed to ``--fps``, or None for the model's own."""
     pairs: str | None = Field(None, exclude_if=lambda pairs: pairs is None)
-    """The fingerprint of the pairs, if the model learns from some."""
+    """The fingerprint of the video pairs, if the model learns from pairs."""
     complete: bool = False
+    """Whether the export is finished. It is False while an update is in progress, or clips remain to be cut."""
     where: str | None = Field(None, exclude_if=lambda where: where is None)
-    """The condition of ``--where``."""
+    """The SQL condition that was passed to ``--where``."""
     crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
-    """Sizes and framing, unless clips have the crops of their samples."""
+    """The sizes and framing of the clips, or None if they have the crops of their samples."""
     skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
     """Whether clips have skeletons. Released versions wrote none."""
     selection: SampleQuota | None = Field(None, exclude_if=lambda selection: selection is None)
-    """Caps, ``--take`` and ``--seed``."""
+    """The caps, ``--take`` and ``--seed``, which limit the exported clips."""
     other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
-    """Whether a model that trains on audio also gets listeners, and people who speak at once."""
+    """Whether a model that trains on audio also gets clips of listeners, and of people who speak at the same time."""
     shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
-    """The other lengths that a clip may have, ascending."""
+    """The other lengths in frames that a clip may have, in ascending order."""
     references: bool = Field(False, exclude_if=lambda references: not references)
-    """Whether reference images and voices may be from any part, and ``outcomes/`` says where they are from."""
+    """Whether reference images and voices may come from any part. The tables in ``outcomes/`` then record their origins."""
     voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
     """Whether clips come with their person's voice from another clip."""
     control: tuple[str, ...] = Field((), exclude_if=lambda control: not control)
-    """The words of ``--control``."""
+    """The kinds of control video that were passed to ``--control``."""
     line_thickness: int = Field(0, exclude_if=lambda thickness: not thickness)
-    """Of all control drawings, as OpenCV counts it. In released versions it is 0, and follows each clip's height."""
+    """The OpenCV line thickness of all control drawings. In exports of released versions it is 0, which means that it
+    depends on each clip's height.
+    """
     licences: bool = Field(False, exclude_if=lambda licences: not licences)
-    """Whether packed samples have their licence, and no path of their source. False in released versions."""
+    """Whether samples in tar shards include their licence, and omit the path of their source. False in released versions.
+    """
     revision: int = Field(1, exclude_if=lambda revision: revision == 1)
-    """From 2 on, references stay within a licence, a caption's quotation counts however it is punctuated, and recipes keep
-    all LoRAs and reach the highest noise."""
+    """The revision of the export rules. From 2 on, a reference has the same licence as its clip, a quotation in a
+    caption is recognised regardless of punctuation, and the trainer configurations keep all LoRAs and reach the highest
+    noise level.
+    """
     silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
-    """The largest share of clips in which the person is silent or listens."""
+    """The maximum fraction of clips in which the person is silent or listens."""
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
-    """So many digits at the start of a clip's id name the subfolder of its files."""
+    """The number of leading digits of a clip's id that name the subfolder of its files. 0 means no subfolders."""
     takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
-    """How many receipts it has followed. In a remote export, only a new one is worth a listing of all files."""
+    """The number of takedown receipts that have been applied. In a remote export, only a new one justifies listing all
+    files.
+    """
     dataset_id: str | None = Field(None, exclude_if=lambda name: name is None)
+    """The dataset's id, which stays the same when clips are added or taken down."""
     shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
-    """A hash for each of the dataset's tars. They stay the same if its record is lost and made again."""
+    """A hash for each of the dataset's tars. These stay the same if the dataset's record is lost and created again."""
 
     def _is_from_dataset(self, base: DatasetRecord) -> bool:
-        """Whether this export was made of the dataset ``base``: as it is, as it was, or before a backup was restored."""
+        """Return whether this export was made from the dataset whose record is ``base``.
+
+        It may have been made from the current state, an earlier one, or the state before a backup was restored.
+        """
         if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base._id:
             return True
         return bool(self.shards) and not self._find_stale_parts(base)
 
     def _find_stale_parts(self, base: DatasetRecord) -> list[int]:
-        """The parts that were made in another history of the dataset, from blocks that it does not have."""
+        """Return the parts that were exported from another history of the dataset, from blocks that ``base`` does not
+        have.
+        """
         if self.dataset in (base.checksum, *base.continues):
             return []
-        now = dict(enumerate(_hash_shards(base)))
-        return [part for part, then in enumerate(self.shards) if then != now.get(part)]
+        current_hashes = dict(enumerate(_hash_shards(base)))
+        return [part for part, recorded_hash in enumerate(self.shards) if recorded_hash != current_hashes.get(part)]
 
     def _with_dataset_state(self, base: DatasetRecord) -> "ExportRecord":
-        """The record for the present state of its dataset."""
+        """Return this record, updated to name the current state of the dataset whose record is ``base``."""
         if self.dataset == base.checksum:
             return self
         return self.model_copy(update={"dataset": base.checksum, "dataset_id": base._id, "shards": _hash_shards(base)})
 
     @property
     def _gets_stills(self) -> bool:
-        """A condition is about samples, so no still meets it."""
+        """Whether the export includes still images.
+
+        The trainer must accept them, and there must be no ``--where``: a condition is about samples, so no still meets
+        it.
+        """
         return self.where is None and self.target._takes_stills
 
     @property
     def lengths(self) -> Lengths:
-        """All lengths."""
+        """All lengths in frames that a clip may have, in ascending order."""
         return (*self.shorter, self.frames)
 
     @property
     def target(self) -> Target:
-        """What the trainer reads."""
+        """The description of what the trainer reads, adjusted to the options of this export."""
         target = target_of(self.trainer, self.fps)
         target = add_voice_references(target) if self.voice_references else target
         target = add_control_videos(self.trainer, target, self.control)
-        silent = target.together and self.crops is None
+        is_silent = target.together and self.crops is None
         return replace(
             target,
             skeleton=self.skeleton,
-            track=None if silent else target.track,
+            track=None if is_silent else target.track,
             _digits=self.subfolder_digits,
             _thickness=self.line_thickness,
             _revision=self.revision,
@@ -115,12 +142,18 @@ class ExportRecord(SealedRecord):
 
 
 def read_record(out: AnyPath) -> ExportRecord:
-    """The record of the export ``out``. Raises :class:`UserError` if it is damaged, and ``OSError`` if there is none."""
+    """Read the record of the export ``out``.
+
+    Raises:
+        UserError: If the record is damaged.
+        OSError: If there is no record.
+    """
     out = location(out)
     return ExportRecord.from_bytes(read_bytes(out / RECORD), out / RECORD, f"delete {out} and export again")
 
 
 def _hash_shards(base: DatasetRecord) -> tuple[str, ...]:
+    """Return a short hash for each tar of a dataset, which covers its checksum and the dataset's configuration."""
     return tuple(
         hashlib.sha256(f"{base.config_fingerprint}{file.sha256}".encode()).hexdigest()[:12] for file in base.shards
     )

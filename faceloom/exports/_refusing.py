@@ -1,4 +1,8 @@
-"""Takes back a new export that is refused after it has made its folder, which the check of nodes needs."""
+"""Remove a new export again if its command is refused after the folder has been created.
+
+The folder is created early because the check of the cluster's nodes needs it. A *refusal* is a :class:`UserError`. The
+*lease* is the lock file that keeps a second command out of the export.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -20,43 +24,53 @@ from faceloom.storage.location import is_remote
 
 @contextmanager
 def remove_export_on_refusal(dataset: Path, out: Path) -> Iterator[None]:
-    """If the block begins an export in ``out`` and raises :class:`UserError` before any clip is stored, remove it again.
+    """Remove the export that the ``with`` block begins in ``out``, if it raises :class:`UserError` before any clip is
+    stored.
 
-    Nothing is removed if ``out`` had any content before, or if another driver works there.
+    The error is raised again. Nothing is removed if ``out`` had any content before, or if another command is working
+    there.
     """
     is_new = False
     new_folders = []
-    with suppress(OSError):  # the export reports it
+    with suppress(OSError):  # The export itself reports such an error.
         is_new = not exclude_job_files(file_names(out))
         new_folders = [] if is_remote(out) else list(takewhile(lambda path: not path.exists(), (out, *out.parents)))
     try:
         yield
     except UserError:
-        with suppress(OSError, UserError):  # the refusal matters more, and what is left can be resumed
-            if is_new and _remove_files(dataset, out):
+        with suppress(OSError, UserError):  # The refusal matters more, and what is left can be resumed.
+            if is_new and _remove_empty_export(dataset, out):
                 for folder in new_folders:
                     folder.rmdir()
         raise
 
 
-def _remove_files(dataset: Path, out: Path) -> bool:
-    """Returns whether there was an export without any work. Only its own files and empty folders are removed."""
+def _remove_empty_export(dataset: Path, out: Path) -> bool:
+    """Delete an export that holds only the files that are written at its start, and unregister it from the dataset.
+
+    Returns:
+        Whether there was such an export. If the folder holds any other file, apart from temporary ones and job files,
+        nothing is deleted.
+    """
     if RECORD not in file_names(out):
         return False
-    record = out / RECORD
-    lease = lease_path(out)
-    own = {record, lease, out / _CHOICE, out / _DIRTY_MARKER, logs.default_file(out, "export")}
-    with Lease(lease, "export"):
-        files = [file for file in files_below(out) if exclude_job_files([file.name])]  # the job removes its own
-        if not all(file in own or is_temporary(file) for file in files):
+    record_path = out / RECORD
+    lease_file = lease_path(out)
+    initial_files = {record_path, lease_file, out / _CHOICE, out / _DIRTY_MARKER, logs.default_file(out, "export")}
+    with Lease(lease_file, "export"):
+        # The job removes its own files.
+        files = [file for file in files_below(out) if exclude_job_files([file.name])]
+        if not all(file in initial_files or is_temporary(file) for file in files):
             return False
-        remove_files([file for file in files if file not in (record, lease)])
+        remove_files([file for file in files if file not in (record_path, lease_file)])
         for folder in () if is_remote(out) else sorted(filter(Path.is_dir, out.rglob("*")), reverse=True):
             folder.rmdir()
-        remove_files([record])  # last: without it, what lies in the folder is somebody else's
-    entry = dataset / DERIVATIVES_FOLDER / Derivative.from_output(dataset, "export", out).name
-    with suppress(OSError):  # the dataset may be read-only, or have other derivatives
-        remove_files([entry])
+        # The record goes last, because without it the folder's contents would count as somebody else's.
+        remove_files([record_path])
+
+    derivative_entry = dataset / DERIVATIVES_FOLDER / Derivative.from_output(dataset, "export", out).name
+    with suppress(OSError):  # The dataset may be read-only, or have other derivatives.
+        remove_files([derivative_entry])
         if not is_remote(dataset):
-            entry.parent.rmdir()
+            derivative_entry.parent.rmdir()
     return True

@@ -1,4 +1,6 @@
-"""The stills of an export: files in ``images/``, each with a ``.txt``, and the table that lists them."""
+"""Read the table that lists the *stills* of an export: single training images in ``images/``, each with a ``.txt``
+prompt.
+"""
 
 import io
 from pathlib import Path
@@ -15,7 +17,12 @@ STILLS_LIST = "stills.parquet"
 
 
 class ExportedStill(NamedTuple):
-    """``file`` is the path in the export, such as ``images/ID.png``. ``prompt`` is also in ``images/ID.txt``."""
+    """A still image in an export.
+
+    Attributes:
+        file: The path within the export, such as ``images/ID.png``.
+        prompt: The text for the trainer, which is also in ``images/ID.txt``.
+    """
 
     still_id: str
     file: str
@@ -25,16 +32,16 @@ class ExportedStill(NamedTuple):
 
     @property
     def size(self) -> tuple[int, int]:
-        """Of the file, in px."""
+        """The width and height of the exported file, in pixels."""
         return self.width, self.height
 
     def with_size(self, size: tuple[int, int]) -> "ExportedStill":
-        """The same still in another size."""
+        """Return a copy of this entry with another ``(width, height)``."""
         return self._replace(width=size[0], height=size[1])
 
 
 def list_stills(out: Path) -> list[ExportedStill]:
-    """Those of the export ``out``. Raises :class:`UserError` if their table is damaged."""
+    """Return the stills of the export ``out``. Raise :class:`UserError` if their table is damaged."""
     if (data := read_bytes_if_exists(out / STILLS_LIST)) is None:
         return []
     try:

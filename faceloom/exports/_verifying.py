@@ -1,4 +1,7 @@
-"""What ``faceloom verify`` can say of an export. Only a packed one has checksums; the others need ``--check``."""
+"""Check an export for ``faceloom verify``.
+
+Only a *packed* export, whose clips are in tar shards, has checksums. The others need ``export-clips --check``.
+"""
 
 from pathlib import Path
 
@@ -12,7 +15,7 @@ from faceloom.storage.location import is_remote
 
 
 def verify_export(out: Path) -> tuple[list[Problem], str | None]:
-    """Return the problems of the export ``out``, with paths relative to it, and a message if its clips were not checked."""
+    """Return the problems of an export, with paths relative to it, and a message if its clips could not be checked."""
     try:
         record = read_record(out)
     except UserError as error:
@@ -20,9 +23,9 @@ def verify_export(out: Path) -> tuple[list[Problem], str | None]:
     if not record.complete:
         return [], f"{out} was not checked, because it is unfinished; run the command that made it again"
     if not record.target._packed:
-        how, folder = ("download it, and run", get_trainer_path(out)) if is_remote(out) else ("run", out)
+        instruction, folder = ("download it, and run", get_trainer_path(out)) if is_remote(out) else ("run", out)
         command = f"faceloom export-clips {quote_path(folder)} --for {record.trainer} --check"
-        return [], f"{out} was not checked; to find missing and damaged clips, {how}: {command}"
+        return [], f"{out} was not checked; to find missing and damaged clips, {instruction}: {command}"
     try:
         faults = [(row.name, fault) for row in check_shards(out) for fault in row.faults]
     except UserError as error:

@@ -1,6 +1,13 @@
-"""Applies the rules of a trainer's loader to a folder that anybody made, before the training.
+"""Check a folder of training videos against the rules of a trainer's data loader, before the training starts.
 
-Videos are measured by their headers and the times of their packets. They are decoded only if that is asked for.
+The folder need not be a Faceloom export. Videos are measured by their headers and packet timestamps, and are decoded
+only on request. This module uses these terms:
+
+- A *target* describes a trainer and one of its models. Each of its columns holds a *part*, such as the video or caption.
+- A *row* is one training example, and its *cells* are its values by column.
+- A *listing* is a group of rows that the trainer reads in the same way, with their frame rate and number of frames.
+- A *fault* says what is wrong with a row, what the trainer then does, and how to fix it.
+- A *still* is a single image that is trained on in place of a video.
 """
 
 import filecmp
@@ -38,15 +45,19 @@ from faceloom.exports.targets import TEXTS, Part, Target
 from faceloom.shards._reading.decord_reader import import_decord
 from faceloom.storage.location import AnyPath, location
 
-_RATE = 0.005
-"""By which share the rate of a video may differ: 23.976 and 29.97 pass as 24 and 30."""
-_SHAPE = 0.01
-_CROPPED, _ENLARGED = 0.1, 1.1
-"""The share of a picture that its bucket may cut off, and the factor by which it may enlarge it."""
-_PIXELS = 512 * 512
-"""In the shape that a trainer gives to all videos, if its ``one_shape`` is set."""
-_SPEED = "learns the wrong speed of motion"
-_skim = lru_cache(maxsize=256)(skim)  # many rows may share a video, such as a black one
+_FPS_TOLERANCE = 0.005
+"""The fraction by which a video's frame rate may deviate, so that 23.976 and 29.97 pass as 24 and 30."""
+_ASPECT_TOLERANCE = 0.01
+"""The fraction by which two aspect ratios may differ and still count as equal."""
+_MAX_CROPPED_FRACTION = 0.1
+"""The fraction of a frame that the trainer may crop to fit it into its resolution bucket."""
+_MAX_UPSCALE = 1.1
+"""The factor by which the trainer may enlarge a frame to fit it into its resolution bucket."""
+_COMMON_SHAPE_AREA_PX = 512 * 512
+"""The area of the single shape to which a trainer with ``one_shape`` scales all videos."""
+_WRONG_SPEED_EFFECT = "learns the wrong speed of motion"
+_skim = lru_cache(maxsize=256)(skim)
+"""A cached :func:`skim`, because many rows may share a video, such as a black placeholder."""
 
 
 def check(
@@ -58,40 +69,53 @@ def check(
     repeats: bool = False,
     speech: bool = False,
 ) -> Iterator[Row]:
-    """The rows of a folder or list, each with all its faults; its cells are dropped.
+    """Yield each row that the trainer would read, with all its faults and without its cells.
 
-    With ``decord``, every video is also decoded with that package, in another process. With ``repeats``, the frames
-    that are trained on are searched for those that repeat, and stills are decoded. With ``speech``, the audio of a
-    model that trains on it is searched for the voice.
-    Raises the errors of :func:`listings` and :class:`DecordTrial`, also while it is iterated over.
+    If the target stores its clips in tar shards, the shards are checked instead.
+
+    Args:
+        given: A folder, a list file, or the trainer's configuration file.
+        frames: How many frames are trained on. If None, the configuration or the model's usual number applies.
+        decord: Also decode the videos with decord, in another process.
+        repeats: Also search the trained frames for repeated ones, and decode the stills.
+        speech: Also search the audio for a voice, if the model trains on audio.
+
+    Raises:
+        UserError: During iteration, if there is nothing to read, a file is inaccessible, the model does not accept the
+            number of frames, or decord is requested but not available.
     """
     given = location(given)
     if target._packed:
         yield from check_shards(given)
         return
-    _skim.cache_clear()  # files may have changed since the last check
-    shapes: dict[tuple[int, int], str] = {}
-    by_references: dict[bool, str] = {}
+    _skim.cache_clear()  # The files may have changed since the last check.
+    row_by_shape: dict[tuple[int, int], str] = {}
+    row_by_has_references: dict[bool, str] = {}
     trial = DecordTrial(target.loader.broken) if decord else None
     try:
         for listing in listings(given, target, frames):
             for row in listing.rows:
-                if row.cells and (still := _find_still(row.cells, listing)):
-                    of_still = _of_still(still, row.cells, listing, decode=repeats)
-                    yield Row(_name(row, listing), None, (*row.faults, *of_still))
+                if row.cells and (still_path := _find_still(row.cells, listing)):
+                    still_faults = _check_still(still_path, row.cells, listing, decode=repeats)
+                    yield Row(_format_row_name(row, listing), None, (*row.faults, *still_faults))
                     continue
                 faults = (
                     ()
                     if row.cells is None
-                    else (*_faults(row.cells, listing, speech), *_of_shape(row, listing, shapes))
+                    else (
+                        *_check_cells(row.cells, listing, speech),
+                        *_check_reference_shape(row, listing, row_by_shape),
+                    )
                 )
                 if target.loader.references and row.cells:
-                    faults += tuple(find_mixed_reference_fault(row.cells, _name(row, listing), by_references))
+                    faults += tuple(
+                        find_mixed_reference_fault(row.cells, _format_row_name(row, listing), row_by_has_references)
+                    )
                 if trial and row.cells:
-                    faults += tuple(_of_decord(row.cells, listing, trial))
+                    faults += tuple(_check_with_decord(row.cells, listing, trial))
                 if repeats and row.cells:
-                    faults += tuple(_of_repeats(row.cells, listing))
-                yield Row(_name(row, listing), None, (*row.faults, *faults))
+                    faults += tuple(_check_repeated_frames(row.cells, listing))
+                yield Row(_format_row_name(row, listing), None, (*row.faults, *faults))
     except OSError as error:
         raise UserError(f"{error.filename or given} cannot be read ({error.strerror}); fix its permissions") from None
     finally:
@@ -100,7 +124,11 @@ def check(
 
 
 def wants_decord(target: Target, note: Callable[[str], object]) -> bool:
-    """Whether the trainer reads with decord, and it is installed here. If it is missing, ``note`` gets a line."""
+    """Return whether the trainer reads videos with decord, and decord is available here.
+
+    Args:
+        note: Receives a line for the user if the trainer uses decord, but it is not available.
+    """
     if target.loader.decord:
         try:
             import_decord()
@@ -111,14 +139,25 @@ def wants_decord(target: Target, note: Callable[[str], object]) -> bool:
 
 
 def _find_still(cells: Mapping[str, Any], listing: Listing) -> Path | None:
-    named = next((cells.get(column) for column, part in listing.target.columns.items() if part == "video"), None)
-    return listing.root / str(named) if listing._stills and Path(str(named)).suffix.lower() in _IMAGE_SUFFIXES else None
+    """Return the path in a row's video column if it is an image and the listing allows stills. Otherwise return None."""
+    video_cell = next((cells.get(column) for column, part in listing.target.columns.items() if part == "video"), None)
+    return (
+        listing.root / str(video_cell)
+        if listing._stills and Path(str(video_cell)).suffix.lower() in _IMAGE_SUFFIXES
+        else None
+    )
 
 
-def _of_still(path: Path, cells: Mapping[str, Any], listing: Listing, *, decode: bool) -> Iterator[Fault]:
-    """The trainers read images with Pillow, so its limits count."""
+def _check_still(path: Path, cells: Mapping[str, Any], listing: Listing, *, decode: bool) -> Iterator[Fault]:
+    """Yield the faults of a still's caption and image. The trainers read images with Pillow, so its limits apply.
+
+    Args:
+        decode: Decode the pixels, instead of reading only the header.
+    """
     target = listing.target
-    yield from _faults(cells, replace(listing, target=replace(target, columns={"caption": "caption"})), speech=False)
+    yield from _check_cells(
+        cells, replace(listing, target=replace(target, columns={"caption": "caption"})), speech=False
+    )
     try:
         with warnings.catch_warnings(action="ignore"), Image.open(path, formats=("JPEG", "PNG", "WEBP")) as image:
             if decode:
@@ -127,63 +166,78 @@ def _of_still(path: Path, cells: Mapping[str, Any], listing: Listing, *, decode:
         yield Fault(f"the image cannot be read ({error})", target.loader.broken, "restore the file")
 
 
-def _of_decord(cells: Mapping[str, Any], listing: Listing, trial: DecordTrial) -> Iterator[Fault]:
+def _check_with_decord(cells: Mapping[str, Any], listing: Listing, trial: DecordTrial) -> Iterator[Fault]:
+    """Yield a fault for each video of a row that decord misreads. Masks are not checked."""
     for column, part in listing.target.columns.items():
         if part in ("video", "face", "pose", "driver", "control") and isinstance(cells.get(column), str):
             try:
-                # This comes first, because decord would also open playlists and what they name.
-                video = _Video(column, listing.root / cells[column])
+                # Read the header first, because decord would also open playlists and the files that they name.
+                video = _VideoInfo(column, listing.root / cells[column])
             except (VideoError, UserError, ValueError):
-                continue  # which is a fault of its own
+                continue  # An unreadable video is reported as a separate fault.
             if fault := trial.fault(str(video.path.absolute()), video.frames):
                 yield replace(fault, what=f"{column}: {fault.what}")
 
 
-def _of_repeats(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
+def _check_repeated_frames(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
+    """Yield a fault if too many of the trained frames of a row's video repeat the frame before."""
     for column, part in listing.target.columns.items():
         if part == "video" and isinstance(cells.get(column), str):
             try:
-                video = _Video(column, listing.root / cells[column])
+                video = _VideoInfo(column, listing.root / cells[column])
             except (VideoError, UserError, ValueError):
-                continue  # which is a fault of its own
-            # So is a rate below the trainer's.
+                continue  # An unreadable video is reported as a separate fault.
+            # A frame rate below the trainer's is also a separate fault, so it must not count as repeats here.
             fps = video.fps if listing.target.loader.any_rate else min(video.fps, listing.fps)
-            if fault := find_repeat_fault(video.path, _needed(video, _in_its_length(video, listing)), fps):
+            if fault := find_repeat_fault(
+                video.path, _count_needed_frames(video, _choose_trained_length(video, listing)), fps
+            ):
                 yield replace(fault, what=f"{column}: {fault.what}")
 
 
-def _name(row: Row, listing: Listing) -> str:
-    """The row's name, and that of its video if it does not say so."""
-    video = next((column for column, part in listing.target.columns.items() if part == "video"), "")
-    shown = (row.cells or {}).get(video)
-    return f"{row.name}, {shown}" if row.name.startswith("row ") and isinstance(shown, str) and shown else row.name
+def _format_row_name(row: Row, listing: Listing) -> str:
+    """Return a row's name for messages. If that is only a row number, the path of its video is appended."""
+    video_column = next((column for column, part in listing.target.columns.items() if part == "video"), "")
+    video_name = (row.cells or {}).get(video_column)
+    return (
+        f"{row.name}, {video_name}"
+        if row.name.startswith("row ") and isinstance(video_name, str) and video_name
+        else row.name
+    )
 
 
-def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterator[Fault]:
+def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterator[Fault]:
+    """Yield the faults of a row's cells and of the files that they name.
+
+    Args:
+        speech: Also search the audio for a voice, if the model trains on audio.
+    """
     target = listing.target
     loader = target.loader
 
-    def of_voice(path: Path, name: str, seconds: float) -> Iterator[Fault]:
+    def check_voice(path: Path, name: str, seconds: float) -> Iterator[Fault]:
         if speech and target.hears:
             caption = next((cells.get(column) for column, part in target.columns.items() if part == "caption"), "")
             yield from find_voice_faults(path, name, seconds, caption, stereo=target.track is not None)
 
     if "type" in loader.constants and cells.get("type") != loader.constants["type"]:
         yield Fault('type is not "video"', loader.untyped, 'write "type": "video"')
-    # The file beside a video is known to lack its caption.
-    wanted = [column for column, part in target.columns.items() if part != "caption" or loader.lists]
-    missing = [column for column in wanted if column not in cells]
-    if missing:
-        yield Fault(f"{', '.join(missing)} missing", loader.broken, "add what is missing")
-    first: _Video | None = None
+    # Without a list, captions are in files next to the videos, and a missing one has already been reported.
+    required_columns = [column for column, part in target.columns.items() if part != "caption" or loader.lists]
+    missing_columns = [column for column in required_columns if column not in cells]
+    if missing_columns:
+        yield Fault(f"{', '.join(missing_columns)} missing", loader.broken, "add what is missing")
+
+    # Check the video first, because the other files are compared with it.
+    video: _VideoInfo | None = None
     for column, part in sorted(target.columns.items(), key=lambda item: item[1] != "video"):
         value = cells.get(column)
         if column not in cells or (value is None and column in target.nullable):
             continue
         if not isinstance(value, str):
-            said = "null (in CSV, so are NA and None)" if value is None else "not a text"
+            description = "null (in CSV, so are NA and None)" if value is None else "not a text"
             effect = loader.no_caption or ON_ROW if part in TEXTS else loader.broken
-            yield Fault(f"{column} is {said}", effect, "write a text")
+            yield Fault(f"{column} is {description}", effect, "write a text")
         elif not value.strip():
             yield Fault(f"{column} is empty", loader.empty_caption if part in TEXTS else loader.broken, "fill it in")
         elif part not in TEXTS and value.startswith(("http://", "https://")):
@@ -193,21 +247,27 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
         elif part not in TEXTS:
             try:
                 if part == "video":
-                    first = _Video(column, listing.root / value)
-                    listing = _in_its_length(first, listing)
-                    yield from _of_video(first, cells, listing, of_voice)
+                    video = _VideoInfo(column, listing.root / value)
+                    listing = _choose_trained_length(video, listing)
+                    yield from _check_main_video(video, cells, listing, check_voice)
                 else:
-                    yield from _of_other(column, part, listing.root / value, first, listing, of_voice)
+                    yield from _check_companion_file(column, part, listing.root / value, video, listing, check_voice)
             except (VideoError, UserError, ValueError) as error:
-                # The text before the last semicolon says what is wrong. The remedy after it is for other commands.
-                what = str(error).rpartition(";")[0] or str(error)
-                yield Fault(f"{column}: {what}", loader.broken, "restore the file or delete the row")
+                # The text before the last semicolon says what is wrong. The advice after it is meant for other
+                # commands.
+                problem = str(error).rpartition(";")[0] or str(error)
+                yield Fault(f"{column}: {problem}", loader.broken, "restore the file or delete the row")
     if loader.references:
-        yield from find_reference_list_faults(cells, listing._folder, first.path if first else None, of_voice)
+        yield from find_reference_list_faults(cells, listing._folder, video.path if video else None, check_voice)
 
 
-def _of_shape(row: Row, listing: Listing, shapes: dict[tuple[int, int], str]) -> Iterator[Fault]:
-    """The fault of a reference picture that has another shape than the first row's. ``shapes`` are those seen so far."""
+def _check_reference_shape(row: Row, listing: Listing, row_by_shape: dict[tuple[int, int], str]) -> Iterator[Fault]:
+    """Yield a fault if the trainer needs one shape for all reference images, and this row's differs from the first one
+    seen.
+
+    Args:
+        row_by_shape: The name of the first row with each shape so far. This row's shape is added.
+    """
     cells = row.cells or {}
     column = next((column for column, part in listing.target.columns.items() if part == "reference"), "")
     if not listing.target.loader.one_shape or not isinstance(cells.get(column), str):
@@ -215,198 +275,269 @@ def _of_shape(row: Row, listing: Listing, shapes: dict[tuple[int, int], str]) ->
     try:
         width, height = image_size(listing.root / cells[column])
     except (UserError, ValueError):
-        return  # which is a fault of its own
-    scale = math.sqrt(_PIXELS / (width * height))
+        return  # An unreadable image is reported as a separate fault.
+    scale = math.sqrt(_COMMON_SHAPE_AREA_PX / (width * height))
     shape = int(width * scale) // 16 * 16, int(height * scale) // 16 * 16
-    shapes.setdefault(shape, row.name)
-    first, name = next(iter(shapes.items()))
-    if shape != first:
-        what = f"{column} has the shape of {shape[0]}x{shape[1]}, that of {name} {first[0]}x{first[1]}"
-        yield Fault(what, AT_START, "cut all to one shape")
+    row_by_shape.setdefault(shape, row.name)
+    first_shape, first_row = next(iter(row_by_shape.items()))
+    if shape != first_shape:
+        problem = (
+            f"{column} has the shape of {shape[0]}x{shape[1]}, that of {first_row} {first_shape[0]}x{first_shape[1]}"
+        )
+        yield Fault(problem, AT_START, "cut all to one shape")
 
 
-class _Video:
-    """What is known of a video. Raises :class:`VideoError` if it cannot be read."""
+class _VideoInfo:
+    """The size and timing of a video, read without decoding it.
+
+    Attributes:
+        column: The column that names the video, for messages.
+        ending: The file's suffix, in lower case.
+        frames: The number of frames.
+        fps: The mean frame rate, or 0 if the video has no duration.
+        steady: Whether every frame is within one frame interval of where a constant rate would put it.
+
+    Raises:
+        VideoError: If the video cannot be read.
+    """
 
     def __init__(self, column: str, path: Path) -> None:
         self.column = column
         self.path = path
         self.ending = path.suffix.lower()
-        self.width, self.height, times = _skim(str(path))
-        self.frames = len(times)
-        self.start_s = float(times[0])
-        lasts = float(times[-1] - times[0])
-        self.fps = (self.frames - 1) / lasts if lasts > 0 else 0.0
-        steady = times[0] + np.arange(self.frames) * (lasts / max(self.frames - 1, 1))
-        self.steady = self.fps == 0 or float(np.abs(times - steady).max()) <= 1 / self.fps
+        self.width, self.height, times_s = _skim(str(path))
+        self.frames = len(times_s)
+        self.start_s = float(times_s[0])
+        duration_s = float(times_s[-1] - times_s[0])
+        self.fps = (self.frames - 1) / duration_s if duration_s > 0 else 0.0
+        constant_rate_times_s = times_s[0] + np.arange(self.frames) * (duration_s / max(self.frames - 1, 1))
+        self.steady = self.fps == 0 or float(np.abs(times_s - constant_rate_times_s).max()) <= 1 / self.fps
 
 
-def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing, of_voice: VoiceFaultFinder) -> Iterator[Fault]:
+def _check_main_video(
+    video: _VideoInfo, cells: Mapping[str, Any], listing: Listing, check_voice: VoiceFaultFinder
+) -> Iterator[Fault]:
+    """Yield the faults of the video that is trained on: in its format, length, geometry, audio and stated size."""
     target = listing.target
-    frames = listing.frames
-    has = f"{video.column} has {video.frames} frames"
-    yield from _of_any(video, listing)
-    needed = _needed(video, listing)
-    if video.frames < needed:
-        why = f", of which the middle {video.frames * 4 // 5} are used" if target.trains_middle else ""
+    num_trained = listing.frames
+    length_text = f"{video.column} has {video.frames} frames"
+    yield from _check_format_and_rate(video, listing)
+
+    num_needed = _count_needed_frames(video, listing)
+    if video.frames < num_needed:
+        detail = f", of which the middle {video.frames * 4 // 5} are used" if target.trains_middle else ""
         yield Fault(
-            f"{has}{why}, not {needed}", target.loader.short, "use a longer video, or train on fewer frames (--frames)"
+            f"{length_text}{detail}, not {num_needed}",
+            target.loader.short,
+            "use a longer video, or train on fewer frames (--frames)",
         )
-    elif target.loader.spreads and video.frames > needed:
-        yield Fault(f"{has}, not {needed}", f"spreads {frames} over all of it, too fast", f"cut it to {needed}")
-    yield from _of_picture(video, listing)
+    elif target.loader.spreads and video.frames > num_needed:
+        yield Fault(
+            f"{length_text}, not {num_needed}",
+            f"spreads {num_trained} over all of it, too fast",
+            f"cut it to {num_needed}",
+        )
+    yield from _check_geometry(video, listing)
+
+    # `loader.mute` is set for trainers that learn from the video's audio.
     if target.loader.mute:
-        named = cells.get(target.loader.audio_column)
-        listed = listing.root / named if isinstance(named, str) else None
-        seconds = min(video.frames, needed) / (video.fps or listing.fps)
-        yield from find_audio_track_faults(video.path, listed, video.start_s, seconds, target.loader, of_voice)
+        audio_cell = cells.get(target.loader.audio_column)
+        audio_path = listing.root / audio_cell if isinstance(audio_cell, str) else None
+        seconds = min(video.frames, num_needed) / (video.fps or listing.fps)
+        yield from find_audio_track_faults(video.path, audio_path, video.start_s, seconds, target.loader, check_voice)
+
     if "width" in target.loader.constants and cells.get("width") is not None and cells.get("height") is not None:
         try:
-            stated = int(cells["width"]), int(cells["height"])
+            stated_size = int(cells["width"]), int(cells["height"])
         except (TypeError, ValueError):
             yield Fault("width and height are not whole numbers", "leaves it out", "write those of the video, in px")
             return
-        if not _alike(stated, (video.width, video.height)):
-            what = f"width and height are {stated[0]}x{stated[1]}, those of the video {video.width}x{video.height}"
-            yield Fault(what, "cuts it to the wrong shape", "write those of the video")
+        if not _have_same_aspect(stated_size, (video.width, video.height)):
+            problem = (
+                f"width and height are {stated_size[0]}x{stated_size[1]}, "
+                f"those of the video {video.width}x{video.height}"
+            )
+            yield Fault(problem, "cuts it to the wrong shape", "write those of the video")
 
 
-def _of_picture(video: _Video, listing: Listing) -> Iterator[Fault]:
-    """Faults of how the video is turned, cropped and scaled."""
+def _check_geometry(video: _VideoInfo, listing: Listing) -> Iterator[Fault]:
+    """Yield the faults in how the trainer would rotate, crop and scale a video."""
     if listing.target.loader.sideways and (degrees := probe(str(video.path)).rotation_deg):
-        what = f"{video.column} has a tag that turns it by {min(degrees, 360 - degrees)}°"
-        yield Fault(what, "ignores it, and learns turned faces", "encode it again, upright")
+        problem = f"{video.column} has a tag that turns it by {min(degrees, 360 - degrees)}°"
+        yield Fault(problem, "ignores it, and learns turned faces", "encode it again, upright")
     if listing.bucket is None:
         return
-    frames = round(video.frames * listing.fps / (video.fps or listing.fps))
-    width, height = listing.bucket((video.width, video.height), frames)
-    smaller, larger = sorted((width / video.width, height / video.height))
-    what = f"{video.column} is {video.width}x{video.height}, its bucket {width}x{height}"
-    if (lost := 1 - smaller / larger) > _CROPPED:
-        yield Fault(what, f"cuts off {100 * lost:.0f} % of it", "add a bucket of its shape")
-    elif larger > _ENLARGED:
+
+    # The trainer scales the video until it covers its resolution bucket, and crops the excess.
+    num_resampled = round(video.frames * listing.fps / (video.fps or listing.fps))
+    width, height = listing.bucket((video.width, video.height), num_resampled)
+    min_scale, max_scale = sorted((width / video.width, height / video.height))
+    problem = f"{video.column} is {video.width}x{video.height}, its bucket {width}x{height}"
+    if (cropped_fraction := 1 - min_scale / max_scale) > _MAX_CROPPED_FRACTION:
+        yield Fault(problem, f"cuts off {100 * cropped_fraction:.0f} % of it", "add a bucket of its shape")
+    elif max_scale > _MAX_UPSCALE:
         yield Fault(
-            what, f"enlarges it {larger:.1f} times, and learns the blur", "take a smaller bucket, or a larger video"
+            problem,
+            f"enlarges it {max_scale:.1f} times, and learns the blur",
+            "take a smaller bucket, or a larger video",
         )
 
 
-def _of_any(video: _Video, listing: Listing) -> Iterator[Fault]:
+def _check_format_and_rate(video: _VideoInfo, listing: Listing) -> Iterator[Fault]:
+    """Yield the faults in a video's file type and frame rate."""
     fps = listing.fps
     loader = listing.target.loader
     if loader.videos and video.ending not in loader.videos:
         yield Fault(f"{video.column} is a {video.ending or 'nameless'} file", loader.broken, "convert it to MP4")
+
+    # `loader.repeats` is set for trainers that resample videos, so for them a higher frame rate is fine.
     if loader.repeats:
-        if video.fps < fps * (1 - _RATE):
-            what = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
-            yield Fault(what, loader.repeats, f"make a video of {fps:g} per second")
+        if video.fps < fps * (1 - _FPS_TOLERANCE):
+            problem = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
+            yield Fault(problem, loader.repeats, f"make a video of {fps:g} per second")
         elif loader.counts_time and not video.steady:
             yield Fault(
-                f"{video.column} has a variable frame rate", _SPEED, f"convert it to {fps:g} per second, constant"
+                f"{video.column} has a variable frame rate",
+                _WRONG_SPEED_EFFECT,
+                f"convert it to {fps:g} per second, constant",
             )
-    elif video.fps and not loader.any_rate and abs(video.fps / _stride(video, listing) / fps - 1) > _RATE:
-        what = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
-        yield Fault(what, _SPEED, f"convert it to {fps:g} per second")
+    elif (
+        video.fps
+        and not loader.any_rate
+        and abs(video.fps / _get_frame_stride(video, listing) / fps - 1) > _FPS_TOLERANCE
+    ):
+        problem = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
+        yield Fault(problem, _WRONG_SPEED_EFFECT, f"convert it to {fps:g} per second")
     elif not video.steady:
-        yield Fault(f"{video.column} has a variable frame rate", _SPEED, f"convert it to {fps:g} per second, constant")
+        yield Fault(
+            f"{video.column} has a variable frame rate",
+            _WRONG_SPEED_EFFECT,
+            f"convert it to {fps:g} per second, constant",
+        )
 
 
-def _in_its_length(video: _Video, listing: Listing) -> Listing:
-    """``listing`` with the longest of its lengths that ``video`` has."""
-    fitting = bisect_right(listing.longer, video.frames, key=lambda each: _needed(video, replace(listing, frames=each)))
-    return replace(listing, frames=listing.longer[fitting - 1]) if fitting else listing
+def _choose_trained_length(video: _VideoInfo, listing: Listing) -> Listing:
+    """Return the listing with ``frames`` set to the longest of its lengths that the video provides, or unchanged if no
+    longer one fits.
+    """
+    num_fitting = bisect_right(
+        listing.longer, video.frames, key=lambda length: _count_needed_frames(video, replace(listing, frames=length))
+    )
+    return replace(listing, frames=listing.longer[num_fitting - 1]) if num_fitting else listing
 
 
-def _needed(video: _Video, listing: Listing) -> int:
-    """How many frames a video needs."""
+def _count_needed_frames(video: _VideoInfo, listing: Listing) -> int:
+    """Return how many frames the video must have, at its own frame rate, to provide the listing's number of trained
+    frames.
+    """
     frames = listing.target.written(listing.frames)
     if listing.target.loader.counts_time and video.fps:
-        return math.ceil(frames * video.fps / listing.fps - 0.05)  # Matroska's times are rounded
-    if listing.target.loader.repeats and video.fps > listing.fps * (1 + _RATE):
+        return math.ceil(frames * video.fps / listing.fps - 0.05)  # Matroska rounds its timestamps.
+    if listing.target.loader.repeats and video.fps > listing.fps * (1 + _FPS_TOLERANCE):
         return round((frames - 1) * video.fps / listing.fps) + 1
-    return frames * _stride(video, listing)
+    return frames * _get_frame_stride(video, listing)
 
 
-def _stride(video: _Video, listing: Listing) -> int:
+def _get_frame_stride(video: _VideoInfo, listing: Listing) -> int:
+    """Return ``n`` if the trainer takes every n-th frame of this video, and 1 if it does not use strides."""
     return max(1, round(video.fps / listing.fps)) if listing.target.loader.strides else 1
 
 
-def _of_other(
-    column: str, part: Part, path: Path, video: _Video | None, listing: Listing, of_voice: VoiceFaultFinder
+def _check_companion_file(
+    column: str, part: Part, path: Path, video: _VideoInfo | None, listing: Listing, check_voice: VoiceFaultFinder
 ) -> Iterator[Fault]:
-    """Faults of a file that must fit the ``video``, which is None if it cannot be read."""
+    """Yield the faults of a file that accompanies a row's video, such as its audio, reference image or pose video.
+
+    Args:
+        video: The row's video, or None if it cannot be read.
+    """
     target = listing.target
     loader = listing.target.loader
-    least = video.frames if video and loader.same_numbers else target.written(listing.frames)
+    min_frames = video.frames if video and loader.same_numbers else target.written(listing.frames)
     size: tuple[int, int] | None = None
     if part == "sound":
-        heard = measure_audio_levels(path)
-        needed = (least - 1) / listing.fps
-        if heard.seconds < needed - 0.001:
-            what = f"{column} lasts {heard.seconds:.2f} s, not {needed:.2f}"
-            yield Fault(what, loader.short_sound, "use the audio of the whole video")
-        if fault := heard.find_level_fault(column):
+        audio_levels = measure_audio_levels(path)
+        min_duration_s = (min_frames - 1) / listing.fps
+        if audio_levels.seconds < min_duration_s - 0.001:
+            problem = f"{column} lasts {audio_levels.seconds:.2f} s, not {min_duration_s:.2f}"
+            yield Fault(problem, loader.short_sound, "use the audio of the whole video")
+        if fault := audio_levels.find_level_fault(column):
             yield fault
         else:
-            yield from of_voice(path, column, least / listing.fps)
+            yield from check_voice(path, column, min_frames / listing.fps)
     elif part == "voice":
-        yield from find_voice_reference_faults(path, column, video.path if video else None, of_voice)
+        yield from find_voice_reference_faults(path, column, video.path if video else None, check_voice)
     elif part == "points":
-        yield from _of_points(column, path, video)
+        yield from _check_pose_points(column, path, video)
     elif part in target._controls:
-        yield from _of_control(column, path, video, listing)
+        yield from _check_control_video(column, path, video, listing)
     elif part == "reference":
         size = image_size(path)
     else:
-        control = _Video(column, path)
-        yield from _of_any(control, listing)
-        least = max(least, _needed(control, listing))
-        if part == "driver" and video and _same_file(path, video.path):
+        companion = _VideoInfo(column, path)
+        yield from _check_format_and_rate(companion, listing)
+        min_frames = max(min_frames, _count_needed_frames(companion, listing))
+        if part == "driver" and video and _have_same_bytes(path, video.path):
             yield Fault(f"{column} is the video itself", "learns to copy it", "use another face with the same motion")
-        if control.frames < least:
-            what = f"{column} has {control.frames} frames, not {least}"
-            yield Fault(what, loader.short_control, "make it as long as the video")
-        size = (control.width, control.height) if part in ("pose", "driver") else None
-    if size and video and (loader.same_numbers or loader.one_shape) and not _alike(size, (video.width, video.height)):
-        what = f"{column} is {size[0]}x{size[1]}, the video {video.width}x{video.height}"
+        if companion.frames < min_frames:
+            problem = f"{column} has {companion.frames} frames, not {min_frames}"
+            yield Fault(problem, loader.short_control, "make it as long as the video")
+        size = (companion.width, companion.height) if part in ("pose", "driver") else None
+
+    if (
+        size
+        and video
+        and (loader.same_numbers or loader.one_shape)
+        and not _have_same_aspect(size, (video.width, video.height))
+    ):
+        problem = f"{column} is {size[0]}x{size[1]}, the video {video.width}x{video.height}"
         effect = "distorts it" if loader.same_numbers else "adds black bars to the video"
-        yield Fault(what, effect, "cut it to the shape of the video")
+        yield Fault(problem, effect, "cut it to the shape of the video")
 
 
-def _of_control(column: str, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:
-    """Faults of a control video or mask, whose frames are paired with those of ``video`` by their numbers."""
+def _check_control_video(column: str, path: Path, video: _VideoInfo | None, listing: Listing) -> Iterator[Fault]:
+    """Yield the faults of a control video or mask, whose frames the trainer pairs by index with those of the row's video.
+
+    Args:
+        video: The row's video, or None if it cannot be read.
+    """
     loader = listing.target.loader
     if listing.target._trainer.is_control_substitute(path) and path.exists():
         return
-    control = _Video(column, path)
+    control = _VideoInfo(column, path)
     if video is None:
         return
     if (control.width, control.height) != (video.width, video.height):
-        what = f"{column} is {control.width}x{control.height}, the video {video.width}x{video.height}"
-        yield Fault(what, "scales or crops it, or stops", "make it in the size of the video")
+        problem = f"{column} is {control.width}x{control.height}, the video {video.width}x{video.height}"
+        yield Fault(problem, "scales or crops it, or stops", "make it in the size of the video")
     if control.frames != video.frames:
         effect = loader.short_control if control.frames < video.frames else "may pair the wrong frames, or stop"
-        what = f"{column} has {control.frames} frames, the video {video.frames}"
-        yield Fault(what, effect, "make it as long as the video")
-    if control.fps and video.fps and abs(control.fps / video.fps - 1) > _RATE:
-        what = f"{column} has {control.fps:.4g} frames per second, the video {video.fps:.4g}"
-        yield Fault(what, "pairs frames of different times", "make it at the rate of the video")
+        problem = f"{column} has {control.frames} frames, the video {video.frames}"
+        yield Fault(problem, effect, "make it as long as the video")
+    if control.fps and video.fps and abs(control.fps / video.fps - 1) > _FPS_TOLERANCE:
+        problem = f"{column} has {control.fps:.4g} frames per second, the video {video.fps:.4g}"
+        yield Fault(problem, "pairs frames of different times", "make it at the rate of the video")
 
 
-def _of_points(column: str, path: Path, video: _Video | None) -> Iterator[Fault]:
+def _check_pose_points(column: str, path: Path, video: _VideoInfo | None) -> Iterator[Fault]:
+    """Yield a fault if a NumPy file of pose points does not have one entry per frame of the video.
+
+    Raises :class:`UserError` if it is not a complete NumPy file.
+    """
     try:
         shape = np.lib.format.open_memmap(path, "r").shape
     except (ValueError, EOFError, IsADirectoryError):
         raise UserError(f"{path} is not a whole NumPy file") from None
     if video and shape[:1] != (video.frames,):
-        what = f"{column} has the shape {shape}, the video {video.frames} frames"
-        yield Fault(what, "may pair frames with the wrong points", "write the points of each frame")
+        problem = f"{column} has the shape {shape}, the video {video.frames} frames"
+        yield Fault(problem, "may pair frames with the wrong points", "write the points of each frame")
 
 
-def _same_file(one: Path, other: Path) -> bool:
-    """Whether two files have the same bytes."""
-    return one.stat().st_size == other.stat().st_size and filecmp.cmp(one, other, shallow=False)
+def _have_same_bytes(path: Path, other_path: Path) -> bool:
+    """Return whether two files have the same contents."""
+    return path.stat().st_size == other_path.stat().st_size and filecmp.cmp(path, other_path, shallow=False)
 
 
-def _alike(size: tuple[int, int], other: tuple[int, int]) -> bool:
-    """Whether two pictures have the same shape."""
-    return min(size) > 0 and abs(size[0] * other[1] / (size[1] * other[0]) - 1) <= _SHAPE
+def _have_same_aspect(size: tuple[int, int], other_size: tuple[int, int]) -> bool:
+    """Return whether two ``(width, height)`` sizes have the same aspect ratio, within :data:`_ASPECT_TOLERANCE`."""
+    return min(size) > 0 and abs(size[0] * other_size[1] / (size[1] * other_size[0]) - 1) <= _ASPECT_TOLERANCE

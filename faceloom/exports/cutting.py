@@ -1,4 +1,15 @@
-"""Cuts a kept clip from its source anew: the time of the sample, at the rate and size of another model."""
+"""Cut the kept clips of a dataset from their sources again, at the frame rate and size that another model needs.
+
+An exported clip begins where its *sample*, the dataset's own version of the clip, begins. This module uses these terms:
+
+- A *target* describes a trainer and one of its models. Its *parts* are the files that it reads of a clip, such as the
+  video, the audio or a reference image. (``KeptClip.part`` is something else: the dataset block that holds the sample.)
+- A clip is *unfit* if nothing has gone wrong, but the trainer cannot use it.
+- A *reference* is an image or a voice of the clip's person. Its *origin* says which sample it comes from.
+- A *driver* is the other video of a pair, which shows the same motion.
+- A *precut* is a clip that a build has already cut, while it had the frames in memory.
+- A clip is *set aside* if it was left out after it had been cut. Its files are kept in a separate folder of the export.
+"""
 
 import json
 import wave
@@ -77,15 +88,20 @@ from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 
 _USUAL = SampleVideoConfig()
+"""The default encoder settings."""
 _REFERENCE_META = "reference.json"
-"""In the entries of a clip: the ``meta.json`` of the sample that its ``reference.jpg`` is from."""
+"""The key in ``KeptClip.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""
 
 
 @dataclass(frozen=True)
 class Cut:
-    """What became of a clip: its video is written, unless there is a ``failure`` or a reason why it is ``unfit``.
+    """The result of cutting one clip. Its files have been written, unless ``failure`` or ``unfit`` is set.
 
-    The caption of a written clip is its whole prompt, ``size`` is its width and height, and ``frames`` its length.
+    Attributes:
+        clip: The clip. If it was written, its caption is the complete prompt.
+        unfit: The reason why the clip is left out.
+        size: The width and height of the written video.
+        frames: The number of frames of the written video.
     """
 
     clip: KeptClip
@@ -93,18 +109,25 @@ class Cut:
     unfit: str | None = None
     size: tuple[int, int] | None = None
     _written: ClipFileChecksums | None = None
+    """The checksums of the clip's videos, if the export records them for later builds."""
     frames: int | None = None
     _origins: Mapping[Kind, ReferenceOrigin] = field(default_factory=dict)
+    """Where the reference image and voice come from, if the export records that."""
     _description: str | None = None
-    """The caption that the prompt was made of."""
+    """The caption from which the prompt was built."""
 
 
 class ClipCutter:
-    """Cuts clips of the dataset at ``root`` into ``out``, each into the most of ``frames`` that fit, for ``target``.
+    """Cuts clips from their sources, and writes all the files that a target reads.
 
-    Without ``shapes``, each has the crop of its sample. With the files of an ``earlier`` export, which may be none, the same
-    videos are copied from there, and each :class:`Cut` has checksums. With ``max_repeated_share``, a clip in which more
-    frames repeat is unfit.
+    Args:
+        root: The dataset.
+        out: The export's folder, which may be remote.
+        frames: The allowed numbers of trained frames. Each clip gets the largest that fits.
+        shapes: The wanted sizes and framing. If None, each clip has the crop of its sample.
+        earlier: The files of earlier exports, from which identical videos are copied instead of being encoded. Passing
+            a table, even an empty one, also records the checksums of the videos in each :class:`Cut`.
+        max_repeated_share: A clip in which a larger fraction of the frames repeat is unfit. None disables this check.
     """
 
     def __init__(
@@ -118,13 +141,14 @@ class ClipCutter:
         earlier: pa.Table | None = None,
         max_repeated_share: float | None = None,
     ) -> None:
-        cv2.setNumThreads(1)  # the workers already run in parallel
+        cv2.setNumThreads(1)  # The workers already run in parallel.
         check_video()
         self._root = location(root)
         self._target = target
         self._attempts = Attempts(storage)
         self._export = location(out)
-        # Encoders need local files.
+        # Encoders need local files, so the files of a remote export are written to the scratch folder and then
+        # uploaded.
         self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
         self._lengths = tuple(map(target.written, parse_frames(frames)))
         self._sources = _LastSourceCache(storage)
@@ -133,512 +157,710 @@ class ClipCutter:
         self._earlier = earlier
         self._max_repeated_share = max_repeated_share
         self._compression = _USUAL if shapes is None else shapes.wanted.video
-        self._even = shapes is not None and shapes.config.export.even_steps
+        self._interpolates_frames = shapes is not None and shapes.config.export.even_steps
+        """Whether a frame that falls between two source frames is interpolated, instead of being the nearer one."""
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
         self._poses = PoseModels() if _has_skeleton(target) else None
         self._measured = sorted(target.parts & MEASURED)
-        self._taker = ReferenceExtractor(self._root, storage, shapes, self._reframer)
+        """The parts that are made from landmarks measured on the exported frames, such as control videos."""
+        self._reference_extractor = ReferenceExtractor(self._root, storage, shapes, self._reframer)
         self._duplicates = DuplicateSources(self._root)
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
-        """Write all files of the clip. There is no payload."""
+        """Write all files of a clip.
+
+        Returns:
+            The result, and None in place of the payload that the engine expects from a worker.
+        """
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit), None
-        names = self._target._list_clip_files(kept.clip_id)
+        file_names = self._target._list_clip_files(kept.clip_id)
         try:
             with self._attempts.in_use():
-                return self._cut(kept, names), None
+                return self._cut(kept, file_names), None
         finally:
-            for name in names if is_remote(self._export) else ():
+            for name in file_names if is_remote(self._export) else ():
                 (self._out / name).unlink(missing_ok=True)
 
-    def _cut(self, kept: KeptClip, names: list[str]) -> Cut:
+    def _cut(self, kept_clip: KeptClip, file_names: list[str]) -> Cut:
+        """Write a clip's files, and upload them if the export is remote. An exception becomes a failed or unfit
+        :class:`Cut`.
+
+        Args:
+            file_names: The paths within the export of all files that the clip may have.
+        """
         clock = StepClock()
         try:
             try:
-                cut = self._write_files(kept, names, clock)
+                cut = self._write_files(kept_clip, file_names, clock)
             finally:
-                self._refuse_changed(names)
+                self._discard_if_source_changed(file_names)
             with clock.step("upload"):
-                for name in names if is_remote(self._export) else ():
+                for name in file_names if is_remote(self._export) else ():
                     if (self._out / name).exists():
                         upload(self._out / name, self._export / name)
             return cut
         except UnfitError as error:
-            return Cut(kept, unfit=str(error))
+            return Cut(kept_clip, unfit=str(error))
         except Exception as error:
-            of_item = isinstance(error, VideoError | DamageError | FetchError)
+            is_clip_error = isinstance(error, VideoError | DamageError | FetchError)
             message = self._sources.scrub_message(message_of(error))
-            return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item))
+            return Cut(kept_clip, Failure.of(error, clock.current, message, of_item=is_clip_error))
 
-    def _write_files(self, kept: KeptClip, names: list[str], clock: StepClock) -> Cut:
+    def _write_files(self, kept_clip: KeptClip, file_names: list[str], clock: StepClock) -> Cut:
+        """Write a clip's audio, videos, references and caption to the local output folder, and return the result.
+
+        If the source cannot be read, a clip that is set aside is restored from its own files where possible.
+        """
         target = self._target
         with clock.step("read"):
-            sample = self._load_field(kept, "meta.json")
+            sample_meta = self._load_field(kept_clip, "meta.json")
         try:
-            take = self._prepare_cut(kept, sample, clock)
+            spec = self._prepare_cut(kept_clip, sample_meta, clock)
         except (VideoError, FetchError):
-            if not (mended := self._mend(kept, sample)):
+            if not (mended_cut := self._mend_from_set_aside(kept_clip, sample_meta)):
                 raise
-            return mended
-        kept = _judge_voices(kept, take.meta)
-        for name in names:
+            return mended_cut
+
+        kept_clip = _judge_voices(kept_clip, spec.meta)
+        for name in file_names:
             make_folder((self._out / name).parent)
         with clock.step("sound"):
-            track = self._read_audio_track(take)
+            audio_track = self._read_audio_track(spec)
             if "sound" in target.parts:
-                self._write_sound(take)
-            voice = self._find_voice_reference(kept, take.sound_start_s, take.frames)
+                self._write_sound(spec)
+            voice = self._find_voice_reference(kept_clip, spec.sound_start_s, spec.frames)
         with clock.step("driver"):
             if target.paired:
-                self._write_driver(take, clock)
+                self._write_driver(spec, clock)
         with clock.step("cut"):
-            written = self._take_precut(kept, sample) or self._make_videos(take, track)
+            checksums = self._place_precut(kept_clip, sample_meta) or self._make_videos(spec, audio_track)
             origins: dict[Kind, ReferenceOrigin] = {}
-            if "reference" in target.parts and (origin := self._write_reference(take)):
+            if "reference" in target.parts and (origin := self._write_reference(spec)):
                 origins["reference"] = origin
             if voice is not None:
                 sound, rate, origins["voice"] = voice
-                _write_wav(self._output_path("voice", kept), sound, rate)
-            kept = self._with_prompt(kept, take.sound_start_s, take.frames, has_voice=voice is not None)
-            self._write_caption(kept, replace(take, kept=kept).describe(target.fps, origins) if target.together else {})
-        return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
+                _write_wav(self._output_path("voice", kept_clip), sound, rate)
+            kept_clip = self._with_prompt(kept_clip, spec.sound_start_s, spec.frames, has_voice=voice is not None)
+            self._write_caption(
+                kept_clip, replace(spec, kept=kept_clip).describe(target.fps, origins) if target.together else {}
+            )
+        return Cut(kept_clip, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
-    def _mend(self, kept: KeptClip, sample: dict[str, Any]) -> Cut | None:
-        """Give a clip whose source is gone the files that are set aside, and new references. None if a file is missing."""
+    def _mend_from_set_aside(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> Cut | None:
+        """Restore a set-aside clip whose source is unavailable: reuse its own files, and give it new references and a
+        new prompt.
+
+        Returns None if the clip is not set aside, or if its files are not enough to do that.
+        """
         target = self._target
-        row = kept._aside
-        candidates = kept._candidates
-        if row is None or (files := read_set_aside_files(self._export, target, kept.clip_id)) is None:
+        row = kept_clip._aside
+        candidates = kept_clip._candidates
+        if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
             return None
         size = (row.get("width", WIDTH), row.get("height", HEIGHT))
         frames = row.get("frames", self._lengths[-1])
-        meta = long_enough(sample, target.fps, self._lengths[-1])
-        prompted = _judge_voices(kept, meta)
+        meta = long_enough(sample_meta, target.fps, self._lengths[-1])
+        prompted_clip = _judge_voices(kept_clip, meta)
         start_s = get_sound_start_s(meta)
-        voice = self._find_voice_reference(kept, start_s, frames)
-        for name in target._list_clip_files(kept.clip_id):
+        voice = self._find_voice_reference(kept_clip, start_s, frames)
+
+        # Copy the clip's own files back into place.
+        for name in target._list_clip_files(kept_clip.clip_id):
             make_folder((self._out / name).parent)
-        for name, data in files.items():
+        for name, data in set_aside_files.items():
             write_atomic(self._out / name, data)
+
+        # Write new references. If no other sample provides an image, take a frame of the clip's exported video.
         origins: dict[Kind, ReferenceOrigin] = {}
         if "reference" in target.parts:
-            found = self._taker.extract_image(kept.clip_id, candidates, size, target.fps) if candidates else None
-            image, origin = found or extract_own_reference_frame(
-                self._output_path("video", kept), kept, sample, meta["pts_s"][0]
+            reference = (
+                self._reference_extractor.extract_image(kept_clip.clip_id, candidates, size, target.fps)
+                if candidates
+                else None
             )
-            _write_image(self._output_path("reference", kept), image)
+            image, origin = reference or extract_own_reference_frame(
+                self._output_path("video", kept_clip), kept_clip, sample_meta, meta["pts_s"][0]
+            )
+            _write_image(self._output_path("reference", kept_clip), image)
             if candidates:
                 origins["reference"] = origin
         if voice is not None:
             sound, rate, origins["voice"] = voice
-            _write_wav(self._output_path("voice", kept), sound, rate)
-        prompted = self._with_prompt(prompted, start_s, frames, has_voice=voice is not None)
-        details = json.loads(replace_origins(files.get(target.file("caption", kept.clip_id), b"{}"), origins))
-        self._write_caption(prompted, details | {"caption": prompted.caption})
-        return Cut(prompted, None, None, size, None, frames, origins, kept.caption)
+            _write_wav(self._output_path("voice", kept_clip), sound, rate)
 
-    def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> ClipFileChecksums | None:
-        """None if no intact one waits. Only a build's export, which has checksums, may take them."""
+        prompted_clip = self._with_prompt(prompted_clip, start_s, frames, has_voice=voice is not None)
+        details = json.loads(
+            replace_origins(set_aside_files.get(target.file("caption", kept_clip.clip_id), b"{}"), origins)
+        )
+        self._write_caption(prompted_clip, details | {"caption": prompted_clip.caption})
+        return Cut(prompted_clip, None, None, size, None, frames, origins, kept_clip.caption)
+
+    def _place_precut(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
+        """Move the files of a clip's precut into the export, and return their checksums.
+
+        Returns None if there is no intact precut, or if this export cannot use precuts. Only a build's export, which
+        records checksums, may use them.
+        """
         if self._earlier is None or not can_precut_videos(self._target, self._shapes):
             return None
         if (
-            precut := StoredPrecut.find(self._precut_path(sample, kept._judged.checksum if kept._judged else None))
+            precut := StoredPrecut.find(
+                self._precut_path(sample_meta, kept_clip._judged.checksum if kept_clip._judged else None)
+            )
         ) is None:
             return None
-        written = precut.place_all_files(lambda part: self._output_path(part, kept))
+        checksums = precut.place_all_files(lambda part: self._output_path(part, kept_clip))
         remove_precuts([precut.path], self._measured)
-        return written
+        return checksums
 
-    def _precut_path(self, meta: dict[str, Any], checksum: str | None) -> Path:
+    def _precut_path(self, meta: dict[str, Any], source_checksum: str | None) -> Path:
+        """Return the path in the dataset of a sample's precut. It depends on the options with which the clip is cut."""
         target = self._target
-        how = self._compression.model_dump(mode="json")
-        options = [target.fps, target.delay, target.track, target.hears, self._lengths, how, *self._measured]
+        encoder_settings = self._compression.model_dump(mode="json")
+        options = [
+            target.fps,
+            target.delay,
+            target.track,
+            target.hears,
+            self._lengths,
+            encoder_settings,
+            *self._measured,
+        ]
         options += [target._thickness] * bool(target._thickness)
-        return precut_path(self._root, meta, checksum, [*options, self._even, self._max_repeated_share])
+        return precut_path(
+            self._root, meta, source_checksum, [*options, self._interpolates_frames, self._max_repeated_share]
+        )
 
-    def _with_prompt(self, kept: KeptClip, start_s: float, frames: int, *, has_voice: bool) -> KeptClip:
-        """``kept`` with the words of so many ``frames`` from ``start_s`` on, and with its whole prompt as the caption."""
+    def _with_prompt(self, kept_clip: KeptClip, start_s: float, num_frames: int, *, has_voice: bool) -> KeptClip:
+        """Return a copy of the clip whose caption is the complete prompt, and whose transcript is limited to the
+        exported time.
+
+        Args:
+            start_s: When the clip's audio begins, on the source's clock.
+            has_voice: Whether the clip has a reference voice that the prompt can mention.
+        """
         target = self._target
-        said = kept.said and kept.said.between(start_s, start_s + frames / target.fps)
-        caption = add_silence_sentence(kept.caption, kept._silence)
-        text = build_prompt(target.speech, caption, said, music=kept._has_music, loosely=target._revision > 1)
+        transcript = kept_clip.said and kept_clip.said.between(start_s, start_s + num_frames / target.fps)
+        caption = add_silence_sentence(kept_clip.caption, kept_clip._silence)
+        prompt = build_prompt(
+            target.speech, caption, transcript, music=kept_clip._has_music, loosely=target._revision > 1
+        )
         if target.names_references:
-            text = format_reference_prompt(text, voice=has_voice)
-        return replace(kept, caption=text, said=said)
+            prompt = format_reference_prompt(prompt, voice=has_voice)
+        return replace(kept_clip, caption=prompt, said=transcript)
 
-    def _refuse_changed(self, names: list[str]) -> None:
-        """If a source has changed meanwhile, delete the files ``names``, and raise :class:`SourceChangedError`."""
+    def _discard_if_source_changed(self, file_names: list[str]) -> None:
+        """Delete the given files and raise :class:`SourceChangedError` if the source or driver has changed since it was
+        opened.
+        """
         try:
             self._sources.refuse_changed()
             self._drivers.refuse_changed()
         except SourceChangedError:
-            self._sources.close()  # or the next clip would be blamed, too
+            self._sources.close()  # Otherwise the next clip would fail too.
             self._drivers.close()
-            for name in names:
+            for name in file_names:
                 (self._out / name).unlink(missing_ok=True)
             raise
 
     def _close(self) -> None:
+        """Release the cached source, the reference extractor and the scratch space."""
         self._sources.close()
-        self._taker.close()
+        self._reference_extractor.close()
         self._attempts.close()
 
-    def _output_path(self, part: Part, kept: KeptClip) -> Path:
-        return self._out / self._target.file(part, kept.clip_id)
+    def _output_path(self, part: Part, kept_clip: KeptClip) -> Path:
+        """Return the path to which one part of a clip is written. For a remote export, it is in the scratch folder."""
+        return self._out / self._target.file(part, kept_clip.clip_id)
 
     def _open_video_writer(
-        self, part: Part, kept: KeptClip, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
+        self, part: Part, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None, sample_rate: int = AUDIO_RATE
     ) -> AbstractContextManager[Mp4Writer]:
-        return _video(self._output_path(part, kept), self._target.fps, self._compression, sound, rate)
+        """Open the writer for one of a clip's videos, optionally with the audio ``sound[channels, N]``."""
+        return _open_mp4_writer(
+            self._output_path(part, kept_clip), self._target.fps, self._compression, sound, sample_rate
+        )
 
-    def _read_field_bytes(self, kept: KeptClip, name: str) -> bytes:
-        return read_field(tar_path(self._root, kept.part), kept.entries[name])
+    def _read_field_bytes(self, kept_clip: KeptClip, name: str) -> bytes:
+        """Read the bytes of one of a clip's fields from the dataset's tar."""
+        return read_field(tar_path(self._root, kept_clip.part), kept_clip.entries[name])
 
-    def _load_field(self, kept: KeptClip, name: str) -> Any:
-        return decode_field(name, self._read_field_bytes(kept, name))
+    def _load_field(self, kept_clip: KeptClip, name: str) -> Any:
+        """Read one of a clip's fields from the dataset's tar, and decode it."""
+        return decode_field(name, self._read_field_bytes(kept_clip, name))
 
-    def _prepare_cut(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> ClipCutSpec:
-        """Open the source, and do :meth:`_choose_frames_and_crop`."""
+    def _prepare_cut(self, kept_clip: KeptClip, sample_meta: dict[str, Any], clock: StepClock) -> ClipCutSpec:
+        """Fetch and verify a clip's source, and choose its frames and crop. Raise :class:`UnfitError` if the clip is
+        unfit.
+        """
         with clock.step("read"):
-            landmarks = self._load_field(kept, "landmarks.u16.npy")
-            if self._shapes is None:  # black bars are refused without fetching anything
-                window_of(long_enough(sample, self._target.fps, self._lengths[-1]))
-        probed = self._duplicates.probe(kept._judged or CuratedSource(kept.clip), self._sources, clock)
-        return self._choose_frames_and_crop(kept, sample, landmarks, probed, clock)
+            landmarks = self._load_field(kept_clip, "landmarks.u16.npy")
+            if self._shapes is None:  # Reject a crop with black bars before fetching anything.
+                window_of(long_enough(sample_meta, self._target.fps, self._lengths[-1]))
+        probed = self._duplicates.probe(kept_clip._judged or CuratedSource(kept_clip.clip), self._sources, clock)
+        return self._choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
 
     def _choose_frames_and_crop(
-        self, kept: KeptClip, sample: dict[str, Any], landmarks: NDArray[np.uint16], probed: Probe, clock: StepClock
+        self,
+        kept_clip: KeptClip,
+        sample_meta: dict[str, Any],
+        landmarks: NDArray[np.uint16],
+        probed: Probe,
+        clock: StepClock,
     ) -> ClipCutSpec:
-        """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
+        """Choose the source frames and the crop of an exported clip.
+
+        The rules on repeated frames and on reframing do not reject a clip that a reviewer has cut by hand.
+
+        Args:
+            landmarks: The sample's quantised landmarks, as stored.
+
+        Raises:
+            UnfitError: If there are no frames or no crop that the model can use.
+        """
         target = self._target
-        meta = long_enough(sample, target.fps, self._lengths[-1])
+        meta = long_enough(sample_meta, target.fps, self._lengths[-1])
         crop = window_of(meta) if self._shapes is None else None
         with clock.step("probe"):
             if VoiceSource.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
-                probed = attach_curated_audio(self._sources, kept.clip, probed, meta["audio_file_bytes"], clock)
-            sample, meta = align_meta_times(sample, probed), align_meta_times(meta, probed)
+                probed = attach_curated_audio(self._sources, kept_clip.clip, probed, meta["audio_file_bytes"], clock)
+            sample_meta = align_meta_times(sample_meta, probed)
+            meta = align_meta_times(meta, probed)
             probed = match_curated_format(probed, meta)
-            shown = shown_frames(probed, meta, target.fps, self._lengths[0])
-            frames = max(each for each in self._lengths if each <= len(shown))
-            shown = shown[: frames + later_by(target)]
-            if not kept._cut:
-                self._judge_repeats(estimate_repeat_fraction(shown[:frames], meta, target.fps))
-            landmarks_s = np.array(sample["pts_s"][: sample["n_valid"]])
-            landmarks = landmarks[: sample["n_valid"]]
+
+            # Take the longest allowed length that fits, plus the extra frames for files that begin later than the
+            # video.
+            source_frames = shown_frames(probed, meta, target.fps, self._lengths[0])
+            num_frames = max(length for length in self._lengths if length <= len(source_frames))
+            source_frames = source_frames[: num_frames + later_by(target)]
+            if not kept_clip._cut:
+                self._check_repeat_fraction(estimate_repeat_fraction(source_frames[:num_frames], meta, target.fps))
+            landmarks_s = np.array(sample_meta["pts_s"][: sample_meta["n_valid"]])
+            landmarks = landmarks[: sample_meta["n_valid"]]
+
         with clock.step("frame"):
             if self._reframer is not None:
-                crop, unfit = self._reframer.choose_crop(
-                    probed, shown, target.fps, dequantise(landmarks), landmarks_s, meta
+                crop, unfit_reason = self._reframer.choose_crop(
+                    probed, source_frames, target.fps, dequantise(landmarks), landmarks_s, meta
                 )
-                if unfit and not kept._cut:
-                    raise UnfitError(unfit)
-        return ClipCutSpec(kept, meta, probed, shown, frames, crop or get_stored_crop(meta), landmarks, landmarks_s)
+                if unfit_reason and not kept_clip._cut:
+                    raise UnfitError(unfit_reason)
+        return ClipCutSpec(
+            kept_clip, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
+        )
 
-    def _make_videos(self, take: ClipCutSpec, track: NDArray[np.float32] | None) -> ClipFileChecksums | None:
-        """Raises :class:`UnfitError`, and leaves no file, if the clip stutters or loses its face."""
-        watch = RepeatedFrameMonitor(take.crop.size, self._target.fps, self._compression.crf)
+    def _make_videos(self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None) -> ClipFileChecksums | None:
+        """Copy or encode a clip's videos, and return their checksums if the export records them.
+
+        Raises:
+            UnfitError: If too many frames repeat, or the face is lost. The clip's files are deleted first.
+        """
+        repeat_monitor = RepeatedFrameMonitor(spec.crop.size, self._target.fps, self._compression.crf)
         try:
-            written = self._copy_or_write_videos(take, track, watch)
-            self._judge_written(take, watch)
+            checksums = self._copy_or_write_videos(spec, audio_track, repeat_monitor)
+            self._check_written_repeats(spec, repeat_monitor)
         except (UnfitError, VideoError):
-            for name in self._target._list_clip_files(take.kept.clip_id):
+            for name in self._target._list_clip_files(spec.kept.clip_id):
                 (self._out / name).unlink(missing_ok=True)
             raise
-        return written
+        return checksums
 
-    def _judge_repeats(self, share: float) -> None:
-        """Raise :class:`UnfitError` if this ``share`` of repeated frames is too large."""
-        if self._max_repeated_share is not None and share > self._max_repeated_share:
-            raise UnfitError(describe_too_few_frames(share, self._max_repeated_share, self._target.fps))
+    def _check_repeat_fraction(self, repeat_fraction: float) -> None:
+        """Raise :class:`UnfitError` if the fraction of repeated frames exceeds the limit."""
+        if self._max_repeated_share is not None and repeat_fraction > self._max_repeated_share:
+            raise UnfitError(describe_too_few_frames(repeat_fraction, self._max_repeated_share, self._target.fps))
 
-    def _judge_written(self, take: ClipCutSpec, watch: RepeatedFrameMonitor) -> None:
-        """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
-        most = self._max_repeated_share
-        if most is None or take.kept._cut or watch.is_far_below(most):
+    def _check_written_repeats(self, spec: ClipCutSpec, repeat_monitor: RepeatedFrameMonitor) -> None:
+        """Measure the repeated frames of the written video as ``--check`` does, and raise :class:`UnfitError` if there
+        are too many.
+
+        The result can differ from curation's, because this sees more than the head, and a shorter time. The check is
+        skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer repeats than the limit.
+        """
+        max_fraction = self._max_repeated_share
+        if max_fraction is None or spec.kept._cut or repeat_monitor.is_far_below(max_fraction):
             return
-        self._judge_repeats(
-            measure_repeat_fraction(self._output_path("video", take.kept), take.frames, self._target.fps)
+        self._check_repeat_fraction(
+            measure_repeat_fraction(self._output_path("video", spec.kept), spec.frames, self._target.fps)
         )
 
     def _copy_or_write_videos(
-        self, take: ClipCutSpec, track: NDArray[np.float32] | None, watch: RepeatedFrameMonitor
+        self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None, repeat_monitor: RepeatedFrameMonitor
     ) -> ClipFileChecksums | None:
-        """``inputs`` must name all that :meth:`_write_videos` reads."""
+        """Copy a clip's videos from an earlier export if that made them from the same inputs, and otherwise encode them.
+
+        Returns:
+            The checksums of the files, or None if the export records none.
+        """
         if self._earlier is None:
-            self._write_videos(take, track, watch)
+            self._write_videos(spec, audio_track, repeat_monitor)
             return None
         target = self._target
-        probed = take.probed
+        probed = spec.probed
         parts = {"video", *self._measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
+
+        # This is the cache key, so it must cover everything that `_write_videos` reads.
         inputs = {
             "frames": [
                 self._sources.get_combined_checksum(probed),
                 probed.width,
                 probed.height,
-                take.shown,
-                take.frames,
+                spec.shown,
+                spec.frames,
             ],
             "target": [sorted(parts), target.fps, target.delay, target.track],
-            "video": [take.crop, self._compression.model_dump(mode="json"), track],
-            "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
+            "video": [spec.crop, self._compression.model_dump(mode="json"), audio_track],
+            "face": [spec.landmarks, spec.landmarks_s, spec.meta["source_wh"]] if len(parts) > 1 else None,
             "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
             **({"combing": probed._combing} if probed._combing else {}),
             **({"thickness": target._thickness} if target._thickness else {}),
-            **({"even_steps": True} if self._even else {}),
-            **({"measured": [*map(sha256_of, FACE_MODELS), bool(take.kept._cut)]} if self._measured else {}),
+            **({"even_steps": True} if self._interpolates_frames else {}),
+            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept._cut)]} if self._measured else {}),
         }
-        paths: dict[str, Path] = {part: self._output_path(part, take.kept) for part in parts}
-        return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track, watch))
+        paths: dict[str, Path] = {part: self._output_path(part, spec.kept) for part in parts}
+        return copy_or_write(
+            self._earlier, inputs, paths, lambda: self._write_videos(spec, audio_track, repeat_monitor)
+        )
 
-    def _write_videos(self, take: ClipCutSpec, track: NDArray[np.float32] | None, watch: RepeatedFrameMonitor) -> None:
-        """Write the clip and, if the model reads them, the face alone, skeleton and landmarks, in one pass."""
+    def _write_videos(
+        self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None, repeat_monitor: RepeatedFrameMonitor
+    ) -> None:
+        """Encode a clip in one pass over its source, together with the face video, skeleton and landmarks if the model
+        reads them.
+        """
         target = self._target
-        kept = take.kept
-        meta = take.meta
-        body = None if self._poses is None else self._poses.start_tracking(target.fps)
-        follower = ClipFaceTracker(take, target.fps, in_full="landmarks" in target.parts) if self._measured else None
-        if needs_rgb := body is not None or "face" in target.parts:
-            known = take.landmarks, meta["source_wh"], take.landmarks_s, take.probed.pts_s[take.shown]
-            boxes = face_boxes(*known)
-            whole = _mesh_boxes(*known)
-        with ExitStack() as stack:
-            rate = AUDIO_RATE if target.track is None else target.track[0]
-            video = stack.enter_context(self._open_video_writer("video", kept, track, rate))
-            face = stack.enter_context(self._open_video_writer("face", kept)) if "face" in target.parts else None
-            faces = Counter(take.list_delayed_frames(target.delay))
-            pictures = take.read(target.fps, even=self._even, quick=self._compression.quick, needs_rgb=needs_rgb)
-            for number, (picture, frame) in enumerate(pictures):
-                if number < take.frames:
-                    video.add(picture)
-                    if self._max_repeated_share is not None:
-                        watch.add(picture)
-                    if follower is not None:
-                        follower.add(number, picture)
-                if frame is None:
-                    continue
-                if body is not None:
-                    body.add(frame, whole[number])
-                if face is not None:
-                    for _ in range(faces[number]):
-                        face.add(cut_face(frame, boxes[number]))
-        if follower is not None:
-            record = follower.finish()
-            for part in self._measured:
-                write_landmark_file(self._output_path(part, kept), part, record, target.fps, target._thickness)
-        if body is not None:
-            self._write_skeleton(take, body.compute_points()[take.list_delayed_frames(target.delay)])
+        kept_clip = spec.kept
+        meta = spec.meta
+        pose_tracker = None if self._poses is None else self._poses.start_tracking(target.fps)
+        face_tracker = (
+            ClipFaceTracker(spec, target.fps, in_full="landmarks" in target.parts) if self._measured else None
+        )
+        if needs_rgb := pose_tracker is not None or "face" in target.parts:
+            frame_times_s = spec.probed.pts_s[spec.shown]
+            face_crop_boxes = face_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
+            mesh_boxes = _mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
 
-    def _write_skeleton(self, take: ClipCutSpec, points: NDArray[np.float32]) -> None:
-        crop = take.crop
+        with ExitStack() as stack:
+            sample_rate = AUDIO_RATE if target.track is None else target.track[0]
+            video_writer = stack.enter_context(self._open_video_writer("video", kept_clip, audio_track, sample_rate))
+            face_writer = (
+                stack.enter_context(self._open_video_writer("face", kept_clip)) if "face" in target.parts else None
+            )
+
+            # The face video may begin later than the clip and repeat its last frame, so count how often it shows each
+            # frame.
+            face_frame_counts = Counter(spec.list_delayed_frames(target.delay))
+            frame_pairs = spec.read(
+                target.fps, even=self._interpolates_frames, quick=self._compression.quick, needs_rgb=needs_rgb
+            )
+            for index, (cropped_frame, full_frame) in enumerate(frame_pairs):
+                if index < spec.frames:
+                    video_writer.add(cropped_frame)
+                    if self._max_repeated_share is not None:
+                        repeat_monitor.add(cropped_frame)
+                    if face_tracker is not None:
+                        face_tracker.add(index, cropped_frame)
+                if full_frame is None:
+                    continue
+                if pose_tracker is not None:
+                    pose_tracker.add(full_frame, mesh_boxes[index])
+                if face_writer is not None:
+                    for _ in range(face_frame_counts[index]):
+                        face_writer.add(cut_face(full_frame, face_crop_boxes[index]))
+
+        if face_tracker is not None:
+            landmark_record = face_tracker.finish()
+            for part in self._measured:
+                write_landmark_file(
+                    self._output_path(part, kept_clip), part, landmark_record, target.fps, target._thickness
+                )
+        if pose_tracker is not None:
+            self._write_skeleton(spec, pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)])
+
+    def _write_skeleton(self, spec: ClipCutSpec, points: NDArray[np.float32]) -> None:
+        """Map the body points of each frame from the source to the crop, and write the points file and pose video that
+        the model reads.
+        """
+        crop = spec.crop
         points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
         if "points" in self._target.parts:
-            write_atomic(self._output_path("points", take.kept), encode_points_npy(points))
+            write_atomic(self._output_path("points", spec.kept), encode_points_npy(points))
         if "pose" in self._target.parts:
-            with self._open_video_writer("pose", take.kept) as video:
-                for each in points:
-                    video.add(draw_skeleton(each, crop.size))
+            with self._open_video_writer("pose", spec.kept) as writer:
+                for frame_points in points:
+                    writer.add(draw_skeleton(frame_points, crop.size))
 
-    def _write_driver(self, take: ClipCutSpec, clock: StepClock) -> None:
-        """Write the same time of the other video. Raises :class:`UnfitError` if there is none."""
-        kept = take.kept
-        probed = take.probed
-        shown = take.shown
-        driver = kept.driver
+    def _write_driver(self, spec: ClipCutSpec, clock: StepClock) -> None:
+        """Cut the clip's time span from the other video of its pair.
+
+        Raises:
+            UnfitError: If there is no such video, if the pair ends too early, or if the other video shows no face at
+                that time.
+            SourceChangedError: If either video has changed since the pair was compared.
+        """
+        kept_clip = spec.kept
+        probed = spec.probed
+        source_frames = spec.shown
+        driver = kept_clip.driver
         if driver is None:
             raise UnfitError("its video is in no kept pair")
-        begin_s = float(probed.pts_s[shown[0]] - probed.pts_s[0])
-        end_s = begin_s + (take.frames - 1) / self._target.fps
+        begin_s = float(probed.pts_s[source_frames[0]] - probed.pts_s[0])
+        end_s = begin_s + (spec.frames - 1) / self._target.fps
         if end_s > driver.seconds:
             raise UnfitError("goes on after the end of its pair")
+
         with clock.step("probe"):
-            checksum = self._drivers.open(replace(kept.clip, path=driver.path)).read_checksum(clock)
+            checksum = self._drivers.open(replace(kept_clip.clip, path=driver.path)).read_checksum(clock)
             driver._verify_checksums(
-                checksum, kept.clip.path, self._sources.get_combined_checksum(probed).partition("+")[0]
+                checksum, kept_clip.clip.path, self._sources.get_combined_checksum(probed).partition("+")[0]
             )
-            other = self._drivers.probe(driver.path)
-        window = window_around(driver, begin_s, end_s, (other.width, other.height), take.crop.size)
-        if window is None:
+            driver_probe = self._drivers.probe(driver.path)
+
+        crop = window_around(driver, begin_s, end_s, (driver_probe.width, driver_probe.height), spec.crop.size)
+        if crop is None:
             raise UnfitError("the other video of its pair shows no face then")
-        frames = same_moments(other, probed, shown[: take.frames], self._target.fps)
-        with self._open_video_writer("driver", kept) as video:
-            for picture in FrameCropper(FrameReader(other), window, self._compression.quick).read(frames):
-                video.add(picture)
+        driver_frames = same_moments(driver_probe, probed, source_frames[: spec.frames], self._target.fps)
+        with self._open_video_writer("driver", kept_clip) as writer:
+            for frame in FrameCropper(FrameReader(driver_probe), crop, self._compression.quick).read(driver_frames):
+                writer.add(frame)
 
-    def _read_audio_track(self, take: ClipCutSpec) -> NDArray[np.float32] | None:
-        return None if self._target.track is None else self._read_sound(take, 0, *self._target.track)
+    def _read_audio_track(self, spec: ClipCutSpec) -> NDArray[np.float32] | None:
+        """Return the audio to embed in a clip's video, ``[channels, N]``, or None if the video gets no audio."""
+        return None if self._target.track is None else self._read_sound(spec, 0, *self._target.track)
 
-    def _read_sound(self, take: ClipCutSpec, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
-        """The audio ``[channels, N]`` from ``delay`` frames after the video's start, exactly as long as the video.
+    def _read_sound(self, spec: ClipCutSpec, delay: int, sample_rate: int, channels: int) -> NDArray[np.float32] | None:
+        """Read a clip's audio as ``[channels, N]``, exactly as long as the video.
 
-        Raises :class:`UnfitError` if there is none, but the model needs it.
+        Args:
+            delay: How many frames after the video's start the audio begins.
+
+        Returns:
+            The audio, or None if it is absent or silent and is not required.
+
+        Raises:
+            UnfitError: If the audio is absent or silent, but the model trains on it or the clip is to show a silent
+                person.
         """
         fps = self._target.fps
-        probed = take.probed
-        audio = take.meta["audio"]
+        probed = spec.probed
+        audio_status = spec.meta["audio"]
         sound = None
-        # A clip may be longer than its sample, and silent only there.
-        if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
-            start_s = take.sound_start_s + delay / fps
-            most = cast(Literal[1, 2], channels)
-            sound = read_voice_audio(probed, VoiceSource.from_meta(take.meta), start_s, take.frames / fps, rate, most)
+        # An exported clip may be longer than its sample, and have audio outside the sample's time.
+        if audio_status == "kept" or (audio_status == "none" and probed.has_audio and "longer" in spec.meta):
+            start_s = spec.sound_start_s + delay / fps
+            max_channels = cast(Literal[1, 2], channels)
+            sound = read_voice_audio(
+                probed, VoiceSource.from_meta(spec.meta), start_s, spec.frames / fps, sample_rate, max_channels
+            )
         if sound is None or peak_amplitude(sound) <= SILENCE_AMPLITUDE:
-            if not (self._target.hears or take.kept._silence):  # a muted track proves no silence
+            # A muted track does not prove that the person is silent.
+            if not (self._target.hears or spec.kept._silence):
                 return None
-            raise UnfitError("its sound could not be decoded" if audio == "unreadable" else "has no sound")
+            raise UnfitError("its sound could not be decoded" if audio_status == "unreadable" else "has no sound")
         return np.broadcast_to(sound, (channels, sound.shape[1]))
 
-    def _write_sound(self, take: ClipCutSpec) -> None:
-        """Write the audio as mono at 16 kHz, if there is any."""
-        if (sound := self._read_sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
-            _write_wav(self._output_path("sound", take.kept), sound, SOUND_RATE)
+    def _write_sound(self, spec: ClipCutSpec) -> None:
+        """Write a clip's audio as a mono WAV file at 16 kHz, if there is any."""
+        if (sound := self._read_sound(spec, self._target.delay, SOUND_RATE, 1)) is not None:
+            _write_wav(self._output_path("sound", spec.kept), sound, SOUND_RATE)
 
     def _find_voice_reference(
-        self, kept: KeptClip, start_s: float, frames: int
+        self, kept_clip: KeptClip, start_s: float, num_frames: int
     ) -> tuple[NDArray[np.float32], int, ReferenceOrigin] | None:
-        """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
+        """Extract the person's voice from another clip, avoiding the time span of this one.
+
+        Returns:
+            The audio ``[2, N]``, its sample rate and its origin. None if the export has no reference voices, or if none
+            was found and the trainer can do without.
+
+        Raises:
+            UnfitError: If the trainer needs a reference voice, and none was found.
+        """
         target = self._target
-        candidates = kept._candidates
+        candidates = kept_clip._candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
             return None
-        own_s = (start_s, start_s + frames / target.fps)
-        rate = target.track[0]
-        found = self._taker.extract_voice(kept.clip, own_s, candidates, rate)
-        if found is None and not target.names_references:
+        clip_span_s = (start_s, start_s + num_frames / target.fps)
+        sample_rate = target.track[0]
+        voice = self._reference_extractor.extract_voice(kept_clip.clip, clip_span_s, candidates, sample_rate)
+        if voice is None and not target.names_references:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
-        return found and (found[0], rate, found[1])
+        return voice and (voice[0], sample_rate, voice[1])
 
-    def _write_reference(self, take: ClipCutSpec) -> ReferenceOrigin | None:
-        """Returns where it is from, if the export is to say that."""
-        kept = take.kept
-        path = self._output_path("reference", take.kept)
-        found = kept._candidates and self._taker.extract_image(
-            kept.clip_id, kept._candidates, take.crop.size, self._target.fps
+    def _write_reference(self, spec: ClipCutSpec) -> ReferenceOrigin | None:
+        """Write a clip's reference image, and return its origin if the export records origins.
+
+        The image comes from one of the clip's candidate samples if possible, and otherwise from its own source.
+        """
+        kept_clip = spec.kept
+        path = self._output_path("reference", spec.kept)
+        reference = kept_clip._candidates and self._reference_extractor.extract_image(
+            kept_clip.clip_id, kept_clip._candidates, spec.crop.size, self._target.fps
         )
-        if found is None and self._shapes is None:
-            data = self._read_field_bytes(kept, "reference.jpg")
+
+        # The clips have the crops of their samples, so the dataset's stored image can be used.
+        if reference is None and self._shapes is None:
+            data = self._read_field_bytes(kept_clip, "reference.jpg")
             if path.suffix == ".png":
                 data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
             write_atomic(path, data)
-            if kept._candidates is None:
+            if kept_clip._candidates is None:
                 return None
-            other = self._near(kept)
-            return take.make_reference_origin(other, _reference_at(other, take.probed))
-        image, origin = found or self._read_reference_image(take)
+            reference_meta = self._load_reference_meta(kept_clip)
+            return spec.make_reference_origin(reference_meta, _find_reference_frame(reference_meta, spec.probed))
+        image, origin = reference or self._read_reference_image(spec)
         _write_image(path, image)
-        return origin if kept._candidates else None
+        return origin if kept_clip._candidates else None
 
-    def _near(self, kept: KeptClip) -> Any:
-        return decode_field("meta.json", self._read_field_bytes(kept, _REFERENCE_META))
+    def _load_reference_meta(self, kept_clip: KeptClip) -> Any:
+        """Load the ``meta.json`` of the sample that provides a clip's ``reference.jpg``."""
+        return decode_field("meta.json", self._read_field_bytes(kept_clip, _REFERENCE_META))
 
-    def _read_reference_image(self, take: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
-        """The reference frame of another sample of the track, if its crop has the clip's size; else the clip's own."""
-        other = self._near(take.kept)
-        only_own_open = take.meta.get(_EYES_OPEN_KEY) and not other.get(_EYES_OPEN_KEY, True)
-        crop = get_stored_crop(other) if self._reframer is None and not only_own_open else None
-        if crop is None or crop.size != take.crop.size or other["source_wh"] != take.meta["source_wh"]:
-            other = self._load_field(take.kept, "meta.json")
-            crop = take.crop
-        at = _reference_at(other, take.probed)
-        if crop is take.crop and not take.shown[0] <= at <= take.shown[-1]:
-            if _EYES_OPEN_KEY in other:
-                at = self._find_open_eyes(take, other)
-            at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
-        probed = replace(take.probed, _combing=DecombPlan.from_meta(other, take.probed.pts_s))
-        return render_window(next(FrameReader(probed).frames([at])), crop), take.make_reference_origin(other, at)
+    def _read_reference_image(self, spec: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
+        """Decode a reference image from a clip's source, and return it as RGB with its origin.
 
-    def _find_open_eyes(self, take: ClipCutSpec, meta: dict[str, Any]) -> int:
-        """The source frame in which the clip has the widest eyes. ``meta`` is that of its own sample."""
-        opening = measure_eye_opening(dequantise(self._load_field(take.kept, "landmarks.u16.npy")), meta["source_wh"])
-        times_s = align_meta_times(meta, take.probed)["pts_s"]
-        frames = np.array([np.abs(take.probed.pts_s - time_s).argmin() for time_s in times_s])
-        usable = (take.shown[0] <= frames) & (frames <= take.shown[-1]) & np.array(meta["found"])
-        return int(frames[np.where(usable, opening, -1).argmax()])
+        It is the reference frame of another sample of the same face, if that has a stored crop of the clip's size. A
+        frame of the clip itself is used otherwise, and also if only the clip's own reference frame has open eyes.
+        """
+        reference_meta = self._load_reference_meta(spec.kept)
+        only_own_eyes_open = spec.meta.get(_EYES_OPEN_KEY) and not reference_meta.get(_EYES_OPEN_KEY, True)
+        crop = get_stored_crop(reference_meta) if self._reframer is None and not only_own_eyes_open else None
+        if crop is None or crop.size != spec.crop.size or reference_meta["source_wh"] != spec.meta["source_wh"]:
+            reference_meta = self._load_field(spec.kept, "meta.json")
+            crop = spec.crop
 
-    def _write_caption(self, kept: KeptClip, details: Mapping[str, Any]) -> None:
-        """Write the file beside the video, if the trainer reads one. As JSON, it also has the ``details``."""
+        frame_index = _find_reference_frame(reference_meta, spec.probed)
+        if crop is spec.crop and not spec.shown[0] <= frame_index <= spec.shown[-1]:
+            if _EYES_OPEN_KEY in reference_meta:
+                frame_index = self._find_open_eyes(spec, reference_meta)
+            # The clip's crop was checked only on the exported frames, so stay within them.
+            frame_index = int(np.clip(frame_index, spec.shown[0], spec.shown[-1]))
+        probed = replace(spec.probed, _combing=DecombPlan.from_meta(reference_meta, spec.probed.pts_s))
+        return render_window(next(FrameReader(probed).frames([frame_index])), crop), spec.make_reference_origin(
+            reference_meta, frame_index
+        )
+
+    def _find_open_eyes(self, spec: ClipCutSpec, sample_meta: dict[str, Any]) -> int:
+        """Return the index of the source frame in which the eyes are widest open, among the sample's frames within the
+        exported clip.
+        """
+        eye_opening = measure_eye_opening(
+            dequantise(self._load_field(spec.kept, "landmarks.u16.npy")), sample_meta["source_wh"]
+        )
+        times_s = align_meta_times(sample_meta, spec.probed)["pts_s"]
+        source_frames = np.array([np.abs(spec.probed.pts_s - time_s).argmin() for time_s in times_s])
+        is_usable = (
+            (spec.shown[0] <= source_frames) & (source_frames <= spec.shown[-1]) & np.array(sample_meta["found"])
+        )
+        return int(source_frames[np.where(is_usable, eye_opening, -1).argmax()])
+
+    def _write_caption(self, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
+        """Write the caption file next to a clip's video, if the trainer reads one. A JSON file also includes ``details``."""
         if self._target.loader.beside:
-            path = self._output_path("caption", kept)
-            known = {"caption": kept.caption, **details}
-            text = json.dumps(known, ensure_ascii=False) if path.suffix == ".json" else kept.caption
+            path = self._output_path("caption", kept_clip)
+            fields = {"caption": kept_clip.caption, **details}
+            text = json.dumps(fields, ensure_ascii=False) if path.suffix == ".json" else kept_clip.caption
             write_atomic(path, text.encode())
 
 
 CutWorker: Any = ray.remote(ClipCutter)
-""":class:`ClipCutter` as a Ray actor. ``cut`` is called with ``num_returns=2``, as the engine requires."""
+""":class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
 
 
-def _judge_voices(kept: KeptClip, meta: dict[str, Any]) -> KeptClip:
-    """``kept``, without its words if it has another voice. Raises :class:`UnfitError` if it must have none."""
-    if (other_voice := meta.get("other_voice")) and kept.one_voice and not kept._cut:
-        raise UnfitError(other_voice)
-    return replace(kept, said=None) if other_voice else kept
+def _judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
+    """Return the clip, without its transcript if ``meta`` reports another person's voice.
+
+    Raises:
+        UnfitError: If there is another voice although the clip must have only one, unless a reviewer has cut the clip.
+    """
+    if (other_voice_reason := meta.get("other_voice")) and kept_clip.one_voice and not kept_clip._cut:
+        raise UnfitError(other_voice_reason)
+    return replace(kept_clip, said=None) if other_voice_reason else kept_clip
 
 
-def _reference_at(meta: dict[str, Any], probed: Probe) -> int:
-    """The number in the source of a sample's reference frame."""
+def _find_reference_frame(meta: dict[str, Any], probed: Probe) -> int:
+    """Return the index in the source of the reference frame of the sample that ``meta`` describes."""
     return int(np.abs(probed.pts_s - align_meta_times(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
 
 
 def _has_skeleton(target: Target) -> bool:
+    """Return whether the export includes body skeletons, as a video or as points."""
     return target.skeleton and bool(target.parts & {"pose", "points"})
 
 
 def later_by(target: Target) -> int:
-    """How many frames of the source an export needs after the video's last, for files that begin later."""
+    """Return how many source frames an export needs after the video's last, for the files that begin later than the
+    video.
+    """
     return target.delay if "face" in target.parts or _has_skeleton(target) else 0
 
 
 def models_of(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
-    """The networks that a :class:`ClipCutter` loads, as :func:`bring_to_node` takes them."""
-    of_face = FACE_MODELS if target.parts & MEASURED else {}
-    return of_face | (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
+    """Return the models that a :class:`ClipCutter` loads, in the form that :func:`bring_to_node` takes."""
+    face_models = FACE_MODELS if target.parts & MEASURED else {}
+    return face_models | (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
 
 
 @contextmanager
-def _video(
-    path: Path, fps: int, how: SampleVideoConfig, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
+def _open_mp4_writer(
+    path: Path,
+    fps: int,
+    encoder_config: SampleVideoConfig,
+    sound: NDArray[np.float32] | None = None,
+    rate: int = AUDIO_RATE,
 ) -> Iterator[Mp4Writer]:
-    """A video that is at ``path`` once it is complete, with ``sound[channels, N]`` at ``rate``."""
-    blocks = iter(() if sound is None else (sound,))
+    """Open a writer for a video that appears at ``path`` only once it is complete.
+
+    Args:
+        sound: The audio to embed, ``[channels, N]``, or None for a video without audio.
+        rate: The sample rate of the audio.
+    """
+    audio_blocks = iter(() if sound is None else (sound,))
     with (
         replacement(path) as stream,
-        Mp4Writer(stream, fps, blocks, sound_rate=rate, **how._writer_options) as writer,
+        Mp4Writer(stream, fps, audio_blocks, sound_rate=rate, **encoder_config._writer_options) as writer,
     ):
         yield writer
 
 
 def _write_image(path: Path, rgb: NDArray[np.uint8]) -> None:
-    quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
+    """Write an RGB image atomically, as a PNG or a JPEG according to the suffix of ``path``."""
+    # OpenCV warns if a JPEG quality is passed for a PNG.
+    quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]
     write_atomic(path, cv2.imencode(path.suffix, rgb[..., ::-1], quality)[1].tobytes())
 
 
-def _write_wav(path: Path, sound: NDArray[np.float32], rate: int) -> None:
-    """Write ``sound[channels, N]`` with 16 bits."""
-    codes = np.clip(np.round(sound.T * 32767), -32768, 32767).astype("<i2")
+def _write_wav(path: Path, sound: NDArray[np.float32], sample_rate: int) -> None:
+    """Write ``sound[channels, N]`` as a 16-bit WAV file."""
+    pcm = np.clip(np.round(sound.T * 32767), -32768, 32767).astype("<i2")
     with replacement(path) as stream, wave.open(stream, "wb") as writer:
         writer.setnchannels(len(sound))
         writer.setsampwidth(2)
-        writer.setframerate(rate)
-        writer.writeframes(codes.tobytes())
+        writer.setframerate(sample_rate)
+        writer.writeframes(pcm.tobytes())
 
 
 def write_black(out: AnyPath, fps: int, frames: int) -> None:
-    """Write the black video that stands for body poses in exports that a released version began, 480×720."""
+    """Write the black 720×480 video that stands in for the body poses in an export that a released version began."""
     out = location(out)
-    local = current().scratch.file(".mp4") if is_remote(out) else out / BLACK
-    with _video(local, fps, _USUAL) as video:
+    local_path = current().scratch.file(".mp4") if is_remote(out) else out / BLACK
+    with _open_mp4_writer(local_path, fps, _USUAL) as writer:
         for _ in range(frames):
-            video.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))
+            writer.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))
     if is_remote(out):
-        upload(local, out / BLACK)
+        upload(local_path, out / BLACK)
 
 
 def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
-    """``meta`` or, if the sample is too short for so many frames, that of the longer part of the shot around it, if known."""
-    lasts_s = meta["pts_s"][meta["n_valid"] - 1] - meta["pts_s"][0]
-    if "longer" not in meta or lasts_s * fps + 1 >= frames:
+    """Return the metadata of the time span from which a clip of ``frames`` frames is cut.
+
+    This is the sample's ``meta`` itself, unless the sample is too short and records a ``longer`` span of the shot
+    around it. In that case the entries of the longer span replace the sample's.
+    """
+    duration_s = meta["pts_s"][meta["n_valid"] - 1] - meta["pts_s"][0]
+    if "longer" not in meta or duration_s * fps + 1 >= frames:
         return meta
-    longer: dict[str, Any] = meta["longer"]
-    return {**meta, **longer, "n_valid": len(longer["pts_s"])}
+    longer_meta: dict[str, Any] = meta["longer"]
+    return {**meta, **longer_meta, "n_valid": len(longer_meta["pts_s"])}

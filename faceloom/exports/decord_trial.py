@@ -1,4 +1,7 @@
-"""Finds the videos that decord misreads. It runs in a process of its own, because it can hang or crash on a bad file."""
+"""Find the videos that decord, the video reader of some trainers, decodes wrongly.
+
+Decord runs in a child process, because it can hang or crash on a bad file.
+"""
 
 import os
 import zlib
@@ -12,28 +15,42 @@ from faceloom.runtime.subprocesses import Child
 from faceloom.shards._reading.decord_reader import decord_errors, import_decord, open_reader
 
 _SILENCE_S = 60.0
-"""If decord gives no frame for so long, it hangs."""
-_SIDE = 64  # enough to tell frames apart; decord keeps any number of frames that it has decoded ahead
-_THREADS = 2  # as in VideoX-Fun
-_WRONG = "learns from the wrong frames"
+"""Decord is considered to hang if it returns no frame for this many seconds."""
+_FRAME_SIDE_PX = 64
+"""Frames are decoded at this size, which is enough to tell them apart. It is small because decord keeps any number of
+frames that it has decoded ahead.
+"""
+_NUM_THREADS = 2
+"""The number of decoding threads, as in VideoX-Fun."""
+_WRONG_FRAMES_EFFECT = "learns from the wrong frames"
 _REMEDY = "encode it again as H.264 in MP4"
 
 
 class DecordTrial:
-    """Reads one video after another. :meth:`close` it. Raises :class:`faceloom.errors.UserError` without decord.
+    """Decodes one video after another with decord, in a child process. Call :meth:`close` when done.
 
-    ``broken`` says what the trainer does with a video that it cannot read.
+    Args:
+        broken: What the trainer does with a video that it cannot read, as the effect of a :class:`Fault`.
+
+    Raises:
+        UserError: If decord is not available.
     """
 
     def __init__(self, broken: str) -> None:
         import_decord()
         self._broken = broken
         self._child: Child | None = None
-        self.fault = lru_cache(maxsize=256)(self._find_fault)  # many rows may share a video
+        self.fault = lru_cache(maxsize=256)(self._find_fault)
+        """:meth:`_find_fault` with a cache, because many rows may share a video."""
 
     def _find_fault(self, path: str, frames: int) -> Fault | None:
-        """What goes wrong with the video at the absolute ``path``, of which players show ``frames``."""
-        self._child = self._child or Child(_serve, self._broken)
+        """Return what goes wrong when decord reads a video, or None if it is read correctly.
+
+        Args:
+            path: The video's absolute path.
+            frames: The number of frames that players show.
+        """
+        self._child = self._child or Child(_serve_requests, self._broken)
         connection = self._child.connection
         try:
             connection.send((path, frames))
@@ -48,40 +65,49 @@ class DecordTrial:
         return fault
 
     def close(self) -> None:
-        """End the process."""
+        """Kill the child process. The next video starts a new one."""
         if self._child is not None:
             self._child.kill()
             self._child = None
 
 
-def _serve(connection: Connection, broken: str) -> None:
-    """For each video, send the numbers of the frames as they are read, then its fault or None."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)  # FFmpeg's complaints name no file
+def _serve_requests(connection: Connection, unreadable_effect: str) -> None:
+    """Check the videos that the parent process sends, until the connection is closed.
+
+    For each video, send the index of every frame that is read, as a sign of life, and then a :class:`Fault` or None.
+    """
+    # Discard stderr, because FFmpeg's messages do not say which file they are about.
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     with suppress(EOFError):
         while True:
-            path, frames = connection.recv()
+            path, num_frames = connection.recv()
             try:
-                what = _misread(path, frames, connection.send)
-                connection.send(Fault(what, _WRONG, _REMEDY) if what else None)
+                problem = _describe_misreading(path, num_frames, connection.send)
+                connection.send(Fault(problem, _WRONG_FRAMES_EFFECT, _REMEDY) if problem else None)
             except decord_errors():
-                connection.send(Fault("decord cannot decode it", broken, _REMEDY))
+                connection.send(Fault("decord cannot decode it", unreadable_effect, _REMEDY))
 
 
-def _misread(path: str, frames: int, report: Callable[[int], None]) -> str | None:
-    """What decord gets wrong without telling a trainer."""
-    reader = open_reader(path, _THREADS, _SIDE)
-    if len(reader) != frames:
-        return f"decord counts {len(reader)} frames, but players show {frames}"
+def _describe_misreading(path: str, num_frames: int, report_frame: Callable[[int], None]) -> str | None:
+    """Describe what decord gets wrong in a video without a trainer noticing, or return None if it reads it correctly.
+
+    Args:
+        num_frames: The number of frames that players show.
+        report_frame: Called with the index of each frame that has been read.
+    """
+    reader = open_reader(path, _NUM_THREADS, _FRAME_SIDE_PX)
+    if len(reader) != num_frames:
+        return f"decord counts {len(reader)} frames, but players show {num_frames}"
     try:
-        in_order = []
-        for number in range(frames):
-            in_order.append(zlib.crc32(reader.next().asnumpy()))
-            report(number)
+        sequential_checksums = []
+        for index in range(num_frames):
+            sequential_checksums.append(zlib.crc32(reader.next().asnumpy()))
+            report_frame(index)
         # Trainers begin at a random frame. Going backwards forces a seek each time.
-        for number in (frames * 2 // 3, frames // 3):
-            if zlib.crc32(reader.get_batch([number]).asnumpy()) != in_order[number]:
-                return f"decord gives another frame when it seeks to frame {number}"
-            report(number)
+        for index in (num_frames * 2 // 3, num_frames // 3):
+            if zlib.crc32(reader.get_batch([index]).asnumpy()) != sequential_checksums[index]:
+                return f"decord gives another frame when it seeks to frame {index}"
+            report_frame(index)
     except import_decord().DECORDLimitReachedError:
         return "decord replaces frames by their neighbours"
     return None

@@ -1,4 +1,8 @@
-"""What ``faceloom export-clips`` prints."""
+"""Format what ``faceloom export-clips`` prints: the summary of an export, and the faults that ``--check`` finds.
+
+The summary is computed from the export's *outcomes*, the tables with one row per clip. A clip is exported, failed or
+*left out*, which means that it is not wanted or that the trainer cannot use it. A *still* is a single training image.
+"""
 
 import json
 import re
@@ -33,150 +37,192 @@ from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX, DROPPED_REAS
 from faceloom.shards._format.clip_shards import find_clip_shards
 from faceloom.storage.location import is_remote
 
-_REASONS = 10
-_MOST_MESSAGES = 100_000
-_EMPTY = "note: no clip is left to train on; restore some of those that were dropped, with faceloom review"
+_MAX_REASON_LINES = 10
+"""How many reasons for leaving clips out get a line of their own."""
+_MAX_DISTINCT_MESSAGES = 100_000
+"""How many distinct messages may accumulate before those about near-duplicates are merged, to bound the memory."""
+_ALL_DROPPED_NOTE = "note: no clip is left to train on; restore some of those that were dropped, with faceloom review"
 
 
 def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[str]:
-    """How many clips and stills were exported, why others were not, and the trainer's arguments."""
-    counts: Counter[str] = Counter()
-    reasons: Counter[str] = Counter()
-    sizes: Counter[tuple[int, int]] = Counter()
-    lengths: Counter[int] = Counter()
-    places: Counter[tuple[Kind, ReferenceProximity]] = Counter()
-    silence: Counter[str] = Counter()
-    failed: list[dict[str, str]] = []
-    with_words = in_chinese = 0
-    most = _MOST_MESSAGES
-    for stored in outcomes:
-        table = stored.filter(pc.not_equal(stored["stage"].fill_null(""), ClipExportState.TWIN))
-        counts.update(table["outcome"].to_pylist())
-        reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
-        if len(reasons) > most:
-            _merge_copies(reasons)
-            most = 2 * len(reasons) + _MOST_MESSAGES
-        rows = table.filter(pc.equal(table["outcome"], "exported"))
-        places += count_reference_origins(rows)
+    """Yield the lines that summarise an export.
+
+    They say how many clips and stills were exported, why others were not, and which arguments the trainer needs.
+
+    Args:
+        outcomes: The export's tables of outcomes, one per block of the dataset.
+    """
+    outcome_counts: Counter[str] = Counter()
+    reason_counts: Counter[str] = Counter()
+    size_counts: Counter[tuple[int, int]] = Counter()
+    length_counts: Counter[int] = Counter()
+    origin_counts: Counter[tuple[Kind, ReferenceProximity]] = Counter()
+    silence_counts: Counter[str] = Counter()
+    failed_rows: list[dict[str, str]] = []
+    num_with_speech = num_chinese = 0
+    merge_threshold = _MAX_DISTINCT_MESSAGES
+
+    # Count the rows. A twin is skipped, because the same clip also has a row under its earlier id.
+    for fragment in outcomes:
+        table = fragment.filter(pc.not_equal(fragment["stage"].fill_null(""), ClipExportState.TWIN))
+        outcome_counts.update(table["outcome"].to_pylist())
+        reason_counts.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
+        if len(reason_counts) > merge_threshold:
+            _merge_copies(reason_counts)
+            merge_threshold = 2 * len(reason_counts) + _MAX_DISTINCT_MESSAGES
+        exported_rows = table.filter(pc.equal(table["outcome"], "exported"))
+        origin_counts += count_reference_origins(exported_rows)
         if plan.target.speech is not None:
-            with_words += sum(map(has_speech_sentence, rows["caption"].to_pylist()))
-            in_chinese += sum(map(quotes_chinese, rows["caption"].to_pylist()))
+            num_with_speech += sum(map(has_speech_sentence, exported_rows["caption"].to_pylist()))
+            num_chinese += sum(map(quotes_chinese, exported_rows["caption"].to_pylist()))
         if plan.shapes is not None:
-            sizes.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
+            size_counts.update(
+                zip(exported_rows["width"].to_pylist(), exported_rows["height"].to_pylist(), strict=True)
+            )
         if plan.record.silent_share is not None:
-            silence.update(rows["silence"].drop_null().to_pylist())
+            silence_counts.update(exported_rows["silence"].drop_null().to_pylist())
         if plan.record.shorter:
-            lengths.update(rows["frames"].to_pylist())
-        failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
+            length_counts.update(exported_rows["frames"].to_pylist())
+        failed_rows += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
+
+    # Report what the export holds.
     fps = plan.target.fps
-    frames = tuple(sorted(lengths)) or plan.record.lengths
-    told = (
-        f"{pluralize(counts['exported'], 'clip')} of {describe_lengths(frames)} frames at {fps} per second, "
-        f"{counts['left out']} left out, {counts['failed']} failed"
+    clip_lengths = tuple(sorted(length_counts)) or plan.record.lengths
+    summary = (
+        f"{pluralize(outcome_counts['exported'], 'clip')} of {describe_lengths(clip_lengths)} frames at {fps} per second, "
+        f"{outcome_counts['left out']} left out, {outcome_counts['failed']} failed"
     )
-    if stills := len(plan.target._list_stills(plan.out)):
-        told = f"{pluralize(stills, 'still')} and {told if counts else 'no clips'}"
-    yield f"{plan.out}: {told}"
+    if num_stills := len(plan.target._list_stills(plan.out)):
+        summary = f"{pluralize(num_stills, 'still')} and {summary if outcome_counts else 'no clips'}"
+    yield f"{plan.out}: {summary}"
     yield from (f"  {note}" for note in (plan._followed.format_summary(), *plan.notes) if note)
-    if lengths:
-        yield "  frames: " + ", ".join(f"{lengths[each]} of {each}" for each in sorted(lengths, reverse=True))
-    if sizes:
-        yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
-    if (most_silent := plan.record.silent_share) is not None and counts["exported"]:
-        yield (
-            f"  silence: {silence['silent']} silent and {silence['listening']} listening, a share of "
-            f"{silence.total() / counts['exported']:.2f} (--silent-share {most_silent:g})"
+    if length_counts:
+        yield "  frames: " + ", ".join(
+            f"{length_counts[length]} of {length}" for length in sorted(length_counts, reverse=True)
         )
-    yield from (f"  {line}" for line in describe_reference_origins(places, counts["exported"]))
-    yield from (f"  left out: {line}" for line in _format_reason_lines(reasons))
-    if "has black bars" in reasons:
+    if size_counts:
+        yield "  sizes: " + ", ".join(
+            f"{num_clips} of {width}×{height}" for (width, height), num_clips in size_counts.most_common()
+        )
+    if (max_silent_fraction := plan.record.silent_share) is not None and outcome_counts["exported"]:
+        yield (
+            f"  silence: {silence_counts['silent']} silent and {silence_counts['listening']} listening, a share of "
+            f"{silence_counts.total() / outcome_counts['exported']:.2f} (--silent-share {max_silent_fraction:g})"
+        )
+    yield from (f"  {line}" for line in describe_reference_origins(origin_counts, outcome_counts["exported"]))
+
+    # Report the clips that were left out or have failed, with advice.
+    yield from (f"  left out: {line}" for line in _format_reason_lines(reason_counts))
+    if "has black bars" in reason_counts:
         yield "  with --size 480p, square and upright footage is exported in its own shape"
-    if reasons.keys() & {LISTENING_REASON, OVERLAP_REASON}:
+    if reason_counts.keys() & {LISTENING_REASON, OVERLAP_REASON}:
         yield "  with --other-voices, clips of listeners and of people who speak at once are exported too"
-    yield from failure_lines(failed, "source_key")
-    if failed and all(is_retryable_failure(row["stage"], row["error"], counts["exported"] > 0) for row in failed):
-        fixed = "the cause is fixed" if any(is_defect(row["error"]) for row in failed) else "the files are back"
-        yield f"once {fixed}, run the same command again"
-    elif failed:
+    yield from failure_lines(failed_rows, "source_key")
+    if failed_rows and all(
+        is_retryable_failure(row["stage"], row["error"], outcome_counts["exported"] > 0) for row in failed_rows
+    ):
+        retry_condition = (
+            "the cause is fixed" if any(is_defect(row["error"]) for row in failed_rows) else "the files are back"
+        )
+        yield f"once {retry_condition}, run the same command again"
+    elif failed_rows:
         folder = fragment_path(plan.out, 0).parent
         yield f"to try these clips again, delete their fragments in {folder} and run the same command again"
     yield from plan._followed.iter_notes(plan.target)
-    has_data = counts["exported"] or stills
-    if reasons[DROPPED_REASON] and not has_data:
-        yield _EMPTY
+
+    # Say how to train on the export.
+    has_data = outcome_counts["exported"] or num_stills
+    if reason_counts[DROPPED_REASON] and not has_data:
+        yield _ALL_DROPPED_NOTE
     if has_data:
-        arguments = plan.target.printed(plan.out, frames, sorted(sizes))
+        arguments = plan.target.printed(plan.out, clip_lengths, sorted(size_counts))
         if "pose" in plan.target.parts and not plan.target.skeleton:
             yield "note: an earlier version began this export, so it has no skeletons; export to another folder to get them"
         if plan.target._packed:
             yield from _describe_shards(plan.out)
         elif is_remote(plan.out):
-            yield _how_to_fetch(plan.out)
+            yield _describe_download(plan.out)
         if arguments:
             yield f"for the trainer: {arguments}"
             yield f"  its commands, also for another machine: {plan.out / README}"
-        yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
-    if counts["exported"]:
-        yield from describe_audio_problems(plan, counts["exported"], with_words, in_chinese)
+        yield from (f"note: {note}" for note in plan.target.notes(plan.out, size_counts))
+    if outcome_counts["exported"]:
+        yield from describe_audio_problems(plan, outcome_counts["exported"], num_with_speech, num_chinese)
 
 
 def _describe_shards(out: Path) -> Iterator[str]:
-    if listed := find_clip_shards(out):
-        megabytes = sum(each.bytes for each in listed.shards) / 1e6
-        mixed = sum(len(each.shapes) > 1 for each in listed.shards)
-        told = (
-            f"{pluralize(len(listed.shards), 'shard')}, {megabytes:,.0f} MB"
-            + f"; {mixed} with several shapes" * bool(mixed)
+    """Yield the lines that point to the tar shards of an export and to its README, if it has a list of shards."""
+    if shard_list := find_clip_shards(out):
+        megabytes = sum(shard.bytes for shard in shard_list.shards) / 1e6
+        num_mixed = sum(len(shard.shapes) > 1 for shard in shard_list.shards)
+        summary = (
+            f"{pluralize(len(shard_list.shards), 'shard')}, {megabytes:,.0f} MB"
+            + f"; {num_mixed} with several shapes" * bool(num_mixed)
         )
-        yield f"for the trainer: {out}/shards/*.tar ({told})"
+        yield f"for the trainer: {out}/shards/*.tar ({summary})"
         yield f"  how to read them: {out / README}"
 
 
-def _how_to_fetch(out: Path) -> str:
-    place = get_trainer_path(out)
-    example = f", such as with: aws s3 sync {quote_path(out)} {place}" * str(out).startswith("s3://")
-    return f"trainers read local files: mount or download it as ./{place} where you start the trainer{example}"
+def _describe_download(out: Path) -> str:
+    """Return a line that says where a remote export must be mounted or downloaded for the trainer."""
+    local_path = get_trainer_path(out)
+    example = f", such as with: aws s3 sync {quote_path(out)} {local_path}" * str(out).startswith("s3://")
+    return f"trainers read local files: mount or download it as ./{local_path} where you start the trainer{example}"
 
 
 def empty_note(outcomes: Iterable[pa.Table]) -> list[str]:
-    """For an export without clips: a line if a reviewer has dropped some."""
-    return [_EMPTY] * any(DROPPED_REASON in table["message"].to_pylist() for table in outcomes)
+    """Return the note for an export without clips: one line if a reviewer has dropped some, and otherwise none."""
+    return [_ALL_DROPPED_NOTE] * any(DROPPED_REASON in table["message"].to_pylist() for table in outcomes)
 
 
-def _merge_copies(reasons: Counter[str]) -> None:
-    """Each names a source, so there may be millions. Two are enough for :func:`_format_reason_lines`."""
-    copies = [reason for reason, _ in reasons.most_common() if reason.startswith(COPY_REASON_PREFIX)]
-    for reason in copies[2:]:
-        reasons[copies[0]] += reasons.pop(reason)
+def _merge_copies(reason_counts: Counter[str]) -> None:
+    """Merge the counts of the "is a copy of" reasons in place, so that at most two such reasons remain.
+
+    Each names a source, so there may be millions. Two are enough for :func:`_format_reason_lines` to see that they vary.
+    """
+    copy_reasons = [reason for reason, _ in reason_counts.most_common() if reason.startswith(COPY_REASON_PREFIX)]
+    for reason in copy_reasons[2:]:
+        reason_counts[copy_reasons[0]] += reason_counts.pop(reason)
 
 
 def _format_reason_lines(reasons: Counter[str]) -> Iterator[str]:
-    """The most frequent reasons, and a line for the rest. Those that differ only in numbers or names count as one."""
-    kinds: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    for reason, clips in reasons.items():
-        kinds[COPY_REASON_PREFIX if reason.startswith(COPY_REASON_PREFIX) else re.sub(r"\d+(?:\.\d+)?", "0", reason)][
+    """Yield a line for each of the most frequent reasons for leaving clips out, and one line for the rest.
+
+    Reasons that differ only in numbers, or in the name of a copied source, count as one.
+    """
+    groups: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for reason, num_clips in reasons.items():
+        groups[COPY_REASON_PREFIX if reason.startswith(COPY_REASON_PREFIX) else re.sub(r"\d+(?:\.\d+)?", "0", reason)][
             reason
-        ] = clips
-    ordered = sorted(kinds.values(), key=lambda kind: -kind.total())
-    for kind in ordered[:_REASONS]:
-        yield f"{kind.total()} × {kind.most_common(1)[0][0]}{', or the like' if len(kind) > 1 else ''}"
-    if rest := ordered[_REASONS:]:
-        yield f"{sum(kind.total() for kind in rest)} for {pluralize(len(rest), 'other reason')}"
+        ] = num_clips
+    sorted_groups = sorted(groups.values(), key=lambda group: -group.total())
+    for group in sorted_groups[:_MAX_REASON_LINES]:
+        yield f"{group.total()} × {group.most_common(1)[0][0]}{', or the like' if len(group) > 1 else ''}"
+    if other_groups := sorted_groups[_MAX_REASON_LINES:]:
+        yield f"{sum(group.total() for group in other_groups)} for {pluralize(len(other_groups), 'other reason')}"
 
 
 def tell_faults(rows: Iterable[Row], tell: Callable[[str], object], *, as_json: bool) -> tuple[int, int]:
-    """Tell a line for each row with faults, as they are found. Returns how many rows have some, and how many have none."""
-    faulty = in_order = 0
+    """Report each row that has faults, as soon as it is found.
+
+    Args:
+        tell: Receives each line of output.
+        as_json: Whether the lines together form one JSON object instead of plain text.
+
+    Returns:
+        The number of rows with faults, and the number without.
+    """
+    num_faulty = num_valid = 0
     for row in rows:
         if not row.faults:
-            in_order += 1
+            num_valid += 1
             continue
-        faulty += 1
+        num_faulty += 1
         if as_json:
-            told = json.dumps({"row": row.name, "faults": [vars(fault) for fault in row.faults]})
-            tell(("," if faulty > 1 else '{"faulty": [') + told)
+            row_json = json.dumps({"row": row.name, "faults": [vars(fault) for fault in row.faults]})
+            tell(("," if num_faulty > 1 else '{"faulty": [') + row_json)
         else:
             tell(f"{row.name}: {' | '.join(map(str, row.faults))}")
     if as_json:
-        tell(("" if faulty else '{"faulty": [') + f'], "in_order": {in_order}}}')
-    return faulty, in_order
+        tell(("" if num_faulty else '{"faulty": [') + f'], "in_order": {num_valid}}}')
+    return num_faulty, num_valid

@@ -1,4 +1,9 @@
-"""Finds what a trainer reads in a given folder: a list, videos with their captions, or settings that name them."""
+"""Find what a trainer would read in a folder, so that ``export-clips --check`` can check it.
+
+A trainer reads a list file, a folder of videos with their captions, or a configuration that names such lists or
+folders. A *target* describes a trainer and one of its models. A :class:`Listing` is a group of rows that the trainer
+reads in the same way, and a *fault* is a problem with one row.
+"""
 
 import json
 from collections.abc import Iterator
@@ -23,88 +28,120 @@ from faceloom.host._commands import quote_path
 from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath, location
 
-_LISTS = (".json", ".jsonl", ".csv")
-_OWN = ("export.json", PLACES)
+_LIST_SUFFIXES = (".json", ".jsonl", ".csv")
+_FACELOOM_JSON_FILES = ("export.json", PLACES)
+"""The JSON files of an export that must not be mistaken for the trainer's list."""
 
 
 def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[Listing]:
-    """What the trainer reads in a folder or, if ``given`` is a file, of a list or of its configuration.
+    """Yield the groups of rows that the trainer would read.
 
-    Without ``frames``, as many are trained on as the settings say, or the model usually takes. Several lengths count only
-    if there are no settings, which must provide for them. Raises :class:`UserError` if there is nothing to read.
+    Args:
+        given: A folder, a list file, or the trainer's configuration file.
+        frames: How many frames are trained on. If None, the configuration decides, or else the model's usual number
+            applies. Several lengths count only without a configuration, which would have to provide for them itself.
+
+    Raises:
+        UserError: If there is nothing to read, or the model does not accept the number of frames.
     """
     given = location(given)
     if not given.exists():
         raise UserError(f"{given} does not exist; give the folder or the list that the trainer is to read")
-    usual = (target.usual_frames,) if frames is None else resolve_lengths(target, frames)
-    if odd := [each for each in usual if not target.takes(each)]:
-        raise UserError(f"--frames {odd[0]}: the model takes {target.lengths}")
-    asked = usual if frames is not None and len(usual) == 1 else None
+    lengths = (target.usual_frames,) if frames is None else resolve_lengths(target, frames)
+    if invalid_lengths := [length for length in lengths if not target.takes(length)]:
+        raise UserError(f"--frames {invalid_lengths[0]}: the model takes {target.lengths}")
+    requested_lengths = lengths if frames is not None and len(lengths) == 1 else None
+
     move = find_move(given if given.is_dir() else given.parent)
-    reader = _find_reader(target)
-    yield from _of_move(move, target)
-    if target.together:  # what is not asked for is checked where it exists
-        unasked = {column: part for part, column in target._controls.items() if part not in target.parts}
-        target = replace(target, columns={**target.columns, **unasked}, nullable=target.nullable.union(unasked))
+    adapter = _find_configuration_reader(target)
+    yield from _check_moved_paths(move, target)
+    if target.together:  # Control videos that were not requested are checked if they exist.
+        optional_controls = {column: part for part, column in target._controls.items() if part not in target.parts}
+        target = replace(
+            target, columns={**target.columns, **optional_controls}, nullable=target.nullable.union(optional_controls)
+        )
+
     if target.loader.lists:
-        path = _list_in(given, Path(target.listing).stem) if given.is_dir() else given
-        target = add_optional_columns(path, _as_named(path, target))
-        listing = Listing._from_lengths(listed(path, target), target, usual, target.fps, path.parent)
+        path = _find_list_file(given, Path(target.listing).stem) if given.is_dir() else given
+        target = add_optional_columns(path, _apply_former_column_names(path, target))
+        listing = Listing._from_lengths(listed(path, target), target, lengths, target.fps, path.parent)
         yield replace(listing, _stills=target.recipe is not None and "voice" not in target.parts)
-    elif target.loader.settings and (path := given if given.is_file() else given / reader.configuration).is_file():
-        found = list(reader.read_configuration(path, target, asked, move))
-        yield from found
-        if given.is_dir() and target._list_stills(given) and not any(listing._stills for listing in found):
+    elif target.loader.settings and (path := given if given.is_file() else given / adapter.configuration).is_file():
+        configured_listings = list(adapter.read_configuration(path, target, requested_lengths, move))
+        yield from configured_listings
+        if (
+            given.is_dir()
+            and target._list_stills(given)
+            and not any(listing._stills for listing in configured_listings)
+        ):
             yield make_fault_listing(
                 path, target, Fault("names no stills", "leaves them out", f"add {IMAGES}/ as a dataset")
             )
     elif given.is_dir() and target.together and target._list_stills(given):
-        yield Listing._from_lengths(beside(given / target.folder, target), target, usual, target.fps, Path())
+        yield Listing._from_lengths(beside(given / target.folder, target), target, lengths, target.fps, Path())
         yield list_images(given / IMAGES, replace(target, loader=replace(target.loader, beside=".txt"), together=False))
     elif given.is_dir():
-        yield Listing._from_lengths(find_videos(given, target, named=False), target, usual, target.fps, Path())
+        yield Listing._from_lengths(find_videos(given, target, named=False), target, lengths, target.fps, Path())
     else:
         raise UserError(f"{given} is a file, but this trainer reads a folder; give the folder of the videos")
 
 
-def _find_reader(target: Target) -> TrainerAdapter:
-    """The trainer whose kind of configuration ``target`` has. A user's own loader may name any."""
-    return next(each for each in (*TARGETS.values(), target) if each.loader.settings == target.loader.settings)._trainer
+def _find_configuration_reader(target: Target) -> TrainerAdapter:
+    """Return the adapter of the trainer whose kind of configuration ``target`` uses. A custom loader may name any
+    trainer's.
+    """
+    return next(
+        candidate for candidate in (*TARGETS.values(), target) if candidate.loader.settings == target.loader.settings
+    )._trainer
 
 
-def _as_named(path: Path, target: Target) -> Target:
-    """The target with the former names of its columns, if the list has those."""
-    for column, former in target.loader.former_columns.items():
-        other = replace(
+def _apply_former_column_names(path: Path, target: Target) -> Target:
+    """Return the target with the former names of its columns, where the list at ``path`` uses those instead of the
+    current ones.
+    """
+    for column, former_name in target.loader.former_columns.items():
+        renamed_target = replace(
             target,
-            columns={former if name == column else name: part for name, part in target.columns.items()},
-            _control_columns={part: former if name == column else name for part, name in target._controls.items()},
+            columns={former_name if name == column else name: part for name, part in target.columns.items()},
+            _control_columns={part: former_name if name == column else name for part, name in target._controls.items()},
         )
-        first = next((row.cells for row in listed(path, replace(other, columns={})) if row.cells), {})
-        if former in first and column not in first:
-            target = other
+        first_cells = next((row.cells for row in listed(path, replace(renamed_target, columns={})) if row.cells), {})
+        if former_name in first_cells and column not in first_cells:
+            target = renamed_target
     return target
 
 
-def _list_in(folder: Path, usual: str) -> Path:
-    """The list in a folder: the one with the ``usual`` name, or else the only one."""
-    found = [path for path in sorted(folder.iterdir()) if path.suffix.lower() in _LISTS and path.name not in _OWN]
-    named = [path for path in found if path.stem == usual]
-    if len(named or found) != 1:
-        there = (
-            f"has several lists ({', '.join(path.name for path in found[:5])})" if found else "has no list of videos"
+def _find_list_file(folder: Path, usual_stem: str) -> Path:
+    """Return the list file in a folder: the one with the usual name, or else the only one.
+
+    Raises :class:`UserError` if there is none, or if the choice is ambiguous.
+    """
+    list_files = [
+        path
+        for path in sorted(folder.iterdir())
+        if path.suffix.lower() in _LIST_SUFFIXES and path.name not in _FACELOOM_JSON_FILES
+    ]
+    usual_files = [path for path in list_files if path.stem == usual_stem]
+    if len(usual_files or list_files) != 1:
+        problem = (
+            f"has several lists ({', '.join(path.name for path in list_files[:5])})"
+            if list_files
+            else "has no list of videos"
         )
-        raise UserError(f"{folder} {there}; give the file that the trainer is to read")
-    return (named or found)[0]
+        raise UserError(f"{folder} {problem}; give the file that the trainer is to read")
+    return (usual_files or list_files)[0]
 
 
-def _of_move(move: Move, target: Target) -> Iterator[Listing]:
-    """One fault if an export still names the place that it was copied from. Its own files are checked all the same."""
+def _check_moved_paths(move: Move, target: Target) -> Iterator[Listing]:
+    """Yield one listing with a fault if a moved or copied export still names its former location.
+
+    The caller checks the export's own files regardless.
+    """
     script = move.folder / SCRIPT
     remedy = "replace them; in a build, faceloom review DIR --update-export does that"
     remedy = f"run: python {quote_path(script)}" if script.is_file() else remedy
     for file in (*find_configurations(move.folder), *sorted(move.folder.glob(LISTS))) if move.has_moved else ():
-        with suppress(ValueError):  # which is a fault of its own
+        with suppress(ValueError):  # An invalid path is reported as a separate fault.
             if move.changes(file):
                 yield make_fault_listing(
                     file, target, Fault("has the paths of another folder", "does not read this one", remedy)
@@ -113,7 +150,9 @@ def _of_move(move: Move, target: Target) -> Iterator[Listing]:
 
 
 def _read_exported_control(folder: Path, trainer: str) -> list[str]:
-    """The words of ``--control`` of an export for ``trainer`` in ``folder``, if there is one."""
+    """Return the ``--control`` values of the export in ``folder``, or an empty list if it is not an export for
+    ``trainer``.
+    """
     with suppress(OSError, ValueError, KeyError, TypeError):
         record = json.loads(read_bytes(folder / "export.json"))
         return list(map(str, record["control"])) if record["trainer"] == trainer else []
@@ -121,7 +160,12 @@ def _read_exported_control(folder: Path, trainer: str) -> list[str]:
 
 
 def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None, int | None]:
-    """Frames and rate of an export for ``trainer`` in ``folder``; None if there is none, or if it has the model's rate."""
+    """Return the clip lengths and the frame rate with which the export in ``folder`` was made.
+
+    Returns:
+        The number of frames (a tuple if there are several), and the value of ``--fps``, which is None at the model's
+        own rate. Both are None if the folder is not an export for ``trainer``.
+    """
     folder = location(folder)
     try:
         record: Any = json.loads(read_bytes(folder / "export.json"))
@@ -130,5 +174,5 @@ def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None
             shorter = tuple(map(int, record.get("shorter", ())))
             return (*shorter, frames) if shorter else frames, record.get("fps")
     except (OSError, ValueError, KeyError, TypeError):
-        pass  # somebody else's folder
+        pass  # The folder is not a readable export.
     return None, None

@@ -1,6 +1,11 @@
-"""What became of each kept clip in an export: a Parquet fragment per part of the dataset, which commits that part.
+"""Read and write the *outcomes* of an export, which say what became of each kept clip.
 
-Only this module writes the fragments and the record.
+They are stored in ``outcomes/`` as one Parquet *fragment* per *part* (a block of the dataset). Writing a fragment
+*commits* its part. A clip's row says whether it was exported, has failed or is *left out*. A clip that was left out
+after it had been cut is *set aside*, and keeps its files. A clip's *driver* is the other video of its pair, for models
+that learn from pairs.
+
+Only this module writes the fragments and the export's record, ``export.json``.
 """
 
 import io
@@ -28,52 +33,62 @@ from faceloom.shards.dataset import part_name
 from faceloom.storage._whole_files import parquet_source, part_numbers, remove_files, write_table
 from faceloom.storage.location import AnyPath, is_remote, location
 
-if TYPE_CHECKING:  # it imports Ray, which `explain` must not wait for
+if TYPE_CHECKING:  # That module imports Ray, which `explain` must not wait for.
     from faceloom.exports.cutting import Cut
 
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),
         pa.field("source_key", pa.string(), nullable=False),
-        pa.field("outcome", pa.string(), nullable=False),  # exported, left out, failed
+        pa.field("outcome", pa.string(), nullable=False),  # One of "exported", "left out" and "failed".
         pa.field("stage", pa.string()),
         pa.field("error", pa.string()),
         pa.field("message", pa.string()),
         pa.field("caption", pa.string()),
     ]
 )
+"""The columns that every fragment has. The export's options may add more."""
 SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
-"""Where prompts quote speech: the caption that each was made of, and the words that were understood."""
+"""The columns for prompts that quote speech: the caption from which each prompt was built, and the words that were
+recognised.
+"""
 SET_ASIDE = ClipExportState.ASIDE.value
 _STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
 _SIZE_COLUMNS = ("width", "height")
 
 
 def is_set_aside(row: Mapping[str, object]) -> bool:
-    """Whether the clip of this row of a fragment is left out, but still has its files."""
+    """Return whether the clip of a fragment's row is left out, but still has its files."""
     return row["stage"] in SET_ASIDE_STATES
 
 
 def without_files(row: Mapping[str, object], reason: str) -> dict[str, object]:
-    """The row of a clip that is left out for this ``reason``, and would have to be cut."""
-    same = {name: row[name] for name in ("clip_id", "source_key", "caption")}
-    return dict.fromkeys(row) | same | {"outcome": "left out", "message": reason}
+    """Return a copy of a row that marks its clip as left out and without files, with the message ``reason``.
+
+    Only the clip's id, source and caption are retained.
+    """
+    kept_cells = {name: row[name] for name in ("clip_id", "source_key", "caption")}
+    return dict.fromkeys(row) | kept_cells | {"outcome": "left out", "message": reason}
 
 
 def _list_settled(fragment: pa.Table) -> set[str]:
-    """The clips that do not wait to be cut."""
-    rows = fragment.filter(pc.equal(fragment["outcome"], "left out")).to_pylist()
-    return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in rows if is_waiting(row)}
+    """Return the ids of a fragment's clips that are not waiting to be cut or given new references."""
+    left_out_rows = fragment.filter(pc.equal(fragment["outcome"], "left out")).to_pylist()
+    return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in left_out_rows if is_waiting(row)}
 
 
 def fragment_path(out: AnyPath, part: int) -> Path:
-    """The fragment of one part of the dataset."""
+    """Return the path of the fragment for one part of the dataset."""
     out = location(out)
     return out / OUTCOMES / f"{part_name(part)}.parquet"
 
 
 def committed_parts(out: AnyPath, parts: int) -> list[int]:
-    """Those of so many ``parts`` that have a fragment."""
+    """Return the numbers of the parts that have a fragment.
+
+    Args:
+        parts: The number of parts to consider. Fragments with higher numbers are ignored.
+    """
     return [part for part in part_numbers(location(out) / OUTCOMES) if part < parts]
 
 
@@ -87,22 +102,27 @@ def write_fragment(
     spoken: bool = False,
     silence: bool = False,
 ) -> None:
-    """Write the fragment of ``part``, whole or not at all. If there is one, the rows of its other clips stay.
+    """Write the results of cutting to a part's fragment, atomically. The existing rows of other clips are kept.
 
-    An export with a model's own sizes is ``sized``. One with ``several`` lengths also has the frames of each clip. One that
-    is ``traced`` says where reference images and voices are from. One whose prompts quote what is ``spoken`` has
-    :data:`SPOKEN`. One with a share of ``silence`` has that column. A clip that is set aside stays so unless it was cut.
+    A clip that is set aside stays so, unless it was cut successfully.
+
+    Args:
+        sized: Store each clip's width and height. This is for exports with a model's own sizes.
+        several: Store each clip's number of frames. This is for exports with several lengths.
+        traced: Store where reference images and voices come from.
+        spoken: Store the :data:`SPOKEN` columns. This is for prompts that quote speech.
+        silence: Store whether the person is silent or listens. This is for exports with ``--silent-share``.
     """
     out = location(out)
-    before = _find_fragment(out, part)
-    rows = {row["clip_id"]: row for row in before.to_pylist()}
+    old_fragment = _find_fragment(out, part)
+    rows = {row["clip_id"]: row for row in old_fragment.to_pylist()}
     for cut in cuts:
         failure = cut.failure
-        old = rows.get(cut.clip.clip_id)
-        if old and is_set_aside(old) and (failure or cut.unfit):
+        old_row = rows.get(cut.clip.clip_id)
+        if old_row and is_set_aside(old_row) and (failure or cut.unfit):
             if cut.clip._state is not ClipExportState.WAITING:
-                old["error"] = failure.error if failure else ClipExportState.UNFIT
-                old["message"] = failure.message if failure else cut.unfit
+                old_row["error"] = failure.error if failure else ClipExportState.UNFIT
+                old_row["message"] = failure.message if failure else cut.unfit
             continue
         rows[cut.clip.clip_id] = {
             "clip_id": cut.clip.clip_id,
@@ -120,84 +140,117 @@ def write_fragment(
             "description": cut._description,
             "words": cut.clip.said.reliable_text if cut._description is not None and cut.clip.said else None,
         }
-    numbers = [*_SIZE_COLUMNS] * sized + ["frames"] * several
-    fields = [*SCHEMA, *((name, pa.int32()) for name in numbers), *origins.FIELDS * traced, *SPOKEN * spoken]
+
+    # Choose the columns. Cells of other columns are dropped when the table is built.
+    integer_columns = [*_SIZE_COLUMNS] * sized + ["frames"] * several
+    fields = [*SCHEMA, *((name, pa.int32()) for name in integer_columns), *origins.FIELDS * traced, *SPOKEN * spoken]
     fields += [("silence", pa.string())] * silence
     fields += [(CUT_COLUMN, pa.string())] * any(row.get(CUT_COLUMN) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))
-    # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.
+    # Removing footage for good (a takedown) needs the driver of each clip. It is stored as metadata, so that the
+    # columns are the same in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
-    earlier = drivers_of(before) if len(before) else {}
-    _store_fragment(out, part, table if earlier is None else with_drivers(table, earlier | drivers))
+    old_drivers = drivers_of(old_fragment) if len(old_fragment) else {}
+    _store_fragment(out, part, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
 
 
 def _store_fragment(out: Path, part: int, fragment: pa.Table) -> None:
+    """Write a table as the fragment of ``part``, replacing any existing one."""
     write_table(fragment_path(out, part), fragment)
 
 
 def _remove_fragments(out: Path, parts: Iterable[int]) -> None:
+    """Delete the fragments of ``parts``."""
     remove_files([fragment_path(out, part) for part in parts])
 
 
 def _store_record(out: Path, record: ExportRecord) -> None:
+    """Write the export's ``export.json``."""
     record.write(out / RECORD)
 
 
 def with_drivers(fragment: pa.Table, drivers: Mapping[str, str]) -> pa.Table:
-    """The fragment with the paths of its clips' other videos, which ``drivers`` has by clip id."""
-    own = {clip: drivers[clip] for clip in fragment["clip_id"].to_pylist() if clip in drivers}
-    return fragment.replace_schema_metadata({"drivers": json.dumps(own)})
+    """Return the fragment with the paths of its clips' drivers in its metadata.
+
+    Args:
+        drivers: The path of each clip's driver, by clip id. Clips that are not in the fragment are ignored.
+    """
+    fragment_drivers = {clip_id: drivers[clip_id] for clip_id in fragment["clip_id"].to_pylist() if clip_id in drivers}
+    return fragment.replace_schema_metadata({"drivers": json.dumps(fragment_drivers)})
 
 
 def drivers_of(fragment: pa.Table) -> dict[str, str] | None:
-    """What :func:`with_drivers` has stored; None in fragments of released versions."""
-    stored = (fragment.schema.metadata or {}).get(b"drivers")
-    return None if stored is None else dict(json.loads(stored))
+    """Return the driver paths by clip id that :func:`with_drivers` has stored, or None for a fragment of a released
+    version.
+    """
+    drivers_json = (fragment.schema.metadata or {}).get(b"drivers")
+    return None if drivers_json is None else dict(json.loads(drivers_json))
 
 
 def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
-    """The fragments in the dataset's order. Raises :class:`UserError` that names one that cannot be read."""
+    """Yield the fragments in the dataset's order.
+
+    Args:
+        parts: The number of parts in the dataset.
+
+    Raises:
+        UserError: If a fragment is missing or cannot be read. The message names it.
+    """
     for _, table in _read_fragments(location(out), range(parts)):
         yield table
 
 
 def read_fragment(out: AnyPath, part: int) -> pa.Table:
-    """The fragment of one part. Raises :class:`UserError` if it cannot be read."""
+    """Read the fragment of one part. Raise :class:`UserError` if it is missing or cannot be read."""
     return _parse_fragment(location(out), part, None)
 
 
 def _find_fragment(out: Path, part: int) -> pa.Table:
-    """The same, but without rows if the part is not committed."""
+    """Read the fragment of one part, or return an empty table if it has none. Raise :class:`UserError` if it is damaged."""
     data = read_bytes_if_exists(fragment_path(out, part))
     return SCHEMA.empty_table() if data is None else _parse_fragment(out, part, io.BytesIO(data))
 
 
 def _open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
-    """A function that reads the ``columns`` that a part's fragment has. It makes no request for a committed part."""
-    copies = _mirror(out) if is_remote(out) else {}
-    return lambda part: _parse_fragment(out, part, copies.get(part), columns)
+    """Return a function that reads the fragment of a part.
+
+    The fragments of a remote export are copied in advance, so the function makes no request for a committed part.
+
+    Args:
+        columns: The columns to read, as far as the fragment has them. None reads all.
+    """
+    local_copies = _mirror_or_refuse(out) if is_remote(out) else {}
+    return lambda part: _parse_fragment(out, part, local_copies.get(part), columns)
 
 
 def _read_fragments(
     out: Path, parts: Iterable[int] | None = None, columns: list[str] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
-    """Each of ``parts``, by default each that is committed, with the ``columns`` that its fragment has."""
-    wanted = None if parts is None else list(parts)
-    copies = _mirror(out) if is_remote(out) and (wanted is None or len(wanted) > 1) else {}
-    if wanted is None:
-        wanted = sorted(copies) if is_remote(out) else part_numbers(out / OUTCOMES)
-    for part in iter_with_progress(wanted, len(wanted), "block"):
-        yield part, _parse_fragment(out, part, copies.get(part), columns)
+    """Yield the number and the fragment of each part, and show the progress.
+
+    Args:
+        parts: The parts to read. None reads all committed parts.
+        columns: The columns to read, as far as a fragment has them. None reads all.
+    """
+    part_list = None if parts is None else list(parts)
+    local_copies = _mirror_or_refuse(out) if is_remote(out) and (part_list is None or len(part_list) > 1) else {}
+    if part_list is None:
+        part_list = sorted(local_copies) if is_remote(out) else part_numbers(out / OUTCOMES)
+    for part in iter_with_progress(part_list, len(part_list), "block"):
+        yield part, _parse_fragment(out, part, local_copies.get(part), columns)
 
 
 def _find_clips(out: Path, **cells: str) -> Iterator[str]:
-    """The ids of the clips whose rows have any of these ``cells``."""
+    """Yield the ids of the clips whose rows match at least one of the ``column=value`` arguments."""
     for _, rows in _read_fragments(out, None, ["clip_id", *cells]):
-        found = reduce(pc.or_kleene, (pc.equal(rows[name], value) for name, value in cells.items()))
-        yield from rows["clip_id"].filter(found).to_pylist()
+        is_match = reduce(pc.or_kleene, (pc.equal(rows[name], value) for name, value in cells.items()))
+        yield from rows["clip_id"].filter(is_match).to_pylist()
 
 
-def _mirror(out: Path) -> dict[int, Path]:
+def _mirror_or_refuse(out: Path) -> dict[int, Path]:
+    """Return the local copies of a remote export's fragments, by part. Raise :class:`UserError` if they cannot be
+    fetched.
+    """
     try:
         return mirror_fragments(out)
     except OSError as error:
@@ -205,6 +258,11 @@ def _mirror(out: Path) -> dict[int, Path]:
 
 
 def _parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
+    """Parse the fragment of one part. Raise :class:`UserError` if it cannot be read.
+
+    Args:
+        source: A local copy or an open file to parse. If None, the fragment is read from the export.
+    """
     try:
         with pq.ParquetFile(source or parquet_source(fragment_path(out, part)), pre_buffer=False) as file:
             return file.read(columns, use_threads=False)
@@ -215,19 +273,25 @@ def _parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, column
 
 
 def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
-    """Id and caption of each exported clip of these parts."""
+    """Yield the id and prompt of each exported clip in ``parts``."""
     for _, table in _read_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
 
 def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
+    """Yield the entry for the trainer's lists of each exported clip in ``parts``."""
     for _, table in _read_fragments(
         out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample"]
     ):
-        rows = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()
-        sizes = zip(rows["width"], rows["height"], strict=True) if "width" in rows else repeat(None)
-        voiced = map(bool, rows.get("voice_sample", repeat(None)))
+        columns = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()
+        sizes = zip(columns["width"], columns["height"], strict=True) if "width" in columns else repeat(None)
+        has_voice = map(bool, columns.get("voice_sample", repeat(None)))
         yield from map(
-            TrainerListEntry, rows["clip_id"], rows["caption"], sizes, rows.get("frames", repeat(None)), voiced
+            TrainerListEntry,
+            columns["clip_id"],
+            columns["caption"],
+            sizes,
+            columns.get("frames", repeat(None)),
+            has_voice,
         )

@@ -1,4 +1,8 @@
-"""The ledger of pairs: which videos show the same motion in another appearance. ``faceloom pairs`` writes it."""
+"""The format of the *ledger* of pairs, the table that ``faceloom pairs`` writes.
+
+A *pair* is two videos that show the same motion in a different appearance. The ledger has one row for each two videos
+that were compared, with the statistics and the outcome.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -20,11 +24,12 @@ STATISTICS: Mapping[str, tuple[str, str]] = {
     "relative_pose_deg": ("deg", "mean difference of the turns of the heads since the first frame"),
     "lip_gap_correlation": ("-1..1", "correlation of the gap between the lips"),
 }
-"""Columns of the ledger with their units and meanings."""
+"""The ledger's columns of statistics, each with its unit and meaning."""
 
 SIDES = ("video", "driving")
+"""The columns with the paths of a pair's two videos. They are also the prefixes of each video's other columns."""
 BOX_FPS = 3.0
-"""How many boxes of a face are stored for each second."""
+"""The number of face boxes that are stored per second of video."""
 
 SCHEMA = pa.schema(
     [
@@ -39,22 +44,30 @@ SCHEMA = pa.schema(
             pa.field(name, pa.float64(), metadata={"unit": unit, "meaning": meaning})
             for name, (unit, meaning) in STATISTICS.items()
         ],
-        # Where the faces are, [T, 4] in px (x0, y0, x1, y1), NaN where there is none.
+        # The face boxes, a flattened [T, 4] of (x0, y0, x1, y1) in pixels. NaN where there is no face.
         *[pa.field(f"{side}_boxes", pa.list_(pa.float32())) for side in SIDES],
-        # Size and time of the files, by which a resumed run sees that they have changed. See _split_state.
+        # The size and modification time of each file, by which a resumed run detects a change. See `_split_state`.
         *[pa.field(f"{side}_state", pa.string()) for side in SIDES],
     ]
 )
 
 
 def _split_state(row: Mapping[str, Any], side: str) -> tuple[str, str]:
-    """Size, time and seconds of a measured file; and its checksum or, in older ledgers, its size."""
-    words = row[f"{side}_state"].split()
-    return " ".join(words[:3]), words[3] if len(words) > 3 else words[0]
+    """Split the stored state of one video of a pair into its two components.
+
+    Args:
+        side: One of :data:`SIDES`.
+
+    Returns:
+        A string with the file's size, its modification time and the limit on the measured seconds; and the file's
+        checksum, or its size in older ledgers.
+    """
+    fields = row[f"{side}_state"].split()
+    return " ".join(fields[:3]), fields[3] if len(fields) > 3 else fields[0]
 
 
 def read_pairs(path: AnyPath) -> list[dict[str, Any]]:
-    """The rows of a ledger. Raises :class:`UserError` if it is none."""
+    """Return the rows of a ledger of pairs. Raise :class:`UserError` if the file is unreadable, or not such a ledger."""
     path = location(path)
     try:
         table = pq.read_table(path)

@@ -1,4 +1,17 @@
-"""Plans an export: which clips, for which trainer, and what an earlier run has already done."""
+"""Plan an export: which clips are cut for which trainer, and what an earlier run has already done.
+
+:func:`prepare` validates the options, and creates the export or brings an existing one up to date as far as that needs
+no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be cut. This module uses these terms:
+
+- A *part* is one block of the dataset, and the *ledger* is the dataset's table of per-clip results.
+- The *record* is ``export.json``, with the export's options. Variables named ``base`` hold the dataset's own record.
+- A *fragment* is the export's table of outcomes for one part. A part that has one is *committed*.
+- A *target* describes a trainer and one of its models.
+- A *driver* is the other video of a pair that shows the same motion.
+- A clip is *set aside* if it was left out after it had been cut. It keeps its files.
+- A *takedown* removes footage from the dataset for good, and leaves a *receipt*.
+- The *lease* is the lock that keeps a second command out of the export.
+"""
 
 import sys
 from collections import Counter
@@ -69,13 +82,22 @@ from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._whole_files import file_names, make_folder, resolve
 from faceloom.storage.location import AnyPath, location
 
-_FIELDS = ("meta.json", "landmarks.u16.npy")
-_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT_COLUMN])]
+_SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
+"""The fields of a clip's own sample that cutting reads."""
+_LEDGER_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT_COLUMN])]
 
 
 @dataclass(frozen=True)
 class ExportPlan:
-    """An export that may start or go on."""
+    """An export that is ready to start or to resume.
+
+    Attributes:
+        parts: The number of parts in the dataset.
+        samples: The number of samples to process. With a condition or a selection, only the chosen ones count.
+        done: The parts that are committed, and have no clip waiting to be cut.
+        drivers: The video pairs, if the model learns from pairs.
+        shapes: The sizes and framing, or None if the clips have the crops of their samples.
+    """
 
     dataset: Path
     out: Path
@@ -83,26 +105,28 @@ class ExportPlan:
     parts: int
     samples: int
     samples_done: int
-    """Samples in the parts that are done."""
+    """The number of samples in the parts that are done."""
     done: frozenset[int]
     drivers: Drivers | None = None
     chosen: tuple[frozenset[str], ...] | None = None
-    """With a condition or a selection: the clips of each part that are exported."""
+    """The ids of the chosen clips of each part, or None if there is neither a condition nor a selection."""
     shapes: ExportCrops | None = None
     notes: tuple[str, ...] = ()
-    """What the selection has chosen."""
+    """Lines for the user that describe what the selection has chosen."""
     max_repeated_share: float | None = None
-    """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
+    """The maximum fraction of an exported clip's frames that may repeat, or None if the dataset's settings do not check
+    that.
+    """
     _left_out: ExportExclusions = field(default_factory=ExportExclusions)
     """The samples that the dataset leaves out, each with the reason."""
     _followed: ExportChanges = field(default_factory=ExportChanges)
     """What planning has changed in an existing export."""
     _refused: Mapping[int, set[str]] = field(default_factory=dict)
-    """By part, the clips that are tried again although their part is done."""
+    """The ids of the failed clips that are tried again even if their part is done, by part."""
 
     @property
     def target(self) -> Target:
-        """What the trainer reads."""
+        """The description of what the trainer reads."""
         return self.record.target
 
     @property
@@ -111,46 +135,69 @@ class ExportPlan:
         return self.record.complete and len(self.done) == self.parts
 
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
-        """The clips that are left to cut in each part that is not done. Raises :class:`UserError` on a damaged dataset."""
+        """Yield each part that has work left, with the clips that remain to be processed in it.
+
+        Raises :class:`UserError` if the dataset is damaged.
+        """
         return self._plan_blocks(on_cluster=False)
 
     @property
     def _parts_left(self) -> list[int]:
+        """The parts that are not done, or that have failed clips to retry."""
         return [part for part in range(self.parts) if part not in self.done or part in self._refused]
 
     @property
     def _brief_record(self) -> ExportRecord:
-        """For tasks: without the hash of every block."""
+        """The record without its hash for every block, which keeps it small enough to send to tasks."""
         return self.record.model_copy(update={"shards": ()})
 
     def _make_planner(self) -> "_ExportPartPlanner":
+        """Create the object that lists the remaining clips of a part. It uses absolute paths, so it can run on any node."""
         config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
         reader = _ClipReader(dataset, self.record.caption, self.drivers, config)
         return _ExportPartPlanner(reader, self.out.absolute(), self._brief_record, config)
 
     def _make_part_request(
-        self, part: int, hidden: Collection[str] | None = None, *, has_fragment: bool = True
+        self, part: int, hidden_ids: Collection[str] | None = None, *, has_fragment: bool = True
     ) -> "_ExportPartRequest":
-        only = None if self.chosen is None else self.chosen[part]
+        """Collect what the part planner needs to know about one part.
+
+        Args:
+            hidden_ids: The samples that must not provide a reference image. None means the dropped ones.
+            has_fragment: Pass False if the part is known to have no fragment, to save the request for it.
+        """
+        chosen_ids = None if self.chosen is None else self.chosen[part]
         return _ExportPartRequest(
-            part, only, hidden, self._left_out.get_part_reasons(part), self._refused.get(part, set()), has_fragment
+            part,
+            chosen_ids,
+            hidden_ids,
+            self._left_out.get_part_reasons(part),
+            self._refused.get(part, set()),
+            has_fragment,
         )
 
     def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
+        """Yield each part that has work left, with its remaining clips and their candidates for references.
+
+        Args:
+            on_cluster: Whether the parts are read by Ray tasks, instead of in this process.
+        """
         parts = self._parts_left
         planner = self._make_planner()
         chooser = None
         if self.record.references:
             chooser = ReferenceChooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
-        committed = set(committed_parts(self.out, self.parts))
-        asked = (
+        committed_set = set(committed_parts(self.out, self.parts))
+        requests = (
             self._make_part_request(
-                part, chooser.list_barred_samples(part) if chooser else None, has_fragment=part in committed
+                part, chooser.list_barred_samples(part) if chooser else None, has_fragment=part in committed_set
             )
             for part in parts
         )
-        planned = map_tasks(planner.plan, asked, None, len(parts)) if on_cluster else map(planner.plan, asked)
-        for part, clips in zip(parts, planned, strict=True):
+        clips_per_part = (
+            map_tasks(planner.plan, requests, None, len(parts)) if on_cluster else map(planner.plan, requests)
+        )
+        for part, clips in zip(parts, clips_per_part, strict=True):
             if chooser is None:
                 yield part, clips
             else:
@@ -160,70 +207,94 @@ class ExportPlan:
 
 @dataclass(frozen=True)
 class _ExportPartRequest:
-    """What the driver knows of a ``part``."""
+    """What the main process knows about one part, and passes to :class:`_ExportPartPlanner`.
+
+    Attributes:
+        only: The ids of the chosen clips, or None for all.
+        left_out: The reason for each sample that the dataset leaves out, by id.
+        refused: The ids of the failed clips that are tried again.
+    """
 
     part: int
     only: Collection[str] | None
     hidden: Collection[str] | None
-    """The samples that lend no image: by default the dropped."""
+    """The samples that must not provide a reference image. None means the dropped ones."""
     left_out: Mapping[str, ExportExclusionReason]
     refused: set[str]
     has_fragment: bool
-    """False spares the request for it."""
+    """Whether the part may have a fragment. False saves the request for it."""
 
 
 @dataclass(frozen=True)
 class _ExportPartPlanner:
-    """Reads the files of a part, on any node. It holds what is the same for all parts."""
+    """Lists the remaining clips of a part from its files, on any node. It holds what is the same for all parts."""
 
     reader: "_ClipReader"
     out: Path
     record: ExportRecord
     config: CurationConfig
 
-    def plan(self, asked: _ExportPartRequest) -> list[KeptClip]:
-        """The clips of a part that are left to decide."""
-        fragment = _find_fragment(self.out, asked.part) if asked.has_fragment else SCHEMA.empty_table()
-        staying = _list_settled(fragment) - asked.refused
-        aside = {
-            row["clip_id"]: row for row in fragment.to_pylist() if is_set_aside(row) and row["clip_id"] not in staying
+    def plan(self, request: _ExportPartRequest) -> list[KeptClip]:
+        """Return the clips of a part that have no final outcome yet, or that are tried again.
+
+        A clip that is already known to be left out has its ``unfit`` set to the reason.
+        """
+        fragment = _find_fragment(self.out, request.part) if request.has_fragment else SCHEMA.empty_table()
+        settled_ids = _list_settled(fragment) - request.refused
+        set_aside_rows = {
+            row["clip_id"]: row
+            for row in fragment.to_pylist()
+            if is_set_aside(row) and row["clip_id"] not in settled_ids
         }
-        if asked.only is not None:  # a clip may stand for its twin, which is the chosen one
-            asked = replace(asked, only={*asked.only, *aside})
+        if request.only is not None:
+            # A set-aside clip may stand in for a chosen sample that is the same clip under a new id.
+            request = replace(request, only={*request.only, *set_aside_rows})
+
         clips = []
-        for clip in self._read(asked):
-            if clip.clip_id in aside:
-                clips.append(replace(clip, _aside=aside[clip.clip_id]))
-            elif clip.clip_id not in staying:
-                reason = None if clip.unfit else asked.left_out.get(clip.clip_id)
+        for clip in self._read_clips(request):
+            if clip.clip_id in set_aside_rows:
+                clips.append(replace(clip, _aside=set_aside_rows[clip.clip_id]))
+            elif clip.clip_id not in settled_ids:
+                reason = None if clip.unfit else request.left_out.get(clip.clip_id)
                 clips.append(clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state))
         return clips
 
-    def _read(self, asked: _ExportPartRequest) -> list[KeptClip]:
-        part = asked.part
+    def _read_clips(self, request: _ExportPartRequest) -> list[KeptClip]:
+        """Read the requested clips of a part, and annotate them with what is known about their audio.
+
+        For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has cut it
+        or it counts towards ``--silent-share``.
+        """
+        part = request.part
         dataset = self.reader.dataset
         record = self.record
-        dropped = {clip for clip, reason in asked.left_out.items() if reason.state is ClipExportState.DROPPED}
-        clips = self.reader.read(part, asked.only, dropped if asked.hidden is None else asked.hidden)
-        has_share = record.silent_share is not None
-        silent = find_silent(dataset, part) if has_share or self.config.sound.allow_silent else {}
-        if has_share:
+        dropped_ids = {clip for clip, reason in request.left_out.items() if reason.state is ClipExportState.DROPPED}
+        clips = self.reader.read(part, request.only, dropped_ids if request.hidden is None else request.hidden)
+
+        has_silent_share = record.silent_share is not None
+        silent_roles = find_silent(dataset, part) if has_silent_share or self.config.sound.allow_silent else {}
+        if has_silent_share:
             clips = [
-                replace(each, _silence=silent[each.clip_id], said=None) if each.clip_id in silent else each
-                for each in clips
+                replace(clip, _silence=silent_roles[clip.clip_id], said=None) if clip.clip_id in silent_roles else clip
+                for clip in clips
             ]
         if not record.target.hears:
             return clips
-        alone = not record.other_voices
-        reasons = find_unfit_audio(dataset, part, self.config) | (find_other_voices(dataset, part) if alone else {})
-        reasons = {clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent.items() if role == "silent"} | reasons
-        music = find_music(dataset, part)
+
+        needs_single_voice = not record.other_voices
+        unfit_reasons = find_unfit_audio(dataset, part, self.config) | (
+            find_other_voices(dataset, part) if needs_single_voice else {}
+        )
+        unfit_reasons = {
+            clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"
+        } | unfit_reasons
+        ids_with_music = find_music(dataset, part)
         return [
             replace(
                 clip,
-                unfit=None if clip._cut or clip._silence else reasons.get(clip.clip_id),
-                one_voice=alone,
-                _has_music=clip.clip_id in music,
+                unfit=None if clip._cut or clip._silence else unfit_reasons.get(clip.clip_id),
+                one_voice=needs_single_voice,
+                _has_music=clip.clip_id in ids_with_music,
             )
             for clip in clips
         ]
@@ -246,15 +317,28 @@ def prepare(
     control: str | Sequence[str] | None = None,
     silent_share: float | None = None,
 ) -> ExportPlan:
-    """Check the dataset and ``out``, and begin the export there. An existing one follows takedowns, drops and captions.
+    """Validate the options and the dataset, begin the export in ``out``, and return the plan for the remaining work.
 
-    ``pairs`` is the ledger of ``faceloom pairs``, for models that learn from pairs. Raises :class:`UserError` if it is not
-    given, if the dataset is unfinished, if no sample has so many ``frames``, or if ``out`` holds anything but an earlier run
-    of the same export. ``where`` is a SQL condition on the columns of the ledger; only clips that meet it are exported.
-    ``size`` and ``framing`` are the options of these names. ``selection`` limits the clips; those that an earlier run chose
-    stay chosen. With ``other_voices``, a model that trains on audio also gets clips with another voice than their person's.
-    With ``voice_references``, each clip comes with its person's voice from another clip. ``control`` names the videos that
-    are drawn from each clip's landmarks. Up to ``silent_share`` of the clips show a person who is silent or listens.
+    An existing export is first updated with the dataset's takedowns, dropped clips and captions.
+
+    Args:
+        trainer: The name that ``--for`` takes.
+        frames: The length or lengths of the clips, ``"auto"``, or None for the default.
+        caption: The caption for clips that have none.
+        pairs: The table that ``faceloom pairs`` wrote, for models that learn from pairs.
+        where: A SQL condition on the columns of the ledger. Only clips that meet it are exported.
+        size: The value of ``--size``.
+        framing: The value of ``--framing``.
+        selection: Limits on the exported clips. Those that an earlier run chose stay chosen.
+        other_voices: Whether a model that trains on audio also gets clips with a voice other than their person's.
+        voice_references: Whether each clip comes with its person's voice from another clip.
+        control: The names of the control videos to draw from each clip's landmarks.
+        silent_share: The maximum fraction of clips that show a person who is silent or listens.
+
+    Raises:
+        UserError: If an option is invalid, the model needs pairs and none are passed, the dataset is unfinished, its
+            samples are too short for the number of frames, or ``out`` holds anything but an earlier run of the same
+            export.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -269,74 +353,92 @@ def prepare(
         validate_voice_references(trainer, dataset, config)
     if silent_share is not None:
         validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
+
     lengths = _resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
     if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
-        # Released versions gave DiffSynth-Studio only the longest.
+        # Released versions exported only the longest length for DiffSynth-Studio, and such an export must resume.
         lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
     crops = resolve_export_crops(target, size, framing, config.export, lengths)
     if crops is not None:
         target._trainer.validate_buckets(lengths, crops.sizes)
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
+
     record = ExportRecord(
         dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
     )._with_dataset_state(base)
     record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
-    references = voice_references or ("reference" in target.parts and has_people(dataset))
-    record = record.model_copy(update={"references": references, "voice_references": voice_references})
+    records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
+    record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
     record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
     record = record.model_copy(update={"licences": target._packed, "revision": target._revision})
     if "control" in target.parts:
         record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
-    return _planned(dataset, base, out, record, drivers, retry=True)
+    return _make_plan(dataset, base, out, record, drivers, retry=True)
 
 
 def _plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
-    """As :func:`prepare`, with the options that ``out`` was begun with. The plan has no pairs, so it cannot cut any."""
+    """Update an existing export and plan its remaining work, with the options that it was begun with.
+
+    The plan has no video pairs, so it cannot cut clips for a model that needs them. Failed clips are not retried.
+    """
     base = DatasetRecord.load_complete(dataset)
     record = read_record(out).model_copy(update={"dataset": base.checksum, "complete": False})
-    return _planned(dataset, base, out, record, None)
+    return _make_plan(dataset, base, out, record, None)
 
 
-def _planned(
+def _make_plan(
     dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, drivers: Drivers | None, *, retry: bool = False
 ) -> ExportPlan:
-    """A refusal changes nothing, except that takedowns are followed in any case."""
+    """Create the export or update the existing one, and return the plan for the clips that remain to be cut.
+
+    If the request is refused, nothing has changed, except that takedowns are applied in any case.
+
+    Args:
+        record: The requested options.
+        retry: Whether clips with a retryable failure are tried again. If False, the trainer's lists are also rewritten
+            if the export has been moved.
+    """
     config = recorded_config(base.config)
     raise_if_files_lost(dataset)
-    record = _continued(dataset, base, out, record)
-    followed = ExportChanges()
+    record = _reconcile_record(dataset, base, out, record)
+    applied_changes = ExportChanges()
     is_new = read_bytes_if_exists(out / RECORD) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
         if not is_new and kept_out(dataset):
-            followed = _sync_with_dataset(dataset, out, "takedowns")
-            record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
-        chosen, choice = _choose(dataset, base, out, record, config)
-        changes = plan_changes(
+            applied_changes = _sync_with_dataset(dataset, out, "takedowns")
+            record = _reconcile_record(dataset, base, out, record.model_copy(update={"complete": False}))
+
+        # Work out what must change, without writing anything.
+        chosen, choice = _choose_clips(dataset, base, out, record, config)
+        update_plan = plan_changes(
             dataset, out, record, "all", chosen, () if is_new else read_record(out)._find_stale_parts(base)
         )
-        samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
+        num_samples_by_part = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
         if chosen is not None:
-            samples = dict(enumerate(map(len, chosen)))
-        parts = base.manifest.blocks
-        total = sum(samples.values())
-        done = changes.complete_parts
-        if (refused := changes.refused if retry else {}) or len(done) < parts:
+            num_samples_by_part = dict(enumerate(map(len, chosen)))
+        num_parts = base.manifest.blocks
+        num_samples = sum(num_samples_by_part.values())
+        done_parts = update_plan.complete_parts
+        if (retry_ids := update_plan.refused if retry else {}) or len(done_parts) < num_parts:
             record = record.model_copy(update={"complete": False})
+
         try:
             if is_new:
-                record = record.model_copy(update={"subfolder_digits": record.target._choose_subfolder_digits(total)})
+                record = record.model_copy(
+                    update={"subfolder_digits": record.target._choose_subfolder_digits(num_samples)}
+                )
                 record = record.model_copy(update={"takedowns": len(read_receipts(dataset))})
                 make_folder(out)
-                _store_record(out, record)  # first: without it, what lies in the folder is somebody else's
+                # The record comes first, because without it the folder's contents would count as somebody else's.
+                _store_record(out, record)
+            # A build's own export is found by its location, so only other exports are registered with the dataset.
             if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
-                register_derivative(
-                    dataset, Derivative.from_output(dataset, "export", out)
-                )  # a build's own is found by its place
+                register_derivative(dataset, Derivative.from_output(dataset, "export", out))
             if choice is not None:
                 choice.save(out)
             for folder in record.target.folders:
@@ -344,70 +446,97 @@ def _planned(
         except OSError as error:
             raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
         if not is_new:
-            unknown = followed.unknown
-            followed = apply_changes(dataset, out, record, changes, relist=not retry and is_moved(out))
-            followed.unknown += unknown
-            record = read_record(out) if record.target._packed else record  # incomplete if its shards must follow
+            num_unknown = applied_changes.unknown
+            applied_changes = apply_changes(dataset, out, record, update_plan, relist=not retry and is_moved(out))
+            applied_changes.unknown += num_unknown
+            # The update marks an export as incomplete if its tar shards still have to change.
+            record = read_record(out) if record.target._packed else record
+
     shapes = None if record.crops is None else ExportCrops(record.crops, config)
-    samples_done = sum(samples[part] for part in done)
+    samples_done = sum(num_samples_by_part[part] for part in done_parts)
     notes = choice.notes if choice else ()
-    repeats = config.video.max_repeated_share if config.quality.judge_exports else None
-    plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
-    return replace(plan, _left_out=changes.left_out, _followed=followed, _refused=refused)
+    max_repeated_share = config.video.max_repeated_share if config.quality.judge_exports else None
+    plan = ExportPlan(
+        dataset,
+        out,
+        record,
+        num_parts,
+        num_samples,
+        samples_done,
+        done_parts,
+        drivers,
+        chosen,
+        shapes,
+        notes,
+        max_repeated_share,
+    )
+    return replace(plan, _left_out=update_plan.left_out, _followed=applied_changes, _refused=retry_ids)
 
 
-def _choose(
+def _choose_clips(
     dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, config: CurationConfig
 ) -> tuple[tuple[frozenset[str], ...] | None, ExportClipChoice | None]:
-    """The clips of each part that the condition and the selection leave, or None for all; and the choice to store."""
+    """Apply the export's condition and selection to the dataset.
+
+    Returns:
+        The ids of the chosen clips of each part, or None if all are exported; and the choice to store in the export, or
+        None if there is no selection.
+    """
     if record.selection is None:
-        return None if record.where is None else _meeting(dataset, base, record.where, out), None
-    # A sample does not say how far it goes on with window.longer_s, so it counts as the longest.
+        return None if record.where is None else _find_matching_clips(dataset, base, record.where, out), None
+    # With `window.longer_s`, a sample does not say how long its clip can be, so it counts as the longest length.
     lengths = record.lengths[-1:] if config.window.longer_s else record.lengths
-    seconds = [record.target.written(each) / record.target.fps for each in lengths]
-    done = committed_parts(out, base.manifest.blocks)
-    choice = select_export_clips(dataset, base, out, record.selection, record.where, seconds, done)
+    durations_s = [record.target.written(length) / record.target.fps for length in lengths]
+    committed = committed_parts(out, base.manifest.blocks)
+    choice = select_export_clips(dataset, base, out, record.selection, record.where, durations_s, committed)
     return choice.parts, choice
 
 
-def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
-    """The samples of each part that meet ``where``, and the dropped ones that did when they were exported."""
-    from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
+def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
+    """Return for each part the samples that meet ``where``, plus the dropped ones that met it when they were exported.
+
+    Raises :class:`UserError` if no sample meets it and the export has no committed part.
+    """
+    from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import.
 
     table = SampleTable(dataset, base)
-    held = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
-    if not (meet := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not held:
+    previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
+    if not (matching_ids := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not previous_choice:
         raise UserError(f"no kept clip meets: {where}")
-    dropped = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
-    meet = meet.union(*(clips & dropped for clips in held.values()))
+    dropped_ids = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
+    matching_ids = matching_ids.union(*(clip_ids & dropped_ids for clip_ids in previous_choice.values()))
     blocks = ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
-    return tuple(meet.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
+    return tuple(matching_ids.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 
 def _sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
-    """Update ``out``, whose lease the caller holds, as far as that takes no cutting.
+    """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
 
-    A takedown ``looks`` for files without a row, and any other update for rows without their files.
+    Args:
+        scope: Which changes of the dataset are applied.
+        looks: Also compare the files with the rows. A takedown then searches for files without a row, and any other
+            update for rows without their files.
     """
     record = read_record(out)
     base = DatasetRecord.load(dataset)
     chosen = None
-    if record.complete and record.silent_share and (record.where or record.selection):  # only chosen clips count
-        held = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
-        chosen = tuple(held.get(part, frozenset()) for part in range(base.manifest.blocks))
-    stale = record._find_stale_parts(base)
-    repairs = looks and scope != "takedowns"
-    if looks:  # an older backup may have been copied over it
-        stale += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
-    changes = plan_changes(dataset, out, record, scope, chosen, stale, looks=repairs)
+    if record.complete and record.silent_share and (record.where or record.selection):
+        # Only the chosen clips count towards the fraction of silent clips.
+        previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
+        chosen = tuple(previous_choice.get(part, frozenset()) for part in range(base.manifest.blocks))
+    stale_parts = record._find_stale_parts(base)
+    is_repair = looks and scope != "takedowns"
+    if looks:  # An older backup, with fewer parts, may have been copied over the dataset.
+        stale_parts += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
+    update_plan = plan_changes(dataset, out, record, scope, chosen, stale_parts, looks=is_repair)
     if scope == "takedowns":
-        takedowns = max(record.takedowns, len(read_receipts(dataset)))
-        record = record._with_dataset_state(changes.base).model_copy(update={"takedowns": takedowns})
-    return apply_changes(dataset, out, record, changes, relist=repairs, looks=looks and not repairs)
+        num_takedowns = max(record.takedowns, len(read_receipts(dataset)))
+        record = record._with_dataset_state(update_plan.base).model_copy(update={"takedowns": num_takedowns})
+    return apply_changes(dataset, out, record, update_plan, relist=is_repair, looks=looks and not is_repair)
 
 
 def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None:
-    """Raise :class:`UserError` if the model learns from pairs, but none are given."""
+    """Raise :class:`UserError` if the model learns from pairs of videos, but ``pairs`` is None."""
     pairs = None if pairs is None else location(pairs)
     if target.paired and pairs is None:
         raise UserError(
@@ -419,50 +548,79 @@ def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None
 def _resolve_export_lengths(
     trainer: str, target: Target, frames: Frames | None, config: CurationConfig, window_s: float
 ) -> Lengths:
-    """The lengths that ``frames`` names, for a dataset with ``config`` and with windows of ``window_s``.
+    """Return the clip lengths in frames that the value of ``--frames`` stands for.
 
-    By default, those that it was built for if these are several and suit the trainer; or else the longest that fits. Raises
-    :class:`UserError` like :func:`frames_of`, and if the trainer cannot take several.
+    By default, these are the lengths that the dataset was built for, if there are several and they suit the trainer.
+    Otherwise the default is the longest length that fits.
+
+    Args:
+        config: The settings with which the dataset was curated.
+        window_s: The duration of the longest clip that fits into the dataset's windows.
+
+    Raises:
+        UserError: If the model does not accept a length, the clips are too short for it, or the trainer cannot take
+            several.
     """
     longer_s = config.window.longer_s
-    own = config.export.frames
+    built_lengths = config.export.frames
     if frames and not is_auto(frames):
-        return tuple(frames_of(trainer, target, each, longer_s, window_s) for each in resolve_lengths(target, frames))
-    asked = resolve_lengths(target, frames) if frames else ()
-    most = frames_of(trainer, target, None, longer_s, window_s)
-    if asked:
-        return tuple(each for each in asked if each <= most) or (most,)
-    suits = target.loader.several_lengths and config.export.fps == target.fps and all(map(target.takes, own))
-    return own if len(own) > 1 and suits and own[-1] <= target.frames_in(window_seconds(config)) else (most,)
+        return tuple(
+            frames_of(trainer, target, length, longer_s, window_s) for length in resolve_lengths(target, frames)
+        )
+    auto_lengths = resolve_lengths(target, frames) if frames else ()
+    max_frames = frames_of(trainer, target, None, longer_s, window_s)
+    if auto_lengths:
+        return tuple(length for length in auto_lengths if length <= max_frames) or (max_frames,)
+    suits_trainer = (
+        target.loader.several_lengths and config.export.fps == target.fps and all(map(target.takes, built_lengths))
+    )
+    return (
+        built_lengths
+        if len(built_lengths) > 1 and suits_trainer and built_lengths[-1] <= target.frames_in(window_seconds(config))
+        else (max_frames,)
+    )
 
 
 def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float, window_s: float = SAMPLE_S) -> int:
-    """``frames``, by default as many as a dataset with this ``window.longer_s`` and with windows of ``window_s`` allows.
+    """Validate a number of frames and return it. If it is None, return the longest length that the dataset allows.
 
-    Raises :class:`UserError` if the model does not take that number, or if the clips are too short for it.
+    Args:
+        longer_s: The dataset's ``window.longer_s``, up to which a clip may outlast its sample.
+        window_s: The duration of the longest clip that fits into the dataset's windows.
+
+    Raises:
+        UserError: If the model does not accept that number, or if the clips are too short for it.
     """
-    # The face is known only as long as the sample lasts.
+    # A face video needs landmarks, which are known only for the duration of the sample.
     seconds = min(SAMPLE_S, window_s) if "face" in target.parts else max(window_s, longer_s)
-    most = target.frames_in(seconds)
-    if frames and (frames > most or not target.takes(frames)):
+    max_frames = target.frames_in(seconds)
+    if frames and (frames > max_frames or not target.takes(frames)):
         target.refuse_length(frames)
-    if not most or (frames or most) > most:
-        wanted = frames or target.usual_frames
-        fewer = f"take {most} at most" if most else "none fit"
-        longer = (
+    if not max_frames or (frames or max_frames) > max_frames:
+        wanted_frames = frames or target.usual_frames
+        limit_text = f"take {max_frames} at most" if max_frames else "none fit"
+        advice = (
             "face videos cannot be longer"
             if "face" in target.parts and seconds == SAMPLE_S
-            else f"for longer ones, run: faceloom build FOOTAGE --for {trainer} --frames {wanted} --out NEW"
+            else f"for longer ones, run: faceloom build FOOTAGE --for {trainer} --frames {wanted_frames} --out NEW"
         )
         raise UserError(
-            f"--frames {wanted}: {fewer}: {trainer} trains on {target.fps} frames per second, and clips of {seconds:.3g} s "
-            f"were looked for; {longer}"
+            f"--frames {wanted_frames}: {limit_text}: {trainer} trains on {target.fps} frames per second, and "
+            f"clips of {seconds:.3g} s were looked for; {advice}"
         )
-    return frames or target._round_down(most)
+    return frames or target._round_down(max_frames)
 
 
-def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
-    """The record of the earlier run in ``out``, or else ``record``. If the dataset has grown, the export follows it."""
+def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
+    """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
+
+    An earlier record takes over the requested caption and silent fraction, and the dataset's current state if that has
+    grown.
+
+    Raises:
+        UserError: If the folder is unreadable, is not an export, or was exported with other options or from an
+            incompatible dataset.
+    """
     try:
         names = exclude_job_files(file_names(out))
     except OSError as error:
@@ -471,23 +629,28 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         return record
     if RECORD not in names:
         raise UserError(f"{out} exists and is not an export; choose another --out")
-    before = read_record(out)
-    if not before._is_from_dataset(base) and (since := told_of([dataset])):
+
+    existing = read_record(out)
+    if not existing._is_from_dataset(base) and (takedown_notes := told_of([dataset])):
         raise UserError(
-            f"{out} was exported from another state of the dataset, and {since[0]}; delete {out}, which may still hold them, "
-            "and export again"
+            f"{out} was exported from another state of the dataset, and {takedown_notes[0]}; delete {out}, "
+            "which may still hold them, and export again"
         )
-    if before.takedowns and before._find_stale_parts(base) and before.takedowns > len(read_receipts(dataset)):
+    if existing.takedowns and existing._find_stale_parts(base) and existing.takedowns > len(read_receipts(dataset)):
         raise UserError(
             f"{out} has followed a takedown that {dataset} does not know, as if that were an older backup; take the same "
             "down from it again, or choose another --out"
         )
-    before = before.model_copy(update={"caption": record.caption})  # the prompts follow
-    if None not in (before.silent_share, record.silent_share):
-        before = before.model_copy(update={"silent_share": record.silent_share})  # and so do the clips
-    if before.dataset != base.checksum and before._is_from_dataset(base):
-        before = before._with_dataset_state(base).model_copy(update={"complete": False})
-    own = {
+
+    # These two options may change between runs, because the prompts and the clips are updated to match.
+    existing = existing.model_copy(update={"caption": record.caption})
+    if None not in (existing.silent_share, record.silent_share):
+        existing = existing.model_copy(update={"silent_share": record.silent_share})
+    if existing.dataset != base.checksum and existing._is_from_dataset(base):
+        existing = existing._with_dataset_state(base).model_copy(update={"complete": False})
+
+    # These fields are not options of the user, so the existing export keeps its values. All others must be equal.
+    ignored_fields = {
         name: getattr(record, name)
         for name in (
             "skeleton",
@@ -501,29 +664,35 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             "dataset_id",
         )
     }
-    if before.model_copy(update={"complete": False, **own}) != record:
-        sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.all_sizes) if before.crops else "720×480"
-        shape = (
-            f" ({sizes}{f'; {before.crops.framing}' if before.crops else ''})" if before.crops != record.crops else ""
+    if existing.model_copy(update={"complete": False, **ignored_fields}) != record:
+        sizes = ", ".join(f"{w}×{h}" for w, h in existing.crops.all_sizes) if existing.crops else "720×480"
+        shape_text = (
+            f" ({sizes}{f'; {existing.crops.framing}' if existing.crops else ''})"
+            if existing.crops != record.crops
+            else ""
         )
-        where = f" where {before.where}" if before.where else " without --where" if record.where else ""
-        if before.selection != record.selection:
-            where += f" with {before.selection}" if before.selection else " without caps or --take"
-        if before.other_voices != record.other_voices:
-            where += " with --other-voices" if before.other_voices else " without --other-voices"
-        if before.voice_references != record.voice_references:
-            where += (
-                f" with {VOICE_REFERENCES_OPTION}" if before.voice_references else f" without {VOICE_REFERENCES_OPTION}"
+        options_text = f" where {existing.where}" if existing.where else " without --where" if record.where else ""
+        if existing.selection != record.selection:
+            options_text += f" with {existing.selection}" if existing.selection else " without caps or --take"
+        if existing.other_voices != record.other_voices:
+            options_text += " with --other-voices" if existing.other_voices else " without --other-voices"
+        if existing.voice_references != record.voice_references:
+            options_text += (
+                f" with {VOICE_REFERENCES_OPTION}"
+                if existing.voice_references
+                else f" without {VOICE_REFERENCES_OPTION}"
             )
-        if before.silent_share != record.silent_share:
-            where += f" with{'out' * (before.silent_share is None)} --silent-share"
-        if before.control != record.control:
-            where += f" with --control {','.join(before.control)}" if before.control else " without --control"
+        if existing.silent_share != record.silent_share:
+            options_text += f" with{'out' * (existing.silent_share is None)} --silent-share"
+        if existing.control != record.control:
+            options_text += (
+                f" with --control {','.join(existing.control)}" if existing.control else " without --control"
+            )
         raise UserError(
-            f"{out} holds another export: {describe_lengths(before.lengths)} frames for {before.trainer}{shape}{where}, or of "
-            "another state of the dataset; choose another --out"
+            f"{out} holds another export: {describe_lengths(existing.lengths)} frames for {existing.trainer}"
+            f"{shape_text}{options_text}, or of another state of the dataset; choose another --out"
         )
-    return before
+    return existing
 
 
 def kept_clips(
@@ -534,15 +703,22 @@ def kept_clips(
     only: Collection[str] | None = None,
     hidden: Collection[str] = (),
 ) -> list[KeptClip]:
-    """The kept clips of a part, or ``only`` these, in the order of its tar. Those without a caption get ``caption``.
+    """Return the kept clips of one part of a dataset, in the order of its tar.
 
-    No other clip has its ``reference.jpg`` from one that is ``hidden``.
+    Args:
+        caption: The caption for clips that have none.
+        only: The ids of the clips to return, or None for all.
+        hidden: The ids of samples that must not provide the ``reference.jpg`` of another clip.
     """
     return _ClipReader(location(dataset), caption, drivers).read(part, only, hidden)
 
 
 class _ClipReader:
-    """Does :func:`kept_clips` for many parts, and reads only once what they share."""
+    """Reads the kept clips of a dataset part by part. What the parts share is read only once.
+
+    Args:
+        caption: The caption for clips that have none.
+    """
 
     def __init__(
         self, dataset: Path, caption: str, drivers: Drivers | None, config: CurationConfig | None = None
@@ -551,54 +727,78 @@ class _ClipReader:
         self._caption = caption
         self._drivers = drivers
         self._taken_down = kept_out(dataset)
-        self._known = SampleCaptions(dataset)
-        self._finder = judged.SourceFinder(dataset, config)
+        self._captions = SampleCaptions(dataset)
+        self._source_finder = judged.SourceFinder(dataset, config)
 
     def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:
+        """Return the kept clips of one part, in the order of its tar. Raise :class:`UserError` if the part is damaged.
+
+        Args:
+            only: The ids of the clips to return, or None for all.
+            hidden: The ids of samples that must not provide the ``reference.jpg`` of another clip.
+        """
         dataset = self.dataset
         drivers = self._drivers
         taken_down = self._taken_down
-        (ledger,) = ClipTable(dataset, [part]).iter_samples(_COLUMNS, taken_down)
-        # The other video of a pair may be from a corpus that has no sample here.
-        every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
-        barred = partial(taken_down.has_file, corpora=every["dataset"].unique().to_pylist())
+        (ledger,) = ClipTable(dataset, [part]).iter_samples(_LEDGER_COLUMNS, taken_down)
+        # The driver of a clip may come from a corpus that has no sample in this part.
+        all_samples = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
+        is_taken_down = partial(taken_down.has_file, corpora=all_samples["dataset"].unique().to_pylist())
+
         rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
-        captions = resolve_export_captions(self._known, part, rows, self._caption)
-        references = _references([row for row in rows if row["clip_id"] not in hidden])
-        words = read_single_voice_transcripts(dataset, part, [row["clip_id"] for row in rows])
-        turns: Counter[tuple[str, str]] = Counter()
+        captions = resolve_export_captions(self._captions, part, rows, self._caption)
+        reference_ids = _assign_reference_samples([row for row in rows if row["clip_id"] not in hidden])
+        transcripts = read_single_voice_transcripts(dataset, part, [row["clip_id"] for row in rows])
+        num_clips_by_source: Counter[tuple[str, str]] = Counter()
         try:
             index = read_index(index_path(dataset, part))
-            kept = []
-            for row, source in zip(rows, self._finder.find(rows, [part] * len(rows)), strict=True):
-                entries = {name: index.entry(row["clip_id"], name) for name in _FIELDS}
-                near = references.get(row["clip_id"], row["clip_id"])
-                entries["reference.jpg"] = index.entry(near, "reference.jpg")
-                entries[_REFERENCE_META] = index.entry(near, "meta.json")
-                clip, said = source.clip, captions[row["clip_id"]]
-                turn = turns[clip.dataset, clip.source_key]
-                turns[clip.dataset, clip.source_key] += 1
-                # The pairs may have been compared before the footage moved.
+            clips = []
+            for row, source in zip(rows, self._source_finder.find(rows, [part] * len(rows)), strict=True):
+                entries = {name: index.entry(row["clip_id"], name) for name in _SAMPLE_FIELDS}
+                reference_id = reference_ids.get(row["clip_id"], row["clip_id"])
+                entries["reference.jpg"] = index.entry(reference_id, "reference.jpg")
+                entries[_REFERENCE_META] = index.entry(reference_id, "meta.json")
+                clip = source.clip
+                caption = captions[row["clip_id"]]
+                index_in_source = num_clips_by_source[clip.dataset, clip.source_key]
+                num_clips_by_source[clip.dataset, clip.source_key] += 1
+                # The pairs may have been compared before the footage was moved, so also try its recorded path.
                 driver = (
-                    (drivers.of(clip.path, turn, barred) or drivers.of(row["path"], turn, barred)) if drivers else None
+                    (
+                        drivers.of(clip.path, index_in_source, is_taken_down)
+                        or drivers.of(row["path"], index_in_source, is_taken_down)
+                    )
+                    if drivers
+                    else None
                 )
-                own = KeptClip(
-                    part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"]), _judged=source
+                kept_clip = KeptClip(
+                    part,
+                    clip,
+                    row["clip_id"],
+                    entries,
+                    caption,
+                    driver,
+                    transcripts.get(row["clip_id"]),
+                    _judged=source,
                 )
-                kept.append(replace(own, _cut=row.get(CUT_COLUMN)))
-            return kept
+                clips.append(replace(kept_clip, _cut=row.get(CUT_COLUMN)))
+            return clips
         except (DamageError, KeyError) as error:
             raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
 
 
-def _references(rows: list[dict[str, Any]]) -> dict[str, str]:
-    """For each sample, another one that is known to show the same person in the same source, or else itself.
+def _assign_reference_samples(rows: list[dict[str, Any]]) -> dict[str, str]:
+    """Map each sample's id to that of another sample that is known to show the same person in the same source, or else
+    to itself.
 
-    A track comes before a name: after a cut, the only face, or the one in a box, may be somebody else's.
+    The face track takes precedence over the person id. After a shot change, the only face, or the one in a given box,
+    may be somebody else's.
     """
     groups: dict[tuple[str, ...], list[str]] = {}
     for row in rows:
-        who = ("person", row["person_id"]) if row.get("person_id") else ("clip", row.get("of_clip") or row["clip_id"])
-        who = ("track", row["track"]) if row.get("track") else who
-        groups.setdefault((row["dataset"], row["source_key"], *who), []).append(row["clip_id"])
-    return {sample: group[number - 1] for group in groups.values() for number, sample in enumerate(group)}
+        identity = (
+            ("person", row["person_id"]) if row.get("person_id") else ("clip", row.get("of_clip") or row["clip_id"])
+        )
+        identity = ("track", row["track"]) if row.get("track") else identity
+        groups.setdefault((row["dataset"], row["source_key"], *identity), []).append(row["clip_id"])
+    return {clip_id: group[index - 1] for group in groups.values() for index, clip_id in enumerate(group)}

@@ -1,6 +1,7 @@
-"""Reads the rows that a trainer would read: of a list (JSON, JSON Lines, CSV), or the videos of a folder with their captions.
+"""Read the rows that a trainer would read: those of a list file (JSON, JSON Lines or CSV), or the videos of a folder.
 
-One row is in memory at a time. What the trainer cannot read is a fault of the row, and reading goes on after it if it can.
+A *row* is one training example, and a *target* describes the trainer. Only one row is in memory at a time. Whatever the
+trainer could not read becomes a :class:`Fault` of the row, and reading continues after it if possible.
 """
 
 import codecs
@@ -18,17 +19,25 @@ from faceloom.exports._targets.target import Part, Target
 from faceloom.inputs.delimited import is_text
 from faceloom.storage.location import AnyPath, location
 
-_CHUNK = 1 << 16  # characters
-_SPACE = re.compile(r"[ \t\n\r]*")
-_OTHER_VIDEOS = frozenset(
+_CHUNK_CHARS = 1 << 16
+"""How many characters of a JSON list are read at a time."""
+_WHITESPACE_PATTERN = re.compile(r"[ \t\n\r]*")
+_VIDEO_SUFFIXES = frozenset(
     {".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"}
 )
+"""The suffixes by which a file is recognised as a video, whether or not the trainer reads it."""
 _IMAGE_SUFFIXES = frozenset({".jpg", ".jpeg", ".png", ".webp"})
 
 
 @dataclass(frozen=True)
 class Fault:
-    """What is wrong with a row. ``effect`` says what the trainer does."""
+    """A problem with a row.
+
+    Attributes:
+        what: What is wrong.
+        effect: What the trainer does as a result, as a phrase that continues "the trainer".
+        remedy: How the user can fix it.
+    """
 
     what: str
     effect: str
@@ -40,7 +49,12 @@ class Fault:
 
 @dataclass(frozen=True)
 class Row:
-    """A row: its name for messages, and its cells by column, or None if it could not be read."""
+    """One training example, as the trainer would read it.
+
+    Attributes:
+        name: How messages refer to the row.
+        cells: The row's values by column, or None if it could not be read or the values are not needed.
+    """
 
     name: str
     cells: Mapping[str, Any] | None = None
@@ -48,27 +62,36 @@ class Row:
 
 
 def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
-    """The rows of a list. Its form is that of its ending, or else ``form``. Raises ``OSError`` if it cannot be read."""
+    """Yield the rows of a list file. A problem with the file itself is yielded as a row with a fault.
+
+    Args:
+        form: A suffix such as ``.jsonl`` that sets the format. By default, the file's own suffix does.
+
+    Raises:
+        OSError: If the file cannot be read.
+    """
     path = location(path)
     loader = target.loader
-    ending = form or path.suffix.lower()
-    if ending not in loader.lists:
-        yield _of_list(path, f"is no {' or '.join(loader.lists)} file", f"save it as {loader.lists[0]}")
+    suffix = form or path.suffix.lower()
+    if suffix not in loader.lists:
+        yield _make_file_fault_row(path, f"is no {' or '.join(loader.lists)} file", f"save it as {loader.lists[0]}")
+
     with path.open("rb") as file:
         head = file.read(4)
     if b"\0" in head or head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        yield _of_list(path, "is not in UTF-8", "save it as UTF-8")
+        yield _make_file_fault_row(path, "is not in UTF-8", "save it as UTF-8")
         return
-    # Pandas, which reads CSV for some trainers, skips the mark.
-    if head.startswith(codecs.BOM_UTF8) and not (ending == ".csv" and loader.absent):
-        yield _of_list(path, "begins with a byte order mark", "save it as UTF-8 without one")
+    # Pandas, which reads CSV for some trainers, skips the byte order mark.
+    if head.startswith(codecs.BOM_UTF8) and not (suffix == ".csv" and loader.absent):
+        yield _make_file_fault_row(path, "begins with a byte order mark", "save it as UTF-8 without one")
+
     with path.open(encoding="utf-8-sig", errors="surrogateescape", newline="") as stream:
-        if ending == ".csv":
-            rows = _csv_rows(path, stream, target)
-        elif ending == ".jsonl":
-            rows = _json_lines(stream)
+        if suffix == ".csv":
+            rows = _iter_csv_rows(path, stream, target)
+        elif suffix == ".jsonl":
+            rows = _iter_jsonl_rows(stream)
         else:
-            rows = _json_rows(path, stream)
+            rows = _iter_json_rows(path, stream)
         row = None
         for row in rows:
             cells = row.cells or {}
@@ -77,11 +100,15 @@ def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
             else:
                 yield row
     if row is None:
-        yield _of_list(path, "has no rows", "list the videos")
+        yield _make_file_fault_row(path, "has no rows", "list the videos")
 
 
 def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
-    """The videos of a folder, each with the caption from the file beside it, and other files that the trainer would open."""
+    """Yield a row for each video in a folder, with the caption from the file next to it.
+
+    If the trainer reads all captions from one file and that exists, they come from there. A row with a fault is yielded
+    for each video that the trainer would skip, and for each other file that it would open.
+    """
     folder = location(folder)
     loader = target.loader
     captions = None
@@ -89,173 +116,198 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
         try:
             captions = dict(json.loads((folder / loader.all_captions).read_text("utf-8")).items())
         except (ValueError, AttributeError):
-            yield _of_list(folder / loader.all_captions, "is not a JSON object", 'write {"a.mp4": ["its caption"], …}')
+            yield _make_file_fault_row(
+                folder / loader.all_captions, "is not a JSON object", 'write {"a.mp4": ["its caption"], …}'
+            )
             return
-    for place, folders, names in os.walk(folder):
-        hidden = {name for name in (*folders, *names) if loader.hides and (name.startswith(".") or name == "_controls")}
-        folders[:] = sorted(set(folders) - hidden) if loader.subfolders else []
-        for name in sorted(set(names) - hidden):
-            path = Path(place, name)
-            ending = path.suffix.lower()
-            shown = str(path.relative_to(folder))
-            if target.together and _is_control(path, target):
+
+    for parent, subfolders, names in os.walk(folder):
+        hidden_names = {
+            name for name in (*subfolders, *names) if loader.hides and (name.startswith(".") or name == "_controls")
+        }
+        subfolders[:] = sorted(set(subfolders) - hidden_names) if loader.subfolders else []
+        for name in sorted(set(names) - hidden_names):
+            path = Path(parent, name)
+            suffix = path.suffix.lower()
+            row_name = str(path.relative_to(folder))
+            if target.together and _is_control_video(path, target):
                 continue
-            if ending in loader.videos:
-                yield _with_caption(path, shown, target) if captions is None else _captioned(path, captions, target)
-            elif ending in _OTHER_VIDEOS and loader.skips is None:
-                yield Row(shown, None, (Fault(f"is a {ending} file", "leaves it out", "convert it to MP4"),))
-            elif ending in _IMAGE_SUFFIXES and loader.images:
-                yield Row(shown, None, (Fault("is an image", loader.images, "move it away, unless you want that"),))
+            if suffix in loader.videos:
+                yield (
+                    _read_row_from_caption_file(path, row_name, target)
+                    if captions is None
+                    else _make_row_from_caption_index(path, captions, target)
+                )
+            elif suffix in _VIDEO_SUFFIXES and loader.skips is None:
+                yield Row(row_name, None, (Fault(f"is a {suffix} file", "leaves it out", "convert it to MP4"),))
+            elif suffix in _IMAGE_SUFFIXES and loader.images:
+                yield Row(row_name, None, (Fault("is an image", loader.images, "move it away, unless you want that"),))
             elif loader.skips is not None and path.suffix not in loader.skips:
                 fault = Fault("is no video", "opens it as an image, and leaves it out if it is none", "move it away")
-                yield Row(shown, None, (fault,))
+                yield Row(row_name, None, (fault,))
 
 
-def _is_control(path: Path, target: Target) -> bool:
-    """Whether a file is the control video or mask of a clip beside it."""
-    clip, _, part = path.name.removesuffix(".mp4").rpartition(".")
-    return part in target._controls and path.with_name(f"{clip}.mp4").exists()
+def _is_control_video(path: Path, target: Target) -> bool:
+    """Return whether a file is the control video or mask of a clip in the same folder."""
+    clip_name, _, part = path.name.removesuffix(".mp4").rpartition(".")
+    return part in target._controls and path.with_name(f"{clip_name}.mp4").exists()
 
 
 def _iter_still_rows(folder: Path, target: Target) -> Iterator[Row]:
-    """The same for a folder of which the trainer reads the images. Each stands in the column ``video``."""
+    """Yield a row for each image in a folder that the trainer reads as stills. The image's path is in the column
+    ``video``.
+
+    Videos are skipped. Other files that the trainer would open get a row with a fault.
+    """
     no_caption = target.loader.no_caption or "leaves it out"
     rows = beside(folder, replace(target, loader=replace(target.loader, videos=_IMAGE_SUFFIXES, no_caption=no_caption)))
-    return (row for row in rows if Path(row.name).suffix.lower() not in _OTHER_VIDEOS)
+    return (row for row in rows if Path(row.name).suffix.lower() not in _VIDEO_SUFFIXES)
 
 
-def _captioned(video: Path, captions: Mapping[str, Any], target: Target) -> Row:
-    """The row of a video whose folder has one file with the captions of all."""
+def _make_row_from_caption_index(video: Path, captions: Mapping[str, Any], target: Target) -> Row:
+    """Return the row of a video whose folder has a single file with the captions of all videos."""
     loader = target.loader
-    own = captions.get(video.name)
-    if own is None:
-        what = f"is not in {loader.all_captions}, which displaces all {loader.beside} files"
-        fault = Fault(what, loader.no_caption or loader.broken, "add it there, or delete that file")
-    elif not isinstance(own, list) or not own:
+    video_captions = captions.get(video.name)
+    if video_captions is None:
+        problem = f"is not in {loader.all_captions}, which displaces all {loader.beside} files"
+        fault = Fault(problem, loader.no_caption or loader.broken, "add it there, or delete that file")
+    elif not isinstance(video_captions, list) or not video_captions:
         fault = Fault(f"has no list of captions in {loader.all_captions}", AT_START, 'write ["its caption"]')
     else:
-        return Row(video.name, {"video": str(video), "caption": own[0]})
+        return Row(video.name, {"video": str(video), "caption": video_captions[0]})
     return Row(video.name, {"video": str(video)}, (fault,))
 
 
-def _of_list(path: Path, what: str, remedy: str) -> Row:
-    return Row(path.name, None, (Fault(what, AT_START, remedy),))
+def _make_file_fault_row(path: Path, problem: str, remedy: str) -> Row:
+    """Return a row with a fault of a whole file, which stops the trainer at its start."""
+    return Row(path.name, None, (Fault(problem, AT_START, remedy),))
 
 
-def _with_caption(video: Path, shown: str, target: Target) -> Row:
+def _read_row_from_caption_file(video: Path, row_name: str, target: Target) -> Row:
+    """Return the row of a video, with the caption from the file next to it.
+
+    If the target keeps all files of a clip side by side, the row also names the clip's other files.
+    """
     loader = target.loader
-    path = video.with_suffix(target.loader.beside)
+    caption_path = video.with_suffix(target.loader.beside)
     cells: dict[str, Any] = {"video": str(video)}
     if target.together:
         parts: tuple[Part, ...] = ("reference", "sound", "points", *target._controls)
         for part in parts:
-            other = video.with_name(Path(target.file(part, video.stem)).name)
-            cells[part] = str(other) if other.exists() or part in target.parts - target.nullable else None
+            part_path = video.with_name(Path(target.file(part, video.stem)).name)
+            cells[part] = str(part_path) if part_path.exists() or part in target.parts - target.nullable else None
     try:
-        text = path.read_text("utf-8")
-        cells["caption"] = json.loads(text)["caption"] if path.suffix == ".json" else text
+        text = caption_path.read_text("utf-8")
+        cells["caption"] = json.loads(text)["caption"] if caption_path.suffix == ".json" else text
     except FileNotFoundError:
-        fault = Fault(f"has no caption file {path.name}", loader.no_caption or loader.broken, "add it")
+        fault = Fault(f"has no caption file {caption_path.name}", loader.no_caption or loader.broken, "add it")
     except (KeyError, TypeError):
-        fault = Fault(f'{path.name} has no "caption"', loader.no_caption or loader.broken, "add it")
+        fault = Fault(f'{caption_path.name} has no "caption"', loader.no_caption or loader.broken, "add it")
     except json.JSONDecodeError as error:
-        fault = Fault(f"{path.name} is not JSON ({error})", loader.no_caption or loader.broken, "correct it")
+        fault = Fault(f"{caption_path.name} is not JSON ({error})", loader.no_caption or loader.broken, "correct it")
     except (UnicodeDecodeError, OSError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not in UTF-8"
-        fault = Fault(f"{path.name} cannot be read ({reason})", "stops", "save it as UTF-8")
+        fault = Fault(f"{caption_path.name} cannot be read ({reason})", "stops", "save it as UTF-8")
     else:
-        return Row(shown, cells)
-    return Row(shown, cells, (fault,))
+        return Row(row_name, cells)
+    return Row(row_name, cells, (fault,))
 
 
-def _json_row(name: str, item: Any) -> Row:
+def _make_json_row(name: str, item: Any) -> Row:
+    """Return the row for a parsed JSON value, with a fault if it is not an object."""
     if isinstance(item, dict):
         return Row(name, item)
     return Row(name, None, (Fault("is not a JSON object", ON_ROW, "write {…}"),))
 
 
-def _json_lines(stream: TextIO) -> Iterator[Row]:
+def _iter_jsonl_rows(stream: TextIO) -> Iterator[Row]:
+    """Yield a row for each line of a JSON Lines file."""
     for number, line in enumerate(stream, 1):
         name = f"row {number}"
         if not line.strip():
             yield Row(name, None, (Fault("is an empty line", AT_START, "delete the line"),))
             continue
         try:
-            yield _json_row(name, json.loads(line))
+            yield _make_json_row(name, json.loads(line))
         except ValueError as error:
             yield Row(name, None, (Fault(f"is not JSON ({error})", AT_START, "write one object on each line"),))
 
 
-def _json_rows(path: Path, stream: TextIO) -> Iterator[Row]:
+def _iter_json_rows(path: Path, stream: TextIO) -> Iterator[Row]:
+    """Yield a row for each item of a JSON list. If the list is malformed, the last row reports that."""
     number = 0
     try:
-        for number, item in enumerate(_items(stream), 1):
-            yield _json_row(f"row {number}", item)
+        for number, item in enumerate(_iter_json_items(stream), 1):
+            yield _make_json_row(f"row {number}", item)
     except ValueError as error:
-        after = f"after row {number}" if number else "at its beginning"
-        yield _of_list(path, f"is not a JSON list {after} ({error})", "write [{…}, {…}]")
+        position = f"after row {number}" if number else "at its beginning"
+        yield _make_file_fault_row(path, f"is not a JSON list {position} ({error})", "write [{…}, {…}]")
 
 
-def _items(stream: TextIO) -> Iterator[Any]:
-    """The items of a JSON list, one at a time. Raises ``ValueError`` where it is none."""
+def _iter_json_items(stream: TextIO) -> Iterator[Any]:
+    """Parse a JSON list incrementally, and yield its items one at a time. Raise ``ValueError`` where it is malformed."""
     decode = json.JSONDecoder().raw_decode
-    text = ""
-    size = _CHUNK
-    wanted = "["
+    buffer = ""
+    read_size = _CHUNK_CHARS
+    expected = "["  # What must come next: "[", "item or ]", "item", or "," (for which "]" may stand).
     problem = "it ends too early"
     while True:
-        text = text[_SPACE.match(text).end() :]  # type: ignore[union-attr]
-        if text and wanted != "item":
-            if text[0] == "]" and wanted != "[":
-                if text[1:].strip() or stream.read(_CHUNK).strip():
+        buffer = buffer[_WHITESPACE_PATTERN.match(buffer).end() :]  # type: ignore[union-attr]
+        if buffer and expected != "item":
+            if buffer[0] == "]" and expected != "[":
+                if buffer[1:].strip() or stream.read(_CHUNK_CHARS).strip():
                     raise ValueError("something follows it")
                 return
-            if wanted == "item or ]":
-                wanted = "item"
+            if expected == "item or ]":
+                expected = "item"
                 continue
-            if text[0] != wanted:
-                raise ValueError(f"{text[0]!r} stands where {wanted!r} should")
-            text = text[1:]
-            wanted = "item or ]" if wanted == "[" else "item"
+            if buffer[0] != expected:
+                raise ValueError(f"{buffer[0]!r} stands where {expected!r} should")
+            buffer = buffer[1:]
+            expected = "item or ]" if expected == "[" else "item"
             continue
-        if text:
+        if buffer:
             try:
-                item, end = decode(text)
+                item, end = decode(buffer)
             except json.JSONDecodeError as error:
                 problem = error.msg
             else:
-                if end < len(text):  # a number at the end may go on
+                if end < len(buffer):  # A number at the end of the buffer may be incomplete.
                     yield item
-                    text = text[end:]
-                    size = _CHUNK
-                    wanted = ","
+                    buffer = buffer[end:]
+                    read_size = _CHUNK_CHARS
+                    expected = ","
                     continue
-        more = stream.read(size)
-        if not more:
+        chunk = stream.read(read_size)
+        if not chunk:
             raise ValueError(problem)
-        text, size = text + more, 2 * size  # doubled, so that a long item takes linear time
+        buffer = buffer + chunk
+        read_size = 2 * read_size  # The size doubles, so that parsing a long item takes linear time.
 
 
-def _csv_rows(path: Path, stream: TextIO, target: Target) -> Iterator[Row]:
-    rows = csv.reader(stream)
+def _iter_csv_rows(path: Path, stream: TextIO, target: Target) -> Iterator[Row]:
+    """Yield the rows of a CSV file. A cell that the trainer would take for a missing value becomes None."""
+    reader = csv.reader(stream)
     try:
-        header = next(rows, [])
-        missing = [column for column in target.columns if column not in header]
-        if missing:
-            yield _of_list(path, f"has no column {', '.join(missing)} between commas", "add it to the first line")
+        header = next(reader, [])
+        missing_columns = [column for column in target.columns if column not in header]
+        if missing_columns:
+            yield _make_file_fault_row(
+                path, f"has no column {', '.join(missing_columns)} between commas", "add it to the first line"
+            )
             return
         number = 0
-        for cells in rows:
+        for cells in reader:
             if not cells:
                 continue
             number += 1
             name = f"row {number}"
             if len(cells) > len(header):
-                what = f"has {len(cells)} cells, but the first line has {len(header)}"
+                problem = f"has {len(cells)} cells, but the first line has {len(header)}"
                 effect = AT_START if target.loader.absent else "reads the wrong cells"
-                yield Row(name, None, (Fault(what, effect, 'put text with a comma between quotes: "…, …"'),))
+                yield Row(name, None, (Fault(problem, effect, 'put text with a comma between quotes: "…, …"'),))
                 continue
-            read = [None if cell in target.loader.absent else cell for cell in cells]
-            yield Row(name, dict(zip(header, read, strict=False)))
+            values = [None if cell in target.loader.absent else cell for cell in cells]
+            yield Row(name, dict(zip(header, values, strict=False)))
     except csv.Error as error:
-        yield _of_list(path, f"cannot be read at line {rows.line_num} ({error})", "correct it")
+        yield _make_file_fault_row(path, f"cannot be read at line {reader.line_num} ({error})", "correct it")

@@ -1,4 +1,10 @@
-"""The run of an export on Ray. Workers write the videos, and a part is committed when all its clips are decided."""
+"""Run an export on Ray. Workers cut the clips, and each part is committed once all of its clips have an outcome.
+
+A *part* is one block of the dataset, and *committing* it writes its table of outcomes (its *fragment*). The *driver* is
+the process that runs the command. A *precut* is a clip that a build has already cut while it had the frames in memory.
+A *packed* export stores its clips in tar shards. A clip that is *set aside* is left out but keeps its files, and it is
+*mended* when it gets new references.
+"""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -44,14 +50,17 @@ from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"
+"""The name of the lock file that keeps a second driver out of the export."""
 _FEW_PARTS = 64
-"""The driver itself plans and commits fewer local parts, because starting tasks would take longer."""
+"""Below this number of local parts, the driver plans and commits them itself, because starting tasks would take longer."""
 _FEW_CLIPS = 500
-"""For the same reason, it puts fewer clips in place that face workers have cut."""
+"""Below this number of remaining clips, the driver may place the precuts itself, because starting tasks would take
+longer.
+"""
 _CLIPS_PER_WORKER = 100
-"""They take about five minutes."""
-_MOST_LOSSES = 2
-"""A run may find damage among the old shards, and again when it adds to them."""
+"""The number of clips that justifies one worker on a cluster that can grow. Cutting them takes about five minutes."""
+_MAX_PACKS_WITH_LOSSES = 2
+"""How often packing may find lost clips. A run may find damage among the old shards, and again when it adds to them."""
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
 
@@ -59,7 +68,10 @@ _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/,
 class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
     """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to.
 
-    A build gives it ``checksums``, so that it copies what an earlier build has exported, and a later one can do the same.
+    Args:
+        report: Receives the progress.
+        checksums: Passed by a build, so that videos are copied from an earlier build's export, and a later build can do
+            the same.
     """
 
     _noun = "clip"
@@ -73,24 +85,34 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         self._plan = plan
         self._checksums = checksums
         self._copied = 0
+        """The number of clips that were copied from an earlier export."""
         self._on_cluster = self._has_cut = False
         self._watch._needs.append(NodeRequirement.from_path("folder", plan.dataset))
-        self._losses = 0
-        self._mending: set[int] = set()
+        self._num_packs_with_losses = 0
+        self._mending_parts: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
         self._committer = ExportPartCommitter(plan.out.absolute(), plan._brief_record, dataset, current().config)
 
     def run(self, resources: Mapping[str, float]) -> None:
-        """Cut every clip that is left, then write the lists that the trainer reads.
+        """Cut every remaining clip, and then write the lists that the trainer reads.
 
-        Raises :class:`UserError` if another driver is writing to the folder, if workers cannot start, or if the export cannot
-        be written. What was committed stays, and the same command resumes the export.
+        After an error, the committed parts stay, and the same command resumes the export.
+
+        Args:
+            resources: The resources of the Ray cluster, such as ``CPU``.
+
+        Raises:
+            UserError: If another driver is writing to the folder, workers cannot start, or the export cannot be written.
         """
         bring_to_node(models_of(self._plan.target, self._plan.shapes))
         self._run(resources)
 
     def _run(self, resources: Mapping[str, float] | None) -> bool:
-        """Without ``resources``, this stops where a clip must be cut. Returns whether the export is complete."""
+        """Run the export, and return whether it is complete.
+
+        Args:
+            resources: The resources of the Ray cluster. If None, the run stops as soon as a clip would have to be cut.
+        """
         with self._watch:
             try:
                 return self._complete(resources)
@@ -98,25 +120,30 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 raise make_write_error(self._plan.out, error) from None
 
     def _complete(self, resources: Mapping[str, float] | None) -> bool:
+        """Cut clips until no part is left, then write the stills, the lists and the final record.
+
+        Returns False, without finishing, if clips must be cut but ``resources`` is None.
+        """
         plan = self._plan
         if not plan.done.issubset(committed_parts(plan.out, plan.parts)):
             raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
         if self._checksums is not None:
             self._checksums.remove_unfinished_writes()
         try:
-            # Only when a better clip has been cut is it known whether its copy is needed.
+            # This takes several rounds: whether a worse copy is needed is known only once the better clip has been cut.
             while self._follow_dataset():
                 if resources is None:
                     return False
                 if plan.record.references and not is_remote(plan.out):
-                    # A clip that is cut again may get other references. No row would tell of the earlier ones.
+                    # A clip that is cut again may get other references, and no row would then account for the old
+                    # files.
                     sync_files_with_rows(plan.out, plan.target)
                 with mark_files_dirty(plan.out, plan.target):
                     self._place_precuts()
                     if self._plan._parts_left:
                         self._engine(resources).run()
                 self._watch.check()
-                update_catalogue(plan.out)  # by tasks, or the driver would ask for each fragment
+                update_catalogue(plan.out)  # This runs as tasks. Otherwise the driver would request each fragment.
                 self._has_cut = True
                 self._plan = replace(
                     self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, _refused={}
@@ -124,6 +151,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         finally:
             remove_unfinished(plan.out, plan.target)
         self._watch.check()
+
         restore_recut_texts(plan.dataset, plan.out, plan.target)
         if plan.target.black:
             write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
@@ -136,16 +164,20 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         return True
 
     def _follow_dataset(self) -> bool:
-        """Remove what the dataset leaves out, and plan what is needed after all. Returns whether a part is left."""
+        """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any part is
+        left.
+        """
         plan = self._plan
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
         self._watch.check()
-        unfinished = plan.record.model_copy(update={"complete": False})
-        if self._has_cut:  # a clip that stands for its twin was mended with the caption of its own sample
-            changes.recaptioned |= self._mending
-        self._mending = changes.mending
+        incomplete_record = plan.record.model_copy(update={"complete": False})
+        if self._has_cut:
+            # A clip that stands in for a sample with a new id was mended with the caption of its old sample.
+            changes.recaptioned |= self._mending_parts
+        self._mending_parts = changes.mending
         if changes.actions or changes.recaptioned or not self._has_cut:
-            plan._followed.copies += apply_changes(plan.dataset, plan.out, unfinished, changes).copies
+            plan._followed.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
+
         samples_done = min(changes.settled - sum(map(len, plan._refused.values())), plan.samples)
         self._plan = replace(
             plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.left_out
@@ -157,42 +189,50 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         return bool(self._plan._parts_left)
 
     def _pack(self) -> bool:
-        """Make the shards follow the outcomes. Returns whether clips turn out to be lost, and must be cut again."""
+        """Update the tar shards to match the outcomes. Return whether clips turned out to be lost, and must be cut again.
+
+        Raises :class:`UserError` if that keeps happening.
+        """
         plan = self._plan
-        lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
-        self._losses += bool(lost)
-        if self._losses > _MOST_LOSSES:
+        num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
+        self._num_packs_with_losses += bool(num_lost)
+        if self._num_packs_with_losses > _MAX_PACKS_WITH_LOSSES:
             raise UserError(f"clips keep vanishing from {plan.out}; all nodes must share it, and nothing may clear it")
-        return bool(lost)
+        return bool(num_lost)
 
     def name(self, kept: KeptClip) -> str:
-        """The clip's name in its dataset."""
+        """Return the key of the clip's source, by which messages refer to the clip."""
         return kept.clip.source_key
 
     def identity(self, kept: KeptClip) -> str:
-        """The clip id."""
+        """Return the clip's id."""
         return kept.clip_id
 
     def verdict(self, cut: Cut) -> Verdict:
-        """``exported``, ``left out`` or ``failed``."""
+        """Return how a result is counted: as ``exported``, ``left out`` or ``failed``."""
         return Verdict("left out", passed=False) if cut.unfit else super().verdict(cut)
 
     def _make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
+        """Return the result for a clip that has failed with ``failure``."""
         return Cut(kept, failure)
 
-    def committed(self, _block: int, told: Any, /) -> None:
-        """Count the clips that were copied."""
-        if isinstance(told, PartCommitResult):
-            self._copied += told.copied
+    def committed(self, _block: int, commit_result: Any, /) -> None:
+        """Count the clips of a committed part that were copied from an earlier export."""
+        if isinstance(commit_result, PartCommitResult):
+            self._copied += commit_result.copied
 
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
+        """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
         if self._on_cluster:
             return cast(ray.ObjectRef, apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts))
         self.committed(part, self._committer.commit(part, cuts))
         return None
 
     def _place_precuts(self) -> None:
-        """Commit the clips that need no source. Only a build's export, which has checksums, may take them."""
+        """Move the precuts into the export and commit their parts, which needs no source.
+
+        Only a build's export, which records checksums, may use precuts.
+        """
         plan = self._plan
         parts = self._plan._parts_left
         if self._checksums is None or not can_precut(plan.target, plan.shapes):
@@ -200,81 +240,103 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
         if not is_small and not file_names(plan.dataset / _PRECUT_FOLDER):
             return
-        put = PrecutPlacer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
-        done = set(plan.done)
-        refused = dict(plan._refused)
-        reported_s = 0.0
+        place = PrecutPlacer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        done_parts = set(plan.done)
+        retry_ids = dict(plan._refused)
+        last_report_s = 0.0
 
-        def ask() -> Iterator[_ExportPartRequest]:
+        def iter_requests() -> Iterator[_ExportPartRequest]:
             for part in parts:
                 self._watch.check()
                 yield plan._make_part_request(part)
 
-        for placed in filter(None, map(put, ask()) if is_small else map_tasks(put, ask(), None, len(parts))):
-            refused.pop(placed.part, None)
-            (done.add if placed.is_whole else done.discard)(placed.part)
-            self.progress.decided += placed.outcomes.total()
-            self.progress.blocks_committed += placed.is_whole
-            self.progress.outcomes.update(placed.outcomes)
-            if time.monotonic() - reported_s > _REPORT_EVERY_S or placed.part == parts[-1]:
+        for placement in filter(
+            None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(parts))
+        ):
+            retry_ids.pop(placement.part, None)
+            (done_parts.add if placement.is_whole else done_parts.discard)(placement.part)
+            self.progress.decided += placement.outcomes.total()
+            self.progress.blocks_committed += placement.is_whole
+            self.progress.outcomes.update(placement.outcomes)
+            if time.monotonic() - last_report_s > _REPORT_EVERY_S or placement.part == parts[-1]:
                 self._watch.report(self.progress)
-                reported_s = time.monotonic()
-        self._plan = replace(plan, done=frozenset(done), _refused=refused)
+                last_report_s = time.monotonic()
+        self._plan = replace(plan, done=frozenset(done_parts), _refused=retry_ids)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
+        """Create the engine that hands the remaining clips to a pool of :data:`CutWorker` actors."""
         plan = self._plan
         pool = WorkersConfig()
         self._on_cluster = _needs_tasks(plan)
-        folders = str(plan.dataset.absolute()), str(plan.out.absolute())
-        size = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
+        dataset_path = str(plan.dataset.absolute())
+        out_path = str(plan.out.absolute())
+        count_workers = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
         earlier = self._checksums and ray.put(self._checksums.earlier)
-        how = *folders, plan.target, plan.record.lengths, current().config, plan.shapes
-        arguments = *how, earlier, plan.max_repeated_share
+        # The arguments of `ClipCutter` are evaluated once, because the engine may start workers at any later time.
+        cutter_arguments = (
+            dataset_path,
+            out_path,
+            plan.target,
+            plan.record.lengths,
+            current().config,
+            plan.shapes,
+            earlier,
+            plan.max_repeated_share,
+        )
         blocks = plan._plan_blocks(on_cluster=self._on_cluster)
         return self._make_single_pool_engine(
             "export",
             blocks,
-            lambda: apply_placement(CutWorker, num_cpus=pool.cpus).remote(*arguments),
+            lambda: apply_placement(CutWorker, num_cpus=pool.cpus).remote(*cutter_arguments),
             "cut",
             pool,
-            size,
+            count_workers,
             wait_s=get_node_wait_s(),
-            workers=size(resources),
+            workers=count_workers(resources),
             close=lambda actor: actor._close.remote(),
-            source=lambda kept: None if kept.unfit else remote_source(kept.clip),
-            files=lambda kept: list_files(kept.clip),
-            # With fewer parts, it matters more that each clip goes to the node that has kept its source.
+            source=lambda kept_clip: None if kept_clip.unfit else remote_source(kept_clip.clip),
+            files=lambda kept_clip: list_files(kept_clip.clip),
+            # A deputy lets each node process whole parts. With few parts, it matters more that each clip goes to the
+            # node that has cached its source.
             deputy=self._make_deputy if len(plan._parts_left) >= _FEW_PARTS else None,
         )
 
     def _make_deputy(self) -> "ExportRunner":
+        """Return a copy of this runner that can be sent to another node. It omits the plan and the checksums, and
+        commits by tasks.
+        """
         deputy = copy_procedure_for_node(self)
         deputy._on_cluster = True
         del deputy._plan, deputy._checksums
         return deputy
 
 
-def _count_workers(pool: WorkersConfig, clips: int, resources: Mapping[str, float]) -> int:
-    """As many as fit. On a cluster that may grow, as many as these ``clips`` are worth, so that its autoscaler adds nodes."""
-    worth = min(MAX_CONCURRENT_TASKS, clips // _CLIPS_PER_WORKER) if can_grow() else 0
-    return max(1, worth, fits(resources.get("CPU", 0.0), pool.cpus))
+def _count_workers(pool: WorkersConfig, num_clips: int, resources: Mapping[str, float]) -> int:
+    """Return the number of workers to start: as many as the CPUs allow, and at least one.
+
+    On a cluster that can grow, this is raised to what the number of clips justifies, so that the autoscaler adds nodes.
+    """
+    num_worthwhile = min(MAX_CONCURRENT_TASKS, num_clips // _CLIPS_PER_WORKER) if can_grow() else 0
+    return max(1, num_worthwhile, fits(resources.get("CPU", 0.0), pool.cpus))
 
 
 def _needs_tasks(plan: ExportPlan) -> bool:
+    """Return whether parts are planned and committed by Ray tasks, which pays off for remote storage or many parts."""
     return is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
 
 
-def _commit_there(committer: ExportPartCommitter, part: int, cuts: list[Cut]) -> PartCommitResult:
+def _commit_on_node(committer: ExportPartCommitter, part: int, cuts: list[Cut]) -> PartCommitResult:
+    """Commit a part within a Ray task, after making sure that the node has been checked."""
     refuse_unchecked_node()
     return committer.commit(part, cuts)
 
 
-_COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(_commit_there)
+_COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(_commit_on_node)
 
 
 def _finish_without_cutting(plan: ExportPlan) -> bool:
-    """Complete the export if no clip must be cut, and say whether it is complete. This needs no Ray cluster."""
-    # Clips leave their tars now, because the workers for the rest may never start.
+    """Complete the export if no clip must be cut, and return whether it is complete. This needs no Ray cluster."""
+    # Remove clips from their tars now, because the workers for the remaining clips may never start.
     must_pack = plan.target._packed and bool(
         plan._followed.set_aside or plan._followed.removed or plan._followed.mending
     )

@@ -1,7 +1,8 @@
-"""What other trainers read: rate and length of their videos, and the files that list them with their captions.
+"""Look up the *targets* of an export. A target is a trainer with one of its models.
 
-All of this was read in the trainers' loaders. They check little: a video at another rate trains another speed of motion, and
-one that is too short is dropped or shortened without a message.
+It specifies the frame rate and length of the videos, and the files that list them with their captions. All of this was
+taken from the source code of the trainers' data loaders. They validate little: a video at another frame rate teaches
+the wrong speed of motion, and one that is too short is dropped or shortened without a message.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -35,18 +36,25 @@ __all__ = [
 
 
 def _load_targets() -> dict[str, Target]:
+    """Import the module of each trainer, and return all targets by name."""
     modules = {name: name.partition(":")[0].replace("-", "_") for name in list_target_names()}
-    return {name: import_module(f"{__package__}._trainers.{each}").TARGETS[name] for name, each in modules.items()}
+    return {name: import_module(f"{__package__}._trainers.{module}").TARGETS[name] for name, module in modules.items()}
 
 
 TARGETS: Mapping[str, Target] = _load_targets()
-"""By the name that ``--for`` takes."""
+"""All targets, by the name that ``--for`` takes."""
 
 
 def target_of(trainer: str, fps: int | None) -> Target:
-    """The target that ``--for`` names, at the rate of ``--fps``. Raises :class:`UserError` if there is none."""
+    """Return the target that ``--for`` names, with the frame rate of ``--fps`` if that is not None.
+
+    Raises:
+        UserError: If there is no such target, or if it does not allow ``--fps``.
+    """
     if trainer not in TARGETS:
-        if names := [name for name, each in TARGETS.items() if models.is_target_model_name(trainer, each)]:
+        if names := [
+            name for name, target_entry in TARGETS.items() if models.is_target_model_name(trainer, target_entry)
+        ]:
             raise UserError(f"--for {trainer}: that is a model; choose one of its trainers: {', '.join(names)}")
         raise UserError(f"--for {trainer}: choose one of {', '.join(TARGETS)}")
     target = TARGETS[trainer]
@@ -69,15 +77,25 @@ def write_lists(
     frames_of: Mapping[str, int] | None = None,
     voiced: Collection[str] = (),
 ) -> None:
-    """Write the files of the export that name its videos. ``clips`` yields id and prompt of each.
+    """Write the files of an export that refer to its videos: the trainer's lists, its configurations and the README.
 
-    ``sizes`` has the size of each by its id; without it, all are 720×480. With several lengths, ``frames_of`` has that of
-    each. The clips ``voiced`` have a voice, where not all need one. A configuration that the user has edited stays.
+    A configuration that the user has edited is kept. If an edited ``dataset.toml`` has to change, it is backed up first.
+
+    Args:
+        frames: The length or lengths of the clips.
+        clips: The id and prompt of each clip.
+        sizes: The width and height of each clip, by id. By default, all are 720×480.
+        frames_of: The length of each clip by id, if there are several lengths.
+        voiced: The ids of the clips that have a reference voice, for trainers that do not need one for every clip.
     """
-    listed = (
+    entries = (
         TrainerListEntry(
-            clip, prompt, sizes[clip] if sizes else None, frames_of[clip] if frames_of else None, clip in voiced
+            clip_id,
+            prompt,
+            sizes[clip_id] if sizes else None,
+            frames_of[clip_id] if frames_of else None,
+            clip_id in voiced,
         )
-        for clip, prompt in clips
+        for clip_id, prompt in clips
     )
-    write_all_lists(location(out), target, parse_frames(frames), listed)
+    write_all_lists(location(out), target, parse_frames(frames), entries)
