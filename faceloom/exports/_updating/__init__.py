@@ -1,1 +1,1 @@
-"""Updates an export: the planner compares it with its dataset, and the writer applies the difference."""
+"""Update an existing export. The planner compares it with its dataset, and the writer applies the difference."""

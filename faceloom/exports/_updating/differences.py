@@ -1,4 +1,8 @@
-"""Tells where the export of a build differs from what ``faceloom train`` and ``faceloom.open`` get."""
+"""Report where the export of a build differs from the samples that ``faceloom train`` and ``faceloom.open`` get.
+
+A build's export is the folder next to its dataset. A sample is *left out* if the dataset stores it, but training does
+not use it. A *part* is one block of the dataset.
+"""
 
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -20,20 +24,29 @@ AWAITS_UPDATE_MESSAGE = "waits for the export to be updated"
 STANDS_IN_MESSAGE = "stands in for a better copy that the export lacks"
 
 
-def compare_counts(training: int, exported: int | None) -> str | None:
-    """Tell how many samples training gets and the export has, if they differ. ``exported`` is None without an export."""
-    if exported in (None, training):
+def compare_counts(num_training: int, num_exported: int | None) -> str | None:
+    """Return a message with the numbers of samples that training gets and that the export has, or None if they are equal.
+
+    Args:
+        num_exported: The number of exported clips, or None if there is no export. The result is then None too.
+    """
+    if num_exported in (None, num_training):
         return None
-    samples = pluralize(training, "sample", grouped=True)
-    return f"faceloom train and faceloom.open get {samples}, but the export has {exported:,}; review shows why"
+    samples_text = pluralize(num_training, "sample", grouped=True)
+    return f"faceloom train and faceloom.open get {samples_text}, but the export has {num_exported:,}; review shows why"
 
 
 def describe_differences(
     dataset: Path, base: DatasetRecord, part: int, samples: Collection[str], left_out: Mapping[str, str]
 ) -> dict[str, str]:
-    """A mark and its reason for each of the ``samples`` of ``part`` on which training and the export differ.
+    """Return a description by clip id for each sample that training gets but the export lacks, or the reverse.
 
-    ``left_out`` has training's reasons, by id.
+    The result is empty if the dataset has no readable export of its own next to it.
+
+    Args:
+        base: The dataset's record.
+        samples: The ids to compare, which belong to ``part``.
+        left_out: The reason for each sample that training leaves out, by id.
     """
     root = dataset if is_remote(dataset) or dataset.name == DATASET_FOLDER else dataset.resolve()
     if not samples or root.name != DATASET_FOLDER:
@@ -42,23 +55,24 @@ def describe_differences(
         if not (record := read_record(export := root.with_name(EXPORT_FOLDER)))._is_from_dataset(base):
             return {}
         rows = {row["clip_id"]: row for row in _find_fragment(export, part).to_pylist()}
-        listed = {
+        exported_ids = {
             *find_exported_twins(dataset, export),
-            *(name for name in rows if rows[name]["outcome"] == "exported"),
+            *(clip_id for clip_id in rows if rows[clip_id]["outcome"] == "exported"),
         }
-    except (UserError, OSError):  # there is no export, or its own commands report the damage
+    except (UserError, OSError):  # There is no export, or it is damaged, which its own commands report.
         return {}
-    chooses = record.where is not None or record.selection is not None
-    unlisted = NOT_CHOSEN if chooses and fragment_path(export, part).exists() else AWAITS_UPDATE_MESSAGE
-    found = {}
-    for name in samples:
-        why = left_out.get(name)
-        if why and name in listed:
-            is_copy = why.startswith(COPY_REASON_PREFIX) and not why.endswith(DROPPED_REASON)
-            found[name] = f"{ONLY_EXPORTED}: {STANDS_IN_MESSAGE if is_copy else AWAITS_UPDATE_MESSAGE}"
-        elif not why and name not in listed:
-            message = rows[name]["message"] if name in rows else unlisted
-            found[name] = (
+
+    has_selection = record.where is not None or record.selection is not None
+    no_row_reason = NOT_CHOSEN if has_selection and fragment_path(export, part).exists() else AWAITS_UPDATE_MESSAGE
+    differences = {}
+    for clip_id in samples:
+        left_out_reason = left_out.get(clip_id)
+        if left_out_reason and clip_id in exported_ids:
+            is_copy = left_out_reason.startswith(COPY_REASON_PREFIX) and not left_out_reason.endswith(DROPPED_REASON)
+            differences[clip_id] = f"{ONLY_EXPORTED}: {STANDS_IN_MESSAGE if is_copy else AWAITS_UPDATE_MESSAGE}"
+        elif not left_out_reason and clip_id not in exported_ids:
+            message = rows[clip_id]["message"] if clip_id in rows else no_row_reason
+            differences[clip_id] = (
                 f"{NOT_EXPORTED}: {AWAITS_UPDATE_MESSAGE if not message or message.startswith(LEFT_OUT_REASONS) else message}"
             )
-    return found
+    return differences

@@ -1,4 +1,8 @@
-"""Finds what the user has edited in an export, and keeps a copy of what must be written again."""
+"""Find the files that the user has edited in an export, and back up those that must be written again.
+
+A file counts as edited if it differs from what the export's *outcomes*, its tables with one row per clip, say was
+written.
+"""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -17,74 +21,96 @@ from faceloom.storage._whole_files import map_parts, read_bytes, remove_files
 from faceloom.storage.location import is_remote
 
 EDITED_BACKUP_GLOB = "*.edited-[0-9]*"
-"""They lie at the top of the export, and their names end in a way that no trainer reads."""
+"""Matches the backups of edited files. They are at the top of the export, and have a suffix that no trainer reads."""
 
 
 def read_prompt_file(file: Path) -> str | None:
-    """The prompt in the file beside a video; None if it has none that can be read."""
+    """Return the prompt in a caption file (plain text or JSON), or None if the file is missing or malformed."""
     try:
-        text = read_bytes(file).decode()  # read_text would change line breaks
-        found = json.loads(text)["caption"] if file.suffix == ".json" else text
+        text = read_bytes(file).decode()  # `read_text` would change the line breaks.
+        prompt = json.loads(text)["caption"] if file.suffix == ".json" else text
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return None
-    return found if isinstance(found, str) else None
+    return prompt if isinstance(prompt, str) else None
 
 
 def is_edited(file: Path, *prompts: str) -> bool:
-    """Whether the file beside a video exists, and has none of ``prompts``."""
+    """Return whether a caption file exists, and holds none of the given prompts."""
     return read_prompt_file(file) not in prompts and read_bytes_if_exists(file) is not None
 
 
 def back_up_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) -> list[Path]:
-    """Copy the text files that differ from these ``prompts`` by clip id. Returns the copies."""
+    """Back up the caption files that differ from the expected prompts, also of set-aside clips. Return the backups'
+    paths.
+
+    Args:
+        prompts: The expected prompt of each clip to check, by id.
+    """
     if target._packed:
         return []
-    names = [(target.file("caption", clip), text) for clip, text in prompts.items() if target.loader.beside]
-    files = [(folder / name, text) for name, text in names for folder in (out, out / ASIDE)]
-    edited = map_parts(out, lambda at: is_edited(*files[at]), range(len(files)))
-    return [back_up_edited_file(out, file) for file, _ in compress(files, edited)]
+    names = [(target.file("caption", clip_id), prompt) for clip_id, prompt in prompts.items() if target.loader.beside]
+    files = [(folder / name, prompt) for name, prompt in names for folder in (out, out / ASIDE)]
+    edited_flags = map_parts(out, lambda index: is_edited(*files[index]), range(len(files)))
+    return [back_up_edited_file(out, file) for file, _ in compress(files, edited_flags)]
 
 
 def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[Path]:
-    """Copy the lists of the complete export ``out`` if they differ from its outcomes. Returns the copies."""
-    named = {part: column for column, part in target.columns.items()}
-    lists = find_lists(out, target)
-    columns = (named["video"], named["caption"])
-    if apart := target._trainer.bucket_lists:
-        columns = apart.columns
+    """Back up the trainer's lists if their videos and prompts differ from the outcomes, and return the backups' paths.
+
+    The export must be complete, because only then do unedited lists agree with the outcomes.
+
+    Args:
+        parts: The numbers of the dataset blocks whose clips the lists should have.
+    """
+    column_by_part = {part: column for column, part in target.columns.items()}
+    list_paths = find_lists(out, target)
+    columns = (column_by_part["video"], column_by_part["caption"])
+    if bucket_lists := target._trainer.bucket_lists:
+        columns = bucket_lists.columns
     stills = target._list_stills(out) if target.loader.lists else []
-    written = chain(exported_clips(out, parts), ((still.still_id, still.prompt) for still in stills))
+    expected_entries = chain(exported_clips(out, parts), ((still.still_id, still.prompt) for still in stills))
     files = {}
+
     with ExitStack() as stack:
-        for path in lists:
+        for path in list_paths:
             with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):
                 files[path] = stack.enter_context(open_file(path))
-        with suppress(ValueError, KeyError, TypeError):  # Faceloom wrote no such list
-            rows = (row for path, file in files.items() for row in _rows(path, file))
-            listed = ((PurePath(row[columns[0]]).stem, row[columns[1]]) for row in rows)
-            if not files or sum(map(hash, listed)) == sum(map(hash, written)):
+        with suppress(ValueError, KeyError, TypeError):  # A list that cannot be parsed was not written by Faceloom.
+            rows = (row for path, file in files.items() for row in _read_list_rows(path, file))
+            actual_entries = ((PurePath(row[columns[0]]).stem, row[columns[1]]) for row in rows)
+            # Sums of hashes compare the entries regardless of their order, without holding them in memory.
+            if not files or sum(map(hash, actual_entries)) == sum(map(hash, expected_entries)):
                 return []
     return [back_up_edited_file(out, path) for path in files]
 
 
 def is_moved(out: Path) -> bool:
-    """Whether the configurations of ``out`` were written for another folder, or lack the script that moves them."""
+    """Return whether a local export's configurations were written for another folder, or the script that relocates them
+    is missing.
+    """
     if is_remote(out) or not find_configurations(out):
         return False
     return read_places(out) != [str(get_trainer_path(out))] or not (out / SCRIPT).is_file()
 
 
 def remove_edited_backups(out: Path) -> None:
-    """Delete the copies that may tell of clips. A configuration names none."""
+    """Delete the backups of edited files that may contain information about clips. Those of ``dataset.toml`` name none,
+    and stay.
+    """
     remove_files([path for path in find_files(out, EDITED_BACKUP_GLOB) if not path.name.startswith(DATASET_TOML)])
 
 
-def _rows(path: Path, file: BinaryIO) -> Iterable[dict[str, str]]:
-    """Line by line where that is possible: millions of rows at once would take gigabytes."""
+def _read_list_rows(path: Path, file: BinaryIO) -> Iterable[dict[str, str]]:
+    """Return the rows of a JSON or JSON Lines list.
+
+    They are parsed line by line where possible, because millions of rows at once would take gigabytes.
+    """
     if path.suffix == ".jsonl":
         return (json.loads(line) for line in file if line.strip())
-    start = file.read(4)
+
+    # Faceloom writes a JSON list with one row per line.
+    head = file.read(4)
     file.seek(0)
-    if start == b'[\n{"':
+    if head == b'[\n{"':
         return (json.loads(line.rstrip(b",\n")) for line in file if line.strip(b"[]\n"))
     return list(json.load(file))

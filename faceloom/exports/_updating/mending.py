@@ -1,4 +1,8 @@
-"""What stands in for the source of a clip that needs another reference: its own files, which are set aside."""
+"""Recover a clip from its own exported files, when it needs a new reference but its source is unavailable.
+
+A *reference* is an image or a voice of the clip's person. While the clip waits for a new one, its files are *set aside*
+in a separate folder of the export. Giving it the new reference is called *mending*.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -13,22 +17,32 @@ from faceloom.exports._storage import read_bytes_if_exists
 from faceloom.exports.targets import ASIDE, Target
 
 
-def read_set_aside_files(out: Path, target: Target, clip: str) -> dict[str, bytes] | None:
-    """The files that only the clip's source could give, by their paths in the export. None if one is missing."""
-    if target.paired:  # the other video needs the times of the source's frames
+def read_set_aside_files(out: Path, target: Target, clip_id: str) -> dict[str, bytes] | None:
+    """Read the set-aside files of a clip that only its source could provide.
+
+    Returns:
+        The contents by path within the export. None if a required file is missing, or if the model learns from video
+        pairs.
+    """
+    if target.paired:  # Cutting the pair's other video needs the times of the source's frames.
         return None
-    names = target._list_own_files(clip) - (set() if target.together else {target.file("caption", clip)})
-    optional = {target.file(target.columns[column], clip) for column in target.nullable}
+    names = target._list_own_files(clip_id) - (set() if target.together else {target.file("caption", clip_id)})
+    optional_names = {target.file(target.columns[column], clip_id) for column in target.nullable}
     files = {name: data for name in sorted(names) if (data := read_bytes_if_exists(out / ASIDE / name))}
-    return files if names - optional <= files.keys() else None
+    return files if names - optional_names <= files.keys() else None
 
 
 def extract_own_reference_frame(
-    video: Path, kept: KeptClip, sample: dict[str, Any], start_s: float
+    video: Path, kept_clip: KeptClip, sample_meta: dict[str, Any], start_s: float
 ) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
-    """The reference frame of ``sample``, as RGB from its exported ``video``. That begins at ``start_s`` in the source."""
+    """Return the frame of an exported video that is nearest to its sample's reference frame, as RGB, together with its
+    origin.
+
+    Args:
+        start_s: The time in the source at which the exported video begins.
+    """
     probed = probe(str(video))
     times_s = start_s + probed.pts_s - probed.pts_s[0]
-    at = int(np.abs(times_s - sample["pts_s"][sample["reference_frame"]]).argmin())
-    origin = ReferenceOrigin(kept.clip_id, kept.clip.source_key, float(times_s[at]), "the same shot")
-    return next(FrameReader(probed).frames([at])), origin
+    frame_index = int(np.abs(times_s - sample_meta["pts_s"][sample_meta["reference_frame"]]).argmin())
+    origin = ReferenceOrigin(kept_clip.clip_id, kept_clip.clip.source_key, float(times_s[frame_index]), "the same shot")
+    return next(FrameReader(probed).frames([frame_index])), origin

@@ -1,4 +1,4 @@
-"""Names the exports that a change of their dataset has outdated, each with the command that updates it."""
+"""Report the exports that a change of their dataset has made outdated, each with the command that updates it."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -22,19 +22,21 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def describe_old_prompts(dataset: Path) -> Iterator[str]:
-    """A note for each export of ``dataset`` whose prompts do not have its captions."""
+    """Yield a note for each export of a dataset whose prompts do not have the dataset's current captions."""
 
-    def count(out: Path, record: ExportRecord, base: DatasetRecord) -> str | None:
+    def describe_prompts(out: Path, record: ExportRecord, base: DatasetRecord) -> str | None:
         parts = sorted(committed_parts(out, base.manifest.blocks))
-        old = sum(len(clips) for _, clips in find_outdated_prompts(dataset, out, record.target, record.caption, parts))
-        return f"has {pluralize(old, 'outdated prompt', grouped=True)}" if old else None
+        num_outdated = sum(
+            len(clips) for _, clips in find_outdated_prompts(dataset, out, record.target, record.caption, parts)
+        )
+        return f"has {pluralize(num_outdated, 'outdated prompt', grouped=True)}" if num_outdated else None
 
-    return _describe(dataset, count)
+    return _describe_outdated_exports(dataset, describe_prompts)
 
 
 def describe_old_choices(dataset: Path, columns: Sequence[str]) -> Iterator[str]:
-    """A note for each export of ``dataset`` whose condition reads one of these ``columns``, which have changed."""
-    return _describe(
+    """Yield a note for each export of a dataset whose ``--where`` condition mentions one of the changed ``columns``."""
+    return _describe_outdated_exports(
         dataset,
         lambda _, record, __: (
             "was chosen by the former values" if mentions_columns(record.where or "", columns) else None
@@ -42,33 +44,54 @@ def describe_old_choices(dataset: Path, columns: Sequence[str]) -> Iterator[str]
     )
 
 
-def _describe(dataset: Path, judge: Callable[[Path, ExportRecord, DatasetRecord], str | None]) -> Iterator[str]:
+def _describe_outdated_exports(
+    dataset: Path, describe_problem: Callable[[Path, ExportRecord, DatasetRecord], str | None]
+) -> Iterator[str]:
+    """Yield a note for each outdated export of a dataset: its build's own export, or one that is registered with it.
+
+    Args:
+        describe_problem: Takes an export's folder, its record and the dataset's record. It returns a phrase that says
+            how the export is outdated, or None if it is not.
+    """
     base = DatasetRecord.load(dataset)
-    own = dataset.parent / EXPORT_FOLDER if dataset.name == DATASET_FOLDER else None
-    exports = [[own]] if own else []
-    with suppress(UserError, OSError):  # `verify` reports damage, here and below
-        exports += [each.list_candidate_paths(dataset) for each in read_derivatives(dataset) if each.kind == "export"]
-    for places in exports:
-        for out in places:
+    build_export = dataset.parent / EXPORT_FOLDER if dataset.name == DATASET_FOLDER else None
+    paths_per_export = [[build_export]] if build_export else []
+    with suppress(UserError, OSError):  # Damage is ignored here and below, because `verify` reports it.
+        paths_per_export += [
+            derivative.list_candidate_paths(dataset)
+            for derivative in read_derivatives(dataset)
+            if derivative.kind == "export"
+        ]
+
+    # An export may be at one of several paths. Use the first that holds an export of this dataset.
+    for candidate_paths in paths_per_export:
+        for out in candidate_paths:
             with suppress(UserError, OSError):
                 if (record := read_record(out))._is_from_dataset(base):
-                    if fault := judge(out, record, base):
-                        words = _list_words(dataset, base, out, record)
-                        if out is own:
-                            words = ["review", dataset.parent, "--update-export"]
-                        yield f"the export {out} {fault}; to update it, run: {format_command(*words)}"
+                    if problem := describe_problem(out, record, base):
+                        command_words = _build_export_command(dataset, base, out, record)
+                        if out is build_export:
+                            command_words = ["review", dataset.parent, "--update-export"]
+                        yield f"the export {out} {problem}; to update it, run: {format_command(*command_words)}"
                     break
 
 
-def _list_words(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> list[object]:
-    """The ``export-clips`` command that has this ``record``."""
-    known = recorded_config(base.config).export
+def _build_export_command(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> list[object]:
+    """Return the words of the ``export-clips`` command that would resume the export with this ``record``."""
+    curated_export_config = recorded_config(base.config).export
     crops = record.crops
-    shapes = product((None, format_sizes(crops.sizes)), (None, crops.framing)) if crops else ()
+
+    # Find values of --size and --framing that give the recorded crops, and omit them where possible.
+    size_and_framing_options = product((None, format_sizes(crops.sizes)), (None, crops.framing)) if crops else ()
     size, framing = next(
-        (each for each in shapes if resolve_export_crops(record.target, *each, known, record.lengths) == crops),
+        (
+            candidate
+            for candidate in size_and_framing_options
+            if resolve_export_crops(record.target, *candidate, curated_export_config, record.lengths) == crops
+        ),
         (None, None),
     )
+
     options: dict[str, object] = {
         "--for": record.trainer,
         "--out": out,

@@ -1,4 +1,16 @@
-"""Compares an export with what it should hold, and names one action for each clip that differs. Writes nothing."""
+"""Compare an export with what it should hold, and choose one action for each clip that differs. Nothing is written.
+
+This module uses these terms:
+
+- A *part* is one block of the dataset. Its *fragment* is the export's table with one *row* per clip, and a part that
+  has one is *committed*.
+- A clip is *left out* if the export does not want it. If it has already been cut, it is *set aside* and keeps its files.
+- A clip *borrows* its *references*, an image or a voice of its person, from another sample, the *lender*. A fragment is
+  *untraced* if it does not record the lenders. To *mend* a clip is to give it new references.
+- A *takedown* removes footage from the dataset for good. A clip is *bereft* if it may have borrowed from removed footage.
+- A *twin* is a sample that the export already has under an earlier id. Ids change when a reviewer cuts a neighbouring
+  clip.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -42,30 +54,52 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["takedowns", "review", "all", "run"]
-"""What exported clips follow. ``review`` adds drops and captions to ``takedowns``. ``all`` adds copies and chosen people,
-for a caller that can cut what takes their place. ``run`` is ``all`` while clips are cut: samples and captions are settled."""
-_LENDERS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
-_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", *_LENDERS]
+"""Which changes of the dataset are applied to the clips that are already exported.
+
+- ``takedowns``: Only removed footage, and the samples that are withheld because they may show a removed person.
+- ``review``: Also dropped samples and changed captions.
+- ``all``: Also near-duplicates and the choice of people. This is for a caller that can cut the clips that take their
+  place.
+- ``run``: Like ``all``, for use while clips are being cut. The dataset's samples and captions are assumed to be
+  unchanged.
+"""
+_LENDER_COLUMNS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
+"""The columns that name the samples from which a clip has its reference image and voice."""
+_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", *_LENDER_COLUMNS]
 _Row = dict[str, Any]
 
 
 class ClipUpdateAction(Enum):
-    """A clip's source may be gone. So only ``FORGET`` may cost it its video, and only after a takedown."""
+    """What an update does with one clip.
+
+    A clip's source may no longer exist. So only ``FORGET`` may delete its video, and only after a takedown.
+    """
 
     SET_ASIDE = auto()
+    """Leave the clip out but keep its files, or update the reason of a clip that is already set aside."""
     RESTORE = auto()
+    """Bring a set-aside clip back into the export."""
     MEND = auto()
-    """It is set aside until the run has cut it again, or has given it other references."""
+    """Set the clip aside until the run has cut it again, or has given it other references."""
     LEAVE_OUT = auto()
+    """Record a new reason for leaving out a clip that has no video."""
     CUT = auto()
-    """These two are for a clip without a video."""
+    """Mark a clip that has no video as waiting to be cut."""
     FORGET = auto()
-    """It loses its row."""
+    """Remove the clip's row."""
 
 
 @dataclass
 class ExportUpdatePlan:
-    """How the committed ``parts`` of an export differ from its dataset, which has the record ``base``."""
+    """How an export differs from its dataset, and what must be done about it.
+
+    Attributes:
+        base: The dataset's record.
+        parts: The committed parts, without the stale ones.
+        chosen: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
+        left_out: The reason for each sample that the export leaves out.
+        actions: The action for each clip that needs one, by part and clip id.
+    """
 
     scope: Scope
     base: DatasetRecord
@@ -73,35 +107,35 @@ class ExportUpdatePlan:
     chosen: frozenset[str] | None
     left_out: ExportExclusions
     stale: list[int]
-    """Further parts, which were cut from blocks that the dataset no longer has. All their clips go."""
+    """The committed parts that were cut from blocks which the dataset no longer has. All their clips are removed."""
     actions: dict[int, dict[str, ClipUpdateAction]] = field(default_factory=dict)
     erased: set[str] = field(default_factory=set)
-    """The clips that the dataset no longer has."""
+    """The ids of the clips that the dataset no longer has."""
     bereft: set[str] = field(default_factory=set)
-    """The clips that may have borrowed from these."""
+    """The ids of the clips whose reference or paired video may come from footage that the dataset no longer has."""
     mending: set[int] = field(default_factory=set)
-    """The parts in which a clip that is set aside waits for the run."""
+    """The parts in which a clip that had files waits for the run to mend it or cut it again."""
     lacking: set[int] = field(default_factory=set)
-    """The parts that need a clip to be cut."""
+    """The parts in which a clip must be cut or mended."""
     refused: dict[int, set[str]] = field(default_factory=dict)
-    """By part, the failed clips that are worth another try."""
+    """The ids of the failed clips that are worth another try, by part."""
     recaptioned: set[int] = field(default_factory=set)
     """The parts whose prompts may be outdated."""
     settled: int = 0
-    """The number of rows that do not wait to be cut, after the actions."""
+    """The number of wanted rows that do not wait to be cut, once the actions are applied."""
 
     @property
     def complete_parts(self) -> frozenset[int]:
-        """The parts that are whole after the actions."""
+        """The committed parts that need no cutting once the actions are applied."""
         return frozenset(self.parts) - self.lacking
 
-    def is_unchosen(self, clip: str) -> bool:
-        """Whether the export's condition or selection is known to pass this clip over."""
-        return self.chosen is not None and clip not in self.chosen
+    def is_unchosen(self, clip_id: str) -> bool:
+        """Return whether the export's condition or selection is known to exclude a clip."""
+        return self.chosen is not None and clip_id not in self.chosen
 
-    def is_unwanted(self, clip: str) -> bool:
-        """Whether the export is known not to need this clip."""
-        return clip in self.left_out or self.is_unchosen(clip)
+    def is_unwanted(self, clip_id: str) -> bool:
+        """Return whether a clip is known to be left out, or excluded by the export's condition or selection."""
+        return clip_id in self.left_out or self.is_unchosen(clip_id)
 
 
 def plan_changes(
@@ -114,14 +148,26 @@ def plan_changes(
     *,
     looks: bool = False,
 ) -> ExportUpdatePlan:
-    """Compare ``out``, which is to have this ``record``, with ``dataset``. Raises :class:`UserError` for a damaged table.
+    """Compare the export ``out`` with its dataset, and return the changes that would bring it up to date.
 
-    Unless this ``looks``, it trusts that exported clips have their files.
+    Args:
+        record: The options that the export is to have.
+        chosen: The ids of the chosen clips of each part, if the export has a condition or a selection and they are known.
+        stale: The parts that were cut from blocks which the dataset no longer has.
+        looks: Check that exported clips have their files, instead of trusting the rows. This is ignored for tar shards.
+
+    Raises:
+        UserError: If a table is damaged.
     """
-    return _Planner(dataset, out, record, scope, chosen, stale).plan(looks=looks and not record.target._packed)
+    return _UpdatePlanner(dataset, out, record, scope, chosen, stale).plan(looks=looks and not record.target._packed)
 
 
-class _Planner:
+class _UpdatePlanner:
+    """Computes an :class:`ExportUpdatePlan`. The arguments are described in :func:`plan_changes`.
+
+    The constructor works out which samples are left out, and :meth:`plan` compares that with the export's rows.
+    """
+
     def __init__(
         self,
         dataset: Path,
@@ -141,38 +187,54 @@ class _Planner:
         committed = committed_parts(out, max([self._base.manifest.blocks, *(part + 1 for part in stale)]))
         self._stale = sorted(set(committed) & set(stale))
         self._parts = sorted(set(committed) - set(stale))
-        self._read = _open_fragments(out, _COLUMNS)
-        self._wanted = None if chosen is None else frozenset[str]().union(*chosen)
+        self._read_fragment = _open_fragments(out, _FRAGMENT_COLUMNS)
+        self._chosen_ids = None if chosen is None else frozenset[str]().union(*chosen)
+        """The ids of the chosen clips of all parts, including those that stand in for twins. None if no choice was
+        passed.
+        """
         self._sources = SideTableCache(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
-        self._left_out = self._find_reasons()
-        self._twins = set(self._keep_twins())
-        if self._wanted is not None:
-            self._wanted |= self._twins
+        self._left_out = self._find_exclusions()
+        self._stand_in_ids = set(self._substitute_twins())
+        """The earlier ids of the exported or set-aside clips that stand in for their twins."""
+        if self._chosen_ids is not None:
+            self._chosen_ids |= self._stand_in_ids
         if record.silent_share is not None:
             self._limit_silence(record.silent_share)
 
     def plan(self, *, looks: bool) -> ExportUpdatePlan:
-        changes = ExportUpdatePlan(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
-        has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
-        samples = [None] * len(self._parts) if self._scope == "run" else self._read_samples(self._parts)
-        for part, stored in zip(self._parts, samples, strict=True):
-            self._plan_part(part, stored, changes, has_clips, looks=looks)
+        """Return the plan for all committed parts.
+
+        Args:
+            looks: Check that exported clips have their files.
+        """
+        changes = ExportUpdatePlan(self._scope, self._base, self._parts, self._chosen_ids, self._left_out, self._stale)
+        has_clips = cache(
+            lambda: any("exported" in self._read_fragment(part)["outcome"].to_pylist() for part in self._parts)
+        )
+        samples_per_part = [None] * len(self._parts) if self._scope == "run" else self._read_samples(self._parts)
+        for part, stored_samples in zip(self._parts, samples_per_part, strict=True):
+            self._plan_part(part, stored_samples, changes, has_clips, looks=looks)
+
+        # Prompts may be outdated where captions have changed, and where a clip comes back after being set aside.
         if self._parts and self._scope in ("review", "all"):
             outdated = find_outdated_prompts(self._dataset, self._out, self._target, self._record.caption, self._parts)
             changes.recaptioned.update(part for part, _ in outdated)
         changes.recaptioned.update(
-            part for part, own in changes.actions.items() if ClipUpdateAction.RESTORE in own.values()
+            part for part, part_actions in changes.actions.items() if ClipUpdateAction.RESTORE in part_actions.values()
         )
         return changes
 
-    def _find_reasons(self) -> ExportExclusions:
-        """A copy takes the place of a better clip that is not chosen, has failed or is unfit."""
+    def _find_exclusions(self) -> ExportExclusions:
+        """Return the samples that the dataset leaves out, apart from the near-duplicates that the export needs.
+
+        A worse copy is needed if its better clip is not chosen, has failed or is unfit for the trainer.
+        """
         left_out = self._sources.left_out
-        missing = set[str]()
-        if len(better := left_out["instead"].combine_chunks().flatten()):
-            missing = set() if self._wanted is None else set(better.to_pylist()) - self._wanted
-            missing |= self._unusable
-        rows = filter_still_left_out(left_out, pa.array(missing, pa.string()))
+        unavailable_ids = set[str]()
+        if len(better_ids := left_out["instead"].combine_chunks().flatten()):
+            unavailable_ids = set() if self._chosen_ids is None else set(better_ids.to_pylist()) - self._chosen_ids
+            unavailable_ids |= self._unusable_ids
+        rows = filter_still_left_out(left_out, pa.array(unavailable_ids, pa.string()))
         states = pc.if_else(
             is_among(rows["clip_id"], self._sources.barred["clip_id"]),
             ClipExportState.DROPPED,
@@ -180,243 +242,341 @@ class _Planner:
         )
         return ExportExclusions(pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA))
 
-    def _limit_silence(self, share: float) -> None:
-        """A dropped clip keeps its place in the ``share``, so that a drop changes no other clip."""
+    def _limit_silence(self, max_fraction: float) -> None:
+        """Leave out the clips of silent or listening people that exceed the maximum fraction.
+
+        A dropped clip still counts in this calculation, so that dropping a clip changes no other.
+        """
         rows = self._left_out.rows
-        dropped = self._sources.dropped["clip_id"]
-        absent = self._unusable.union(rows["clip_id"].filter(pc.invert(is_among(rows["clip_id"], dropped))).to_pylist())
-        surplus = find_surplus(SampleTable(self._dataset, self._base), share, self._wanted, absent)
+        dropped_ids = self._sources.dropped["clip_id"]
+        absent_ids = self._unusable_ids.union(
+            rows["clip_id"].filter(pc.invert(is_among(rows["clip_id"], dropped_ids))).to_pylist()
+        )
+        surplus = find_surplus(SampleTable(self._dataset, self._base), max_fraction, self._chosen_ids, absent_ids)
         self._left_out = ExportExclusions(
-            pa.concat_tables([rows, surplus.filter(pc.invert(is_among(surplus["clip_id"], dropped)))])
+            pa.concat_tables([rows, surplus.filter(pc.invert(is_among(surplus["clip_id"], dropped_ids)))])
         )
 
-    def _keep_twins(self) -> Iterator[str]:
-        """Let clips that have files stand for the samples that are the same under new ids. Yields these clips."""
+    def _substitute_twins(self) -> Iterator[str]:
+        """Let clips that already have files stand in for the identical samples with new ids, and yield the old ids.
+
+        The exclusions are updated so that each such new id is left out instead of the old one. This happens only once
+        the generator is exhausted.
+        """
         if not (twins := find_renamed_samples(self._dataset, self._sources.replaced)):
             return
         parts = {row["part"] for pair in twins for row in pair}
-        rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
+        rows = (row for part in parts.intersection(self._parts) for row in self._read_fragment(part).to_pylist())
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in STATES_WITH_FILES}
-        pairs = [(old["clip_id"], new["clip_id"], new["part"]) for old, new in twins if old["clip_id"] in states]
-        left_out = {clip for part in parts for clip in self._left_out.get_part_reasons(part)}
-        standing = {}
-        for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
-            is_wanted = new not in left_out and (self._wanted is None or new in self._wanted)
-            if is_wanted and new not in states and old in left_out:
-                left_out ^= {old, new}
-                standing[old] = {
-                    "clip_id": new,
+        pairs = [
+            (old_sample["clip_id"], new_sample["clip_id"], new_sample["part"])
+            for old_sample, new_sample in twins
+            if old_sample["clip_id"] in states
+        ]
+        left_out_ids = {clip_id for part in parts for clip_id in self._left_out.get_part_reasons(part)}
+
+        # If several old clips match one sample, prefer an exported clip to one that is set aside.
+        twin_rows_by_old_id = {}
+        for old_sample, new_sample, part in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
+            is_wanted = new_sample not in left_out_ids and (self._chosen_ids is None or new_sample in self._chosen_ids)
+            if is_wanted and new_sample not in states and old_sample in left_out_ids:
+                left_out_ids ^= {old_sample, new_sample}
+                twin_rows_by_old_id[old_sample] = {
+                    "clip_id": new_sample,
                     "part": part,
                     "state": ClipExportState.TWIN,
-                    "message": f"is exported as {old}",
+                    "message": f"is exported as {old_sample}",
                 }
-        others = self._left_out.rows.filter(~pc.field("clip_id").isin(pa.array([*standing], pa.string())))
-        self._left_out = ExportExclusions(
-            pa.concat_tables([others, pa.Table.from_pylist([*standing.values()], SCHEMA)])
+
+        other_rows = self._left_out.rows.filter(
+            ~pc.field("clip_id").isin(pa.array([*twin_rows_by_old_id], pa.string()))
         )
-        yield from standing
+        self._left_out = ExportExclusions(
+            pa.concat_tables([other_rows, pa.Table.from_pylist([*twin_rows_by_old_id.values()], SCHEMA)])
+        )
+        yield from twin_rows_by_old_id
 
     def _plan_part(
         self,
         part: int,
-        stored: pa.Table | None,
+        stored_samples: pa.Table | None,
         changes: ExportUpdatePlan,
         has_clips: Callable[[], bool],
         *,
         looks: bool,
     ) -> None:
-        """``stored`` has the part's samples, unless they are settled."""
-        fragment = self._read(part)
+        """Add the actions and counts for one part to ``changes``.
+
+        Args:
+            stored_samples: The samples that the dataset has in this part, or None if they are assumed to be unchanged.
+            has_clips: Returns whether the export has any exported clip.
+            looks: Check that exported clips have their files.
+        """
+        fragment = self._read_fragment(part)
         left_out = self._left_out.get_part_reasons(part)
-        ids = set(fragment["clip_id"].to_pylist())
-        samples = ids if stored is None else set(stored["clip_id"].to_pylist())
-        wanted = samples if self._chosen is None else (ids & self._twins).union(self._chosen[part])
-        gone = ids - samples
-        unchosen = ids - wanted
-        bereft = set(self._find_bereft(stored, fragment, gone))
-        borrowing = set(self._find_borrowers(fragment, left_out))
-        # Most clips stay exported, and cost no Python row.
-        named = pa.array(ids if looks else [*gone, *unchosen, *bereft, *borrowing, *left_out], pa.string())
-        is_open = pc.or_(pc.is_in(fragment["clip_id"], named), pc.not_equal(fragment["outcome"], "exported"))
-        changes.settled += len(ids - gone - unchosen)
-        lends = self._is_untraced(fragment)
-        for row in fragment.filter(is_open).to_pylist():
-            clip = row["clip_id"]
+        row_ids = set(fragment["clip_id"].to_pylist())
+        sample_ids = row_ids if stored_samples is None else set(stored_samples["clip_id"].to_pylist())
+        wanted_ids = sample_ids if self._chosen is None else (row_ids & self._stand_in_ids).union(self._chosen[part])
+        erased_ids = row_ids - sample_ids
+        unchosen_ids = row_ids - wanted_ids
+        bereft_ids = set(self._find_bereft(stored_samples, fragment, erased_ids))
+        borrower_ids = set(self._find_borrowers(fragment, left_out))
+
+        # Most clips simply stay exported, so convert only the other rows to Python objects.
+        ids_to_inspect = pa.array(
+            row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out], pa.string()
+        )
+        needs_inspection = pc.or_(
+            pc.is_in(fragment["clip_id"], ids_to_inspect), pc.not_equal(fragment["outcome"], "exported")
+        )
+        changes.settled += len(row_ids - erased_ids - unchosen_ids)
+        is_untraced = self._is_untraced(fragment)
+        for row in fragment.filter(needs_inspection).to_pylist():
+            clip_id = row["clip_id"]
             state = read_state(row)
-            reason = left_out.get(clip)
-            if clip in unchosen or (self._chosen is None and row["message"] == UNCHOSEN_MESSAGE):
+            reason = left_out.get(clip_id)
+            if clip_id in unchosen_ids or (self._chosen is None and row["message"] == UNCHOSEN_MESSAGE):
                 reason = ExportExclusionReason(ClipExportState.UNWANTED, UNCHOSEN_MESSAGE)
-            if clip in gone or (clip in unchosen and state not in STATES_WITH_FILES):
+
+            if clip_id in erased_ids or (clip_id in unchosen_ids and state not in STATES_WITH_FILES):
                 action: ClipUpdateAction | None = ClipUpdateAction.FORGET
             elif state not in STATES_WITH_FILES:
-                action = _choose_without_files(row, state, reason, lends=lends)
-            elif clip in bereft and state is not ClipExportState.BEREFT:
-                changes.bereft.add(clip)
+                action = _choose_action_without_files(row, state, reason, is_untraced=is_untraced)
+            elif clip_id in bereft_ids and state is not ClipExportState.BEREFT:
+                changes.bereft.add(clip_id)
                 action = ClipUpdateAction.SET_ASIDE if reason else ClipUpdateAction.MEND
             elif reason is None:
-                action = self._choose_for_wanted(row, state, borrows=clip in borrowing, looks=looks)
+                action = self._choose_action_for_wanted(
+                    row, state, has_invalid_reference=clip_id in borrower_ids, looks=looks
+                )
             else:
-                is_due = state in SET_ASIDE_STATES or self._follows(clip, reason)
-                action = ClipUpdateAction.SET_ASIDE if is_due and row["message"] != reason.message else None
+                reason_applies = state in SET_ASIDE_STATES or self._is_reason_in_scope(clip_id, reason)
+                action = ClipUpdateAction.SET_ASIDE if reason_applies and row["message"] != reason.message else None
+
+            # Record the action, and note whether the clip leaves work for the run.
             if action is not None:
-                changes.actions.setdefault(part, {})[clip] = action
+                changes.actions.setdefault(part, {})[clip_id] = action
             elif row["error"] not in (None, ClipExportState.UNFIT) and (
                 state in SET_ASIDE_STATES or is_retryable_failure(row["stage"], row["error"], has_clips())
             ):
-                changes.refused.setdefault(part, set()).add(clip)
+                changes.refused.setdefault(part, set()).add(clip_id)
             if action in (ClipUpdateAction.CUT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
                 changes.lacking.add(part)
                 changes.settled -= 1
                 if state in STATES_WITH_FILES:
                     changes.mending.add(part)
-        changes.erased |= gone
-        if wanted - ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
+
+        changes.erased |= erased_ids
+        if wanted_ids - row_ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.lacking.add(part)
 
-    def _choose_for_wanted(
-        self, row: _Row, state: ClipExportState, *, borrows: bool, looks: bool
+    def _choose_action_for_wanted(
+        self, row: _Row, state: ClipExportState, *, has_invalid_reference: bool, looks: bool
     ) -> ClipUpdateAction | None:
-        """For a clip with files. One that ``borrows`` has a reference which the export may no longer show."""
+        """Return the action for a wanted clip that is exported or set aside, or None if it needs none.
+
+        Args:
+            has_invalid_reference: Whether the clip has a reference that the export may no longer include.
+            looks: Check the files of an exported clip too, and not only those of a set-aside one.
+        """
         is_exported = state is ClipExportState.EXPORTED
         is_mending = is_waiting(row) or row["error"] is not None
-        if is_mending and self._scope in ("takedowns", "review"):  # these do not know all that is left out
+        if is_mending and self._scope in ("takedowns", "review"):
+            # These scopes do not know everything that is left out, so the clip stays as it is.
             return None
-        missing = self._list_missing(row) if looks or not is_exported else []
-        if "video" in missing:
+        missing_parts = self._list_missing_parts(row) if looks or not is_exported else []
+        if "video" in missing_parts:
             return ClipUpdateAction.CUT
-        if borrows or missing or state is ClipExportState.BEREFT:
+        if has_invalid_reference or missing_parts or state is ClipExportState.BEREFT:
             return None if is_mending else ClipUpdateAction.MEND
         return None if is_exported else ClipUpdateAction.RESTORE
 
-    def _follows(self, clip: str, reason: ExportExclusionReason | None) -> bool:
-        """Whether the dataset leaves ``clip`` out for a reason within the scope."""
+    def _is_reason_in_scope(self, clip_id: str, reason: ExportExclusionReason | None) -> bool:
+        """Return whether a clip is left out for a reason that this update's scope applies. This is False if ``reason``
+        is None.
+        """
         if reason is None:
             return False
         if self._scope == "takedowns":
-            return clip in self._withheld
+            return clip_id in self._withheld_ids
         return self._scope != "review" or reason.state is ClipExportState.DROPPED
 
-    def _find_bereft(self, stored: pa.Table | None, fragment: pa.Table, gone: set[str]) -> Iterator[str]:
-        """The clips whose reference, voice or other video may be from something that the dataset no longer has."""
-        if stored is None:
+    def _find_bereft(self, stored_samples: pa.Table | None, fragment: pa.Table, erased_ids: set[str]) -> Iterator[str]:
+        """Yield the ids of the clips whose reference image, voice or paired video may come from footage that the
+        dataset has lost.
+
+        Args:
+            stored_samples: The samples that the dataset has in this part. If None, nothing is yielded.
+            erased_ids: The clips of this fragment that the dataset no longer has.
+        """
+        if stored_samples is None:
             return
-        yield from (clip for clip, lender in _list_loans(fragment) if lender not in self._stored_clip_ids)
-        if gone and self._is_untraced(fragment):
+        yield from (clip_id for clip_id, lender_id in _iter_loans(fragment) if lender_id not in self._stored_clip_ids)
+
+        # Without recorded lenders, any clip from the source of an erased one may have borrowed from it.
+        if erased_ids and self._is_untraced(fragment):
             rows = fragment.to_pylist()
-            sources = {row["source_key"] for row in rows if row["clip_id"] in gone}
-            yield from (row["clip_id"] for row in rows if row["source_key"] in sources)
+            erased_sources = {row["source_key"] for row in rows if row["clip_id"] in erased_ids}
+            yield from (row["clip_id"] for row in rows if row["source_key"] in erased_sources)
+
+        # Fragments of released versions do not record the paired videos, so all of their clips are in doubt.
         if self._target.paired and self._scope == "takedowns":
             if (drivers := drivers_of(fragment)) is None:
                 yield from fragment["clip_id"].to_pylist()
-            corpora = stored["dataset"].unique().to_pylist()
-            yield from (clip for clip, path in (drivers or {}).items() if self._taken_down.has_file(path, corpora))
+            corpora = stored_samples["dataset"].unique().to_pylist()
+            yield from (
+                clip_id for clip_id, path in (drivers or {}).items() if self._taken_down.has_file(path, corpora)
+            )
 
     def _find_borrowers(self, fragment: pa.Table, left_out: Mapping[str, ExportExclusionReason]) -> Iterator[str]:
-        """The clips whose reference or voice is from a sample that the export may no longer show."""
-        for clip, lender in _list_loans(fragment):
-            is_unchosen = self._wanted is not None and lender not in self._wanted
-            if lender in self._hidden_clip_ids or is_unchosen or self._licences.get(lender) != self._licences.get(clip):
-                yield clip
+        """Yield the ids of the clips whose reference image or voice may come from a sample that the export must no
+        longer include.
+
+        Such a lender is left out or not chosen, or has another licence than the clip.
+        """
+        for clip_id, lender_id in _iter_loans(fragment):
+            is_unchosen = self._chosen_ids is not None and lender_id not in self._chosen_ids
+            if (
+                lender_id in self._hidden_clip_ids
+                or is_unchosen
+                or self._licence_groups.get(lender_id) != self._licence_groups.get(clip_id)
+            ):
+                yield clip_id
+
+        # Without recorded lenders, any clip from the source of a dropped sample may have borrowed from it. For an
+        # exported clip, only drops that the rows do not reflect yet count. For a set-aside clip, all drops do.
         if left_out and self._is_untraced(fragment):
             rows = fragment.to_pylist()
-            ever = set()
-            newly = set()
+            sources_with_drops = set()
+            sources_with_new_drops = set()
             for row in rows:
                 if (reason := left_out.get(row["clip_id"])) and reason.state is ClipExportState.DROPPED:
-                    ever.add(row["source_key"])
+                    sources_with_drops.add(row["source_key"])
                     if read_state(row) is not ClipExportState.DROPPED and row["message"] not in (
                         reason.message,
                         UNCHOSEN_MESSAGE,
                     ):
-                        newly.add(row["source_key"])
-            tainted = {ClipExportState.EXPORTED: newly, ClipExportState.ASIDE: ever}
-            yield from (row["clip_id"] for row in rows if row["source_key"] in tainted.get(read_state(row), ()))
+                        sources_with_new_drops.add(row["source_key"])
+            suspect_sources_by_state = {
+                ClipExportState.EXPORTED: sources_with_new_drops,
+                ClipExportState.ASIDE: sources_with_drops,
+            }
+            yield from (
+                row["clip_id"] for row in rows if row["source_key"] in suspect_sources_by_state.get(read_state(row), ())
+            )
 
     def _is_untraced(self, fragment: pa.Table) -> bool:
-        """Whether a reference image may be from any sample of its clip's source and part, and no column says which."""
+        """Return whether a fragment's clips have reference images, but no column says where they come from.
+
+        Each image may then come from any sample of the same source and part.
+        """
         return "reference" in self._target.parts and not has_origins(fragment)
 
-    def _list_missing(self, row: _Row) -> list[Part]:
-        """The files that the trainer needs of a clip, and that are in neither place. A kill may have left some unmoved."""
+    def _list_missing_parts(self, row: _Row) -> list[Part]:
+        """Return the kinds of file that the trainer needs for a clip, and that are neither in their usual place nor set
+        aside.
+
+        Both places count, because a killed run may have left some files unmoved.
+        """
         target = self._target
-        if target._packed:  # it may still be in its tar, and packing finds out what is lost
+        if target._packed:  # The clip may still be in its tar, and packing finds out what is lost.
             return []
-        absent = {
+        is_absent_by_design = {
             "driver_caption": True,
             "caption": not target.loader.beside,
             "pose": not target.skeleton,
             "voice": row.get("voice_sample") is None,
         }
         parts = (part for column, part in target.columns.items() if column not in target.nullable)
-        names = {part: target.file(part, row["clip_id"]) for part in parts if not absent.get(part)}
-        there = self._exported_files if row["outcome"] == "exported" else self._set_aside_files
+        name_by_part = {part: target.file(part, row["clip_id"]) for part in parts if not is_absent_by_design.get(part)}
+        expected_files = self._exported_files if row["outcome"] == "exported" else self._set_aside_files
         return [
             part
-            for part, name in names.items()
-            if name not in there and name not in self._set_aside_files and not (self._out / name).is_file()
+            for part, name in name_by_part.items()
+            if name not in expected_files and name not in self._set_aside_files and not (self._out / name).is_file()
         ]
 
     @cached_property
-    def _unusable(self) -> set[str]:
+    def _unusable_ids(self) -> set[str]:
+        """The ids of the clips that have failed, or that the trainer cannot use."""
         return {
             row["clip_id"]
-            for rows in map(self._read, self._parts)
+            for rows in map(self._read_fragment, self._parts)
             for row in rows.select(_STATE_COLUMNS).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
             if read_state(row) in (ClipExportState.FAILED, ClipExportState.UNFIT)
         }
 
     @cached_property
-    def _licences(self) -> dict[str, int]:
-        """Empty unless a list may have corrected one since a reference was chosen."""
-        follows = self._record.revision > 1 and self._base.history and self._scope in ("all", "run")
-        return group_by_licence(self._dataset, self._base.manifest.blocks) if follows else {}
+    def _licence_groups(self) -> dict[str, int]:
+        """A number for each sample's licence, by id. Samples with the most common licence are omitted.
+
+        It is empty unless the licences must be checked, because an input list may have corrected one since a reference
+        was chosen.
+        """
+        must_check = self._record.revision > 1 and self._base.history and self._scope in ("all", "run")
+        return group_by_licence(self._dataset, self._base.manifest.blocks) if must_check else {}
 
     @cached_property
     def _taken_down(self) -> KeptOut:
+        """The footage that takedowns keep out of the dataset."""
         return kept_out(self._dataset)
 
     @cached_property
-    def _withheld(self) -> set[str]:
+    def _withheld_ids(self) -> set[str]:
+        """The ids of the samples that a takedown has dropped, because they may show the removed person."""
         return list_withheld_samples(self._dataset)
 
     @cached_property
     def _set_aside_files(self) -> set[str]:
+        """The paths of the clip files in the set-aside folder, relative to that folder."""
         return {name for _, name in list_files(self._out / ASIDE, self._target)}
 
     @cached_property
     def _exported_files(self) -> set[str]:
+        """The paths of the clip files in the trainer's folders, relative to the export."""
         return {name for _, name in list_files(self._out, self._target)}
 
     @cached_property
     def _hidden_clip_ids(self) -> set[str]:
-        clips = get_always_left_out_ids(self._sources.left_out).to_pylist()
-        return {clip for clip in clips if self._follows(clip, self._left_out.get(clip))}
+        """The ids of the samples that must not lend references: those left out within this scope, other than as worse
+        copies.
+        """
+        clip_ids = get_always_left_out_ids(self._sources.left_out).to_pylist()
+        return {clip_id for clip_id in clip_ids if self._is_reason_in_scope(clip_id, self._left_out.get(clip_id))}
 
     @cached_property
     def _stored_clip_ids(self) -> ClipIds:
+        """The ids of all samples that the dataset stores, without those that were taken down."""
         samples = self._read_samples(range(self._base.manifest.blocks))
         return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in samples))
 
     def _read_samples(self, parts: Iterable[int]) -> Iterator[pa.Table]:
+        """Yield a table of the dataset's samples for each of ``parts``, without those that were taken down."""
         yield from ClipTable(self._dataset, parts).iter_samples(["dataset"], self._taken_down)
 
 
-def _choose_without_files(
-    row: _Row, state: ClipExportState, reason: ExportExclusionReason | None, *, lends: bool
+def _choose_action_without_files(
+    row: _Row, state: ClipExportState, reason: ExportExclusionReason | None, *, is_untraced: bool
 ) -> ClipUpdateAction | None:
-    """A clip that ``lends`` its image even if it is unfit must record a drop."""
+    """Return the action for a clip that has no files, or None if it needs none.
+
+    Args:
+        reason: Why the clip is now left out, or None if it is wanted.
+        is_untraced: Whether other clips may have borrowed its image without a record. Its row must then record a drop
+            even if the clip is unfit.
+    """
     if reason is None:
         return (
             ClipUpdateAction.CUT
             if state in (ClipExportState.DROPPED, ClipExportState.UNWANTED, ClipExportState.TWIN)
             else None
         )
-    if state is ClipExportState.UNFIT and not (lends and reason.state is ClipExportState.DROPPED):
+    if state is ClipExportState.UNFIT and not (is_untraced and reason.state is ClipExportState.DROPPED):
         return None
     return None if (state, row["message"]) == reason else ClipUpdateAction.LEAVE_OUT
 
 
-def _list_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:
-    """Each clip with a sample that it borrows from."""
-    for name in _LENDERS if has_origins(fragment) else ():
-        yield from zip(*fragment.select(["clip_id", name]).drop_null().to_pydict().values(), strict=True)
+def _iter_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:
+    """Yield ``(clip id, lender id)`` for each reference image and voice whose origin the fragment records."""
+    for column in _LENDER_COLUMNS if has_origins(fragment) else ():
+        yield from zip(*fragment.select(["clip_id", column]).drop_null().to_pydict().values(), strict=True)

@@ -1,4 +1,4 @@
-"""``build --repair`` for an export: finds its missing and damaged files, so that the next run makes them again."""
+"""Find the missing and damaged files of an export for ``build --repair``, so that the next run creates them again."""
 
 import hashlib
 from pathlib import Path
@@ -16,29 +16,41 @@ from faceloom.storage.location import location
 
 
 def repair_export(dataset: Path, out: Path) -> ExportChanges:
-    """Read all videos of the export ``out``. Raises :class:`UserError` and ``OSError``."""
+    """Verify the files of an export, mark the clips with missing or damaged files for cutting, and return what has
+    changed.
+
+    This reads every video that has a recorded checksum. Loose files that differ are backed up and deleted, and faulty
+    tar shards are removed from the list of shards. The dataset's drops and captions are applied too.
+
+    Raises:
+        UserError: If another command is writing to the export, or one of its tables is damaged.
+        OSError: If a file cannot be read or written.
+    """
     with Lease(lease_path(out), "export"):
-        copies = []
+        backups = []
         if not read_record(out).target._packed:
-            altered = _find_altered(dataset, out)
-            copies = [
-                back_up_edited_file(out, file) for file in altered
-            ]  # nothing tells damage from the user's retouching
-            remove_files(altered)
-        elif listed := find_clip_shards(out):  # packing checks each clip of a tar that is not listed
-            intact = tuple(shard for shard in listed.shards if not find_faulty_files(out, shard))
-            if intact != listed.shards:
-                listed.model_copy(update={"shards": intact, "volumes": {}, "complete": False}).write(out / SHARDS_NAME)
-        followed = _sync_with_dataset(dataset, out, "review", looks=True)
-    followed.copies += copies
-    return followed
+            altered_files = _find_altered_files(dataset, out)
+            # Back them up, because damage cannot be distinguished from the user's retouching.
+            backups = [back_up_edited_file(out, file) for file in altered_files]
+            remove_files(altered_files)
+        elif shard_list := find_clip_shards(out):
+            # It is enough to unlist a faulty tar, because packing then checks each of its clips.
+            intact_shards = tuple(shard for shard in shard_list.shards if not find_faulty_files(out, shard))
+            if intact_shards != shard_list.shards:
+                shard_list.model_copy(update={"shards": intact_shards, "volumes": {}, "complete": False}).write(
+                    out / SHARDS_NAME
+                )
+        applied_changes = _sync_with_dataset(dataset, out, "review", looks=True)
+    applied_changes.copies += backups
+    return applied_changes
 
 
-def _find_altered(dataset: Path, out: Path) -> list[Path]:
+def _find_altered_files(dataset: Path, out: Path) -> list[Path]:
+    """Return the export's files that exist, but do not have the checksum that the dataset has recorded for them."""
     files = ExportChecksums.load(dataset, {dataset: out}).earlier
 
-    def check(at: int) -> Path | None:
-        data = read_bytes_if_exists(file := location(files["path"][at].as_py()))
-        return None if data is None or hashlib.sha256(data).hexdigest() == files["sha256"][at].as_py() else file
+    def get_path_if_altered(index: int) -> Path | None:
+        data = read_bytes_if_exists(file := location(files["path"][index].as_py()))
+        return None if data is None or hashlib.sha256(data).hexdigest() == files["sha256"][index].as_py() else file
 
-    return list(filter(None, map_parts(out, check, range(len(files)))))
+    return list(filter(None, map_parts(out, get_path_if_altered, range(len(files)))))

@@ -1,4 +1,7 @@
-"""Tells what an update has changed in an export."""
+"""Report to the user what an update has changed in an export.
+
+A clip is *set aside* if it is left out but keeps its files. A *still* is a single training image.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -13,9 +16,16 @@ from faceloom.host._plural import pluralize
 
 @dataclass
 class ExportChanges:
-    """How many clips and ``prompts`` of an export have changed.
+    """What an update has changed in an export.
 
-    The text files ``edited`` by the user kept their prompts. Of edited files that could not stay, there are ``copies``.
+    Attributes:
+        set_aside: The number of exported clips that were set aside.
+        brought_back: The number of set-aside clips that were restored.
+        removed: The number of clips that were removed together with their files.
+        prompts: The number of changed prompts, including those of stills.
+        edited: The caption files that did not get their new prompt, because the user has edited them.
+        copies: The backups of edited files that had to be written again.
+        may_have_cache: Whether the trainer may have cached latents of this export.
     """
 
     set_aside: int = 0
@@ -27,45 +37,53 @@ class ExportChanges:
     may_have_cache: bool = True
     stills: StillChanges = field(default_factory=StillChanges)
     mending: int = 0
-    """Clips that are set aside until they have all their files again."""
+    """The number of clips that were set aside until they have all their files again."""
     unknown: int = 0
-    """Removed clips that went to :data:`UNKNOWN`."""
+    """The number of removed clips whose files were moved to :data:`UNKNOWN` instead of being deleted."""
     strays: int = 0
+    """The number of files that :func:`remove_strays` has moved or deleted, because they did not agree with the export's
+    tables.
+    """
     unexplained: list[str] = field(default_factory=list)
-    """These two are the results of :func:`remove_strays`."""
+    """The ids in the names of files that :func:`remove_strays` has left alone, because the dataset does not know them."""
 
-    def format_summary(self, cut: int = 0, removed: int = 0) -> str:
-        """Such as "3 clips set aside, 1 brought back, 2 prompts changed"; empty if nothing has changed."""
-        clips = {"set aside": self.set_aside, "brought back": self.brought_back, "cut": cut}
-        clips["removed"] = self.removed + removed
-        told: list[str] = []
-        for what, number in clips.items():
-            if number:
-                told.append(f"{number if told else pluralize(number, 'clip')} {what}")
-        stills = {"added": self.stills.added, "removed": self.stills.removed, "resized": self.stills.resized}
-        told += [f"{pluralize(number, 'still')} {what}" for what, number in stills.items() if number]
-        return ", ".join(told + [f"{pluralize(self.prompts, 'prompt')} changed"] * bool(self.prompts))
+    def format_summary(self, num_cut: int = 0, num_removed: int = 0) -> str:
+        """Return a summary such as "3 clips set aside, 1 brought back, 2 prompts changed", or "" if nothing has changed.
+
+        Args:
+            num_cut: The number of newly cut clips to include.
+            num_removed: A number of removed clips to add to :attr:`removed`.
+        """
+        clip_counts = {"set aside": self.set_aside, "brought back": self.brought_back, "cut": num_cut}
+        clip_counts["removed"] = self.removed + num_removed
+        phrases: list[str] = []
+        for label, count in clip_counts.items():
+            if count:
+                phrases.append(f"{count if phrases else pluralize(count, 'clip')} {label}")
+        still_counts = {"added": self.stills.added, "removed": self.stills.removed, "resized": self.stills.resized}
+        phrases += [f"{pluralize(count, 'still')} {label}" for label, count in still_counts.items() if count]
+        return ", ".join(phrases + [f"{pluralize(self.prompts, 'prompt')} changed"] * bool(self.prompts))
 
     def iter_notes(self, target: Target) -> Iterator[str]:
-        """What is left for the user to do."""
+        """Yield a note for each thing that is left for the user to do."""
         if self.unknown:
             yield (
                 f"note: the dataset no longer has {pluralize(self.unknown, 'clip')}; the files are in the export's "
                 f"{UNKNOWN}/ until you or the next takedown delete them"
             )
         if self.edited:
-            how = "copy it there" if target.together else "delete the file to get it"
+            advice = "copy it there" if target.together else "delete the file to get it"
             yield (
                 f"note: {pluralize(len(self.edited), 'prompt')} that you have edited in the export, such as "
-                f"{self.edited[0]}, did not get the new caption; {how}"
+                f"{self.edited[0]}, did not get the new caption; {advice}"
             )
-        if copies := [each for each in self.copies if each.exists()]:  # a renamed clip may have taken its text back
-            how = "to make changes that last, use faceloom review"
-            if copies[0].name.startswith(DATASET_TOML):
-                how = "copy your settings into the new file"
+        if backups := [path for path in self.copies if path.exists()]:  # A renamed clip may have taken one back.
+            advice = "to make changes that last, use faceloom review"
+            if backups[0].name.startswith(DATASET_TOML):
+                advice = "copy your settings into the new file"
             yield (
-                f"note: {pluralize(len(copies), 'file')} that you had edited had to be written again; your version is "
-                f"kept, such as {copies[0]}; {how}"
+                f"note: {pluralize(len(backups), 'file')} that you had edited had to be written again; your version is "
+                f"kept, such as {backups[0]}; {advice}"
             )
         if (
             self.format_summary()

@@ -1,7 +1,11 @@
-"""Makes the ``images/`` of an export follow its dataset. The pictures are copied from there, so no source is read.
+"""Update the *stills* of an export, the single training images in ``images/``, to match its dataset.
 
-A file is listed before it is written, and deleted before it leaves the list. So after a kill, the list has every file.
-The caller holds the export's lease, and writes the trainer's lists. All here raises ``OSError`` and :class:`UserError`.
+The images are copied from the dataset, so no source is read. The *list* is the export's table of stills. A file is
+listed before it is written, and deleted before it leaves the list, so the list covers every file even after a kill. A
+*takedown* removes a person or footage from the dataset for good.
+
+The caller must hold the export's lease (its write lock), and write the trainer's lists afterwards. The functions may
+raise ``OSError`` and :class:`UserError`.
 """
 
 import io
@@ -34,12 +38,17 @@ from faceloom.shards._side_tables.prompts import read_prompts
 from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.storage import _whole_files as storage
 
-_TASK_STILLS = 500
+_STILLS_PER_TASK = 500
 
 
 @dataclass(frozen=True)
 class StillChanges:
-    """Numbers of stills and ``prompts``. The text files ``edited`` by the user did not get their new prompts."""
+    """The numbers of stills that an update has added, removed and resized.
+
+    Attributes:
+        prompts: The number of changed prompts.
+        edited: The caption files that did not get their new prompt, because the user has edited them.
+    """
 
     added: int = 0
     removed: int = 0
@@ -48,169 +57,264 @@ class StillChanges:
     resized: int = 0
 
 
-def sync_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], None] = lambda: None) -> StillChanges:
-    """Add, remove, resize and recaption. ``begin`` precedes a change. The edited text of a still that goes is set aside."""
-    stills = [row for row in resolve_still_decisions(dataset) if not row["left_out"] and row["caption"]]
-    before = {each.still_id: each for each in restore_stills_list(dataset, out)}
-    if not stills and not before:
+def sync_stills(
+    dataset: Path, out: Path, target: Target, before_change: Callable[[], None] = lambda: None
+) -> StillChanges:
+    """Add, remove, resize and recaption the stills of an export, and return what has changed.
+
+    Images and caption files that the user has edited are not overwritten. The edited caption of a removed still is
+    moved to the set-aside folder, and comes back if the still does.
+
+    Args:
+        before_change: Called before the list is updated, if any entry differs.
+    """
+    wanted_rows = [row for row in resolve_still_decisions(dataset) if not row["left_out"] and row["caption"]]
+    old_stills = {still.still_id: still for still in restore_stills_list(dataset, out)}
+    if not wanted_rows and not old_stills:
         return StillChanges()
+
+    # Describe the stills as they should be. A trainer that scales all images of one shape alike may need other sizes.
     trigger = prompts.trigger if (prompts := read_prompts(dataset)) else None
-    after = {row["still_id"]: _describe(row, trigger) for row in stills}
+    new_stills = {row["still_id"]: _make_list_entry(row, trigger) for row in wanted_rows}
     if target._trainer.buckets_by_shape:
-        sizes = separate_sizes({each.size for each in after.values()}, target.multiple)
-        after = {name: each.with_size(sizes.get(each.size, each.size)) for name, each in after.items()}
-    rows = {row["still_id"]: row for row in stills}
-    resized = [(each, after[name]) for name, each in before.items() if after.get(name, each).size != each.size]
-    stale = []
-    for (old, new), is_ours in zip(resized, _recognise(dataset, out, rows, resized), strict=True):
-        if is_ours:
-            stale.append(out / old.file)
+        sizes = separate_sizes({still.size for still in new_stills.values()}, target.multiple)
+        new_stills = {
+            still_id: still.with_size(sizes.get(still.size, still.size)) for still_id, still in new_stills.items()
+        }
+
+    # An image whose size changes is written again, unless the user has retouched it.
+    rows_by_id = {row["still_id"]: row for row in wanted_rows}
+    resized_pairs = [
+        (still, new_stills[still_id])
+        for still_id, still in old_stills.items()
+        if new_stills.get(still_id, still).size != still.size
+    ]
+    stale_images = []
+    for (old_still, new_still), is_unedited in zip(
+        resized_pairs, _are_images_unedited(dataset, out, rows_by_id, resized_pairs), strict=True
+    ):
+        if is_unedited:
+            stale_images.append(out / old_still.file)
         else:
-            after[old.still_id] = new.with_size(old.size)
-    gone = [each for each in before.values() if each.still_id not in after]
-    changed = [each for each in after.values() if before.get(each.still_id, each).prompt != each.prompt]
-    edited = [each for each in changed if is_edited(out / _text(each), before[each.still_id].prompt, each.prompt)]
-    if [*after.values()] != [*before.values()]:
-        begin()
-        texts = (_text(each) for each in gone if is_edited(out / _text(each), each.prompt))
-        move_files(out, [(name, f"{ASIDE}/{name}") for name in texts])
-        _delete(out, target, gone)
-        storage.remove_files(stale + [out / _text(each) for each in set(changed) - set(edited)])
-        _write_list(out, [*after.values()])
-    added = _write_missing(dataset, out, stills, [*after.values()])
+            new_stills[old_still.still_id] = new_still.with_size(old_still.size)
+
+    removed_stills = [still for still in old_stills.values() if still.still_id not in new_stills]
+    recaptioned_stills = [
+        still for still in new_stills.values() if old_stills.get(still.still_id, still).prompt != still.prompt
+    ]
+    edited_stills = [
+        still
+        for still in recaptioned_stills
+        if is_edited(out / _get_caption_name(still), old_stills[still.still_id].prompt, still.prompt)
+    ]
+    if [*new_stills.values()] != [*old_stills.values()]:
+        before_change()
+        edited_caption_names = (
+            _get_caption_name(still)
+            for still in removed_stills
+            if is_edited(out / _get_caption_name(still), still.prompt)
+        )
+        move_files(out, [(still_id, f"{ASIDE}/{still_id}") for still_id in edited_caption_names])
+        _delete_stills(out, target, removed_stills)
+        storage.remove_files(
+            stale_images + [out / _get_caption_name(still) for still in set(recaptioned_stills) - set(edited_stills)]
+        )
+        _write_list(out, [*new_stills.values()])
+
+    num_written = _write_missing_files(dataset, out, wanted_rows, [*new_stills.values()])
     return StillChanges(
-        added - len(stale),
-        len(gone),
-        len(changed) - len(edited),
-        tuple(out / _text(each) for each in edited),
-        len(stale),
+        num_written - len(stale_images),
+        len(removed_stills),
+        len(recaptioned_stills) - len(edited_stills),
+        tuple(out / _get_caption_name(still) for still in edited_stills),
+        len(stale_images),
     )
 
 
 def restore_stills_list(dataset: Path, out: Path) -> list[ExportedStill]:
-    """Return the list. If it was deleted, list the pictures that ``dataset`` knows, or they would pass for the user's own."""
-    if not (listed := list_stills(out)) and (there := storage.file_names(out / IMAGES)):
+    """Return the export's stills, and recreate their list if it was deleted.
+
+    The new list has those images in the export that the dataset knows. Otherwise they would be mistaken for the user's
+    own.
+    """
+    if not (listed_stills := list_stills(out)) and (image_names := storage.file_names(out / IMAGES)):
         trigger = prompts.trigger if (prompts := read_prompts(dataset)) else None
-        if listed := [_describe(row, trigger) for row in resolve_still_decisions(dataset) if row["file"] in there]:
-            _write_list(out, listed)
-    return listed
+        if listed_stills := [
+            _make_list_entry(row, trigger) for row in resolve_still_decisions(dataset) if row["file"] in image_names
+        ]:
+            _write_list(out, listed_stills)
+    return listed_stills
 
 
-def remove_taken_down_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], None]) -> bool:
-    """Delete all that ``out`` has of stills which ``dataset`` has lost or withholds. Returns whether its list has changed."""
-    staying = set(read_stills(dataset)["still_id"].to_pylist())
-    listed = list_stills(out)
-    aside = (path for path in find_files(out / ASIDE / IMAGES, "*.txt") if STILL_FILE.fullmatch(path.name))
-    storage.remove_files([path for path in aside if path.stem not in staying])
-    if listed:
-        staying -= {row["still_id"] for row in resolve_still_decisions(dataset) if get_withheld_reason(row["drops"])}
-    if gone := [each for each in listed if each.still_id not in staying]:
-        begin()
-        _delete(out, target, gone)
+def remove_taken_down_stills(dataset: Path, out: Path, target: Target, before_change: Callable[[], None]) -> bool:
+    """Delete the export's files of the stills that the dataset has lost, or withholds after a takedown.
+
+    Args:
+        before_change: Called before listed stills are removed.
+
+    Returns:
+        Whether the list has changed.
+    """
+    staying_ids = set(read_stills(dataset)["still_id"].to_pylist())
+    listed_stills = list_stills(out)
+    set_aside_captions = (path for path in find_files(out / ASIDE / IMAGES, "*.txt") if STILL_FILE.fullmatch(path.name))
+    storage.remove_files([path for path in set_aside_captions if path.stem not in staying_ids])
+    if listed_stills:
+        staying_ids -= {
+            row["still_id"] for row in resolve_still_decisions(dataset) if get_withheld_reason(row["drops"])
+        }
+    if removed_stills := [still for still in listed_stills if still.still_id not in staying_ids]:
+        before_change()
+        _delete_stills(out, target, removed_stills)
         remove_edited_backups(out)
-        _write_list(out, [each for each in listed if each.still_id in staying])
-    return bool(gone)
+        _write_list(out, [still for still in listed_stills if still.still_id in staying_ids])
+    return bool(removed_stills)
 
 
 def remove_orphaned_stills(dataset: Path, out: Path, target: Target) -> None:
-    """Delete the unlisted stills whose pictures lie in ``dataset`` without a row, as in a backup that was refreshed.
+    """Delete the export's unlisted stills whose images are still in the dataset's folder, but have no row there.
 
-    Only these pictures tell them from the user's own images.
+    This happens in a backup that was refreshed by copying over it. Only those images in the dataset distinguish such
+    stills from the user's own.
     """
     if names := [name for name in storage.file_names(dataset / STILLS_FOLDER) if STILL_FILE.fullmatch(name)]:
-        known = {*read_stills(dataset)["still_id"].to_pylist(), *(each.still_id for each in list_stills(out))}
-        found = (ExportedStill(Path(name).stem, f"{IMAGES}/{name}", "", 0, 0) for name in names)
-        if gone := [each for each in found if each.still_id not in known and (out / each.file).exists()]:
+        known_ids = {*read_stills(dataset)["still_id"].to_pylist(), *(still.still_id for still in list_stills(out))}
+        candidates = (ExportedStill(Path(name).stem, f"{IMAGES}/{name}", "", 0, 0) for name in names)
+        if orphans := [
+            still for still in candidates if still.still_id not in known_ids and (out / still.file).exists()
+        ]:
             remove_edited_backups(out)
-            _delete(out, target, gone)
+            _delete_stills(out, target, orphans)
 
 
-def _describe(still: StillRow, trigger: str | None) -> ExportedStill:
+def _make_list_entry(still: StillRow, trigger: str | None) -> ExportedStill:
+    """Return the list entry for a still of the dataset, in its stored size and with the trigger word in its prompt."""
     prompt = add_trigger_word(still["caption"] or "", trigger)
     return ExportedStill(still["still_id"], f"{IMAGES}/{still['file']}", prompt, still["width"], still["height"])
 
 
-def _text(still: ExportedStill) -> str:
+def _get_caption_name(still: ExportedStill) -> str:
+    """Return the path of a still's caption file within the export."""
     return f"{IMAGES}/{still.still_id}.txt"
 
 
-def _render(dataset: Path, still: ExportedStill, sha256: str, stored: Size) -> bytes:
-    """The dataset's file, which has the size ``stored``; in another size, its middle, as the trainer would take it."""
+def _render_still(dataset: Path, still: ExportedStill, sha256: str, stored_size: Size) -> bytes:
+    """Return the bytes of a still's image for the export.
+
+    In its stored size, this is the dataset's file. In another size, it is scaled and centre-cropped, as the trainer
+    would do.
+    """
     data = read_still_image(dataset, {"file": Path(still.file).name, "sha256": sha256})
-    if still.size == stored:
+    if still.size == stored_size:
         return data
-    with Image.open(io.BytesIO(data)) as image, io.BytesIO() as file:
-        ImageOps.fit(image, still.size, Image.Resampling.LANCZOS).save(file, image.format, quality=97, subsampling=0)
-        return file.getvalue()
+    with Image.open(io.BytesIO(data)) as image, io.BytesIO() as buffer:
+        ImageOps.fit(image, still.size, Image.Resampling.LANCZOS).save(buffer, image.format, quality=97, subsampling=0)
+        return buffer.getvalue()
 
 
-def _recognise(
+def _are_images_unedited(
     dataset: Path, out: Path, rows: Mapping[str, StillRow], versions: Sequence[Sequence[ExportedStill]]
 ) -> list[bool]:
-    """For each still, whether its file is missing or one of its ``versions``. The user has retouched any other."""
+    """Return for each still whether its image may be replaced, because it is missing or equals one of the expected
+    versions.
 
-    def is_ours(at: int) -> bool:
-        row = rows[versions[at][0].still_id]
-        found = read_bytes_if_exists(out / versions[at][0].file)
-        return found is None or found in (_render(dataset, each, *_name_stored(row)) for each in versions[at])
+    Any other image has been retouched by the user.
 
-    return list(storage.map_parts(out, is_ours, range(len(versions))))
+    Args:
+        rows: The dataset's row of each still, by id.
+        versions: For each still, its list entries in the sizes that Faceloom may have written.
+    """
+
+    def is_unedited(index: int) -> bool:
+        row = rows[versions[index][0].still_id]
+        data = read_bytes_if_exists(out / versions[index][0].file)
+        return data is None or data in (
+            _render_still(dataset, version, *_get_checksum_and_size(row)) for version in versions[index]
+        )
+
+    return list(storage.map_parts(out, is_unedited, range(len(versions))))
 
 
-def _name_stored(still: StillRow) -> tuple[str, Size]:
+def _get_checksum_and_size(still: StillRow) -> tuple[str, Size]:
+    """Return the SHA-256 checksum and the ``(width, height)`` of a still's image in the dataset."""
     return still["sha256"], (still["width"], still["height"])
 
 
-def _delete(out: Path, target: Target, stills: Sequence[ExportedStill]) -> None:
-    """Their latents go now, because a later takedown would not know that they were here."""
-    if ids := {each.still_id for each in stills}:
-        packed = tuple(folder for folder in target.packed_caches if folder.startswith(IMAGES))
-        remove_files(out, replace(target, packed_caches=packed), ids)
+def _delete_stills(out: Path, target: Target, stills: Sequence[ExportedStill]) -> None:
+    """Delete the images, caption files and cached latents of stills.
+
+    The latents must go now, because a later takedown would not know that these stills were in the export.
+    """
+    if ids := {still.still_id for still in stills}:
+        still_caches = tuple(folder for folder in target.packed_caches if folder.startswith(IMAGES))
+        remove_files(out, replace(target, packed_caches=still_caches), ids)
         storage.remove_temporaries(out / IMAGES)
-        storage.remove_files([out / name for each in stills for name in (each.file, _text(each))])
+        storage.remove_files([out / name for still in stills for name in (still.file, _get_caption_name(still))])
 
 
 def _write_list(out: Path, stills: Sequence[ExportedStill]) -> None:
+    """Write the list of stills, or delete it if there are none."""
     if stills:
-        storage.write_table(out / STILLS_LIST, pa.Table.from_pylist([each._asdict() for each in stills]))
+        storage.write_table(out / STILLS_LIST, pa.Table.from_pylist([still._asdict() for still in stills]))
     else:
         storage.remove_files([out / STILLS_LIST])
 
 
-def _write_missing(dataset: Path, out: Path, stills: Sequence[StillRow], listed: Sequence[ExportedStill]) -> int:
-    """Returns the number of pictures that were written."""
+def _write_missing_files(
+    dataset: Path, out: Path, dataset_rows: Sequence[StillRow], listed_stills: Sequence[ExportedStill]
+) -> int:
+    """Write the images and caption files that the listed stills lack, and return the number of images written."""
     storage.make_folder(out / IMAGES)
     storage.remove_temporaries(out / IMAGES)
-    there = {
+    existing_names = {
         f"{folder}/{name}" for folder in (IMAGES, f"{ASIDE}/{IMAGES}") for name in storage.file_names(out / folder)
     }
-    stored = {row["still_id"]: _name_stored(row) for row in stills}
-    missing = [
-        _Missing(each, stored[each.still_id], there & {each.file, _text(each), f"{ASIDE}/{_text(each)}"})
-        for each in listed
-        if not there.issuperset((each.file, _text(each)))
+    checksum_and_size_by_id = {row["still_id"]: _get_checksum_and_size(row) for row in dataset_rows}
+    incomplete_stills = [
+        _IncompleteStill(
+            still,
+            checksum_and_size_by_id[still.still_id],
+            existing_names & {still.file, _get_caption_name(still), f"{ASIDE}/{_get_caption_name(still)}"},
+        )
+        for still in listed_stills
+        if not existing_names.issuperset((still.file, _get_caption_name(still)))
     ]
-    shares = [missing[at : at + _TASK_STILLS] for at in range(0, len(missing), _TASK_STILLS)]
-    return sum(map_tasks(partial(_write_files, dataset.absolute(), out.absolute()), shares, None))
+    batches = [
+        incomplete_stills[start : start + _STILLS_PER_TASK]
+        for start in range(0, len(incomplete_stills), _STILLS_PER_TASK)
+    ]
+    return sum(map_tasks(partial(_write_still_batch, dataset.absolute(), out.absolute()), batches, None))
 
 
-class _Missing(NamedTuple):
+class _IncompleteStill(NamedTuple):
+    """A listed still that lacks its image or its caption file.
+
+    Attributes:
+        stored: The checksum and size of its image in the dataset.
+        there: Which of its image, caption file and set-aside caption file exist, as paths within the export.
+    """
+
     still: ExportedStill
     stored: tuple[str, Size]
     there: set[str]
 
 
-def _write_files(dataset: Path, out: Path, missing: Sequence[_Missing]) -> int:
-    def write(at: int) -> bool:
-        still, stored, there = missing[at]
-        file = still.file
-        text = _text(still)
-        if text not in there and f"{ASIDE}/{text}" in there:
-            storage.move_file(out / ASIDE / text, out / text)
-        elif text not in there:
-            storage.write_atomic(out / text, still.prompt.encode())
-        if file not in there:
-            storage.write_atomic(out / file, _render(dataset, still, *stored))
-        return file not in there
+def _write_still_batch(dataset: Path, out: Path, incomplete_stills: Sequence[_IncompleteStill]) -> int:
+    """Write the missing files of a batch of stills, and return the number of images written.
 
-    return sum(storage.map_parts(out, write, range(len(missing))))
+    A caption file that was set aside is moved back instead of being written anew.
+    """
+
+    def write(index: int) -> bool:
+        still, checksum_and_size, existing_names = incomplete_stills[index]
+        image_name = still.file
+        caption_name = _get_caption_name(still)
+        if caption_name not in existing_names and f"{ASIDE}/{caption_name}" in existing_names:
+            storage.move_file(out / ASIDE / caption_name, out / caption_name)
+        elif caption_name not in existing_names:
+            storage.write_atomic(out / caption_name, still.prompt.encode())
+        if image_name not in existing_names:
+            storage.write_atomic(out / image_name, _render_still(dataset, still, *checksum_and_size))
+        return image_name not in existing_names
+
+    return sum(storage.map_parts(out, write, range(len(incomplete_stills))))

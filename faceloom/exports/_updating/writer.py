@@ -1,7 +1,14 @@
-"""Applies the planner's changes. No source is read, and no video is cut.
+"""Apply the planner's changes to an export. No source is read, and no video is cut.
 
-The record is marked as incomplete first, then rows change, then files follow their rows, and then the lists. So the run after
-a kill finds the rows right, and finishes the rest. Only erased files go before their rows, which alone know of them.
+The order of the steps makes a kill harmless. First the *record* (``export.json``) is marked as incomplete. Then the
+*rows*, which hold the outcome of each clip, are changed. Then the files are moved to match the rows, and last the
+trainer's lists are written. The next run thus finds correct rows, and finishes the rest. Only the files of erased clips
+are removed before their rows, because nothing else records them.
+
+A *part* is one block of the dataset, and its *fragment* is the table of its rows. A part is *stale* if the dataset no
+longer has the block that it was cut from. A *takedown* removes footage from the dataset for good, and leaves a
+*receipt*. A clip is *bereft* if its reference or paired video may come from such footage. A clip that is *set aside* is
+left out but keeps its files.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -57,7 +64,7 @@ from faceloom.shards._side_tables.receipts import read_receipts
 from faceloom.storage._whole_files import file_names, remove_folder, remove_temporaries
 from faceloom.storage.location import is_remote
 
-_WAITS = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
+_WAITING_REASON = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
 _Row = dict[str, Any]
 
 
@@ -70,42 +77,61 @@ def apply_changes(
     relist: bool = False,
     looks: bool = False,
 ) -> ExportChanges:
-    """Change ``out``, whose lease the caller holds, and give it the ``record``. It is incomplete if a clip must be cut.
+    """Apply an update plan to the export ``out``, and return what has changed. The caller must hold its lease (write
+    lock).
 
-    With ``relist``, the trainer's lists are written even if nothing has changed. A takedown that ``looks`` compares all
-    files with the rows. Raises :class:`UserError`.
+    Args:
+        record: The record to store at the end. It is marked as incomplete if a clip must still be cut.
+        relist: Write the trainer's lists even if nothing has changed.
+        looks: For a takedown, compare all files with the rows, and delete the files of erased clips in any case.
+
+    Raises:
+        UserError: If the export cannot be written, or a table is damaged.
     """
     try:
-        return _Writer(dataset, out, record, changes, looks).apply(relist)
+        return _UpdateWriter(dataset, out, record, changes, looks).apply(relist)
     except OSError as error:
         raise make_write_error(out, error) from None
 
 
-class _Writer:
+class _UpdateWriter:
+    """Carries out one :class:`ExportUpdatePlan`. The arguments are described in :func:`apply_changes`."""
+
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: ExportUpdatePlan, looks: bool) -> None:
         self._dataset = dataset
         self._out = out
         self._target = record.target
         self._changes = changes
         # After a review, the record may still name the dataset as it was before it grew.
-        is_whole = not changes.lacking and (
+        has_all_clips = not changes.lacking and (
             (changes.scope == "review" and not changes.stale) or len(changes.parts) == changes.base.manifest.blocks
         )
-        self._record = record.model_copy(update={"complete": record.complete and is_whole})
+        self._record = record.model_copy(update={"complete": record.complete and has_all_clips})
+        # The record as it was before this update, and as it currently is on disk.
         self._before = self._stored = read_record(out)
         self._followed = ExportChanges()
         self._has_changed = False
         self._looks = looks
 
     @cached_property
-    def _erases(self) -> bool:
-        """Whether a takedown may be why the dataset lacks a clip. A repair or a restored backup destroys none."""
+    def _should_erase(self) -> bool:
+        """Whether a takedown may be the reason why the dataset lacks a clip, so that its files must be deleted.
+
+        After a repair or a restored backup, the files are kept in :data:`UNKNOWN` instead.
+        """
         return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
 
     def apply(self, relist: bool) -> ExportChanges:
+        """Carry out the plan, and return what has changed.
+
+        Args:
+            relist: Write the trainer's lists even if nothing has changed.
+        """
         out = self._out
         target = self._target
         scope = self._changes.scope
+
+        # Clean up after a run that may have been killed.
         if not self._before.complete:
             recover_dirty_files(out, target)
             roll_back_interrupted_prompts(out, target)
@@ -113,28 +139,37 @@ class _Writer:
             self._begin_change()
         elif not self._record.complete:
             self._mark_incomplete()
+
         if self._changes.stale:
-            self._discard_stale()
+            self._discard_stale_parts()
         if scope == "takedowns":
             self._erase_traces()
-        self._change_clips()
+        self._apply_clip_actions()
         if self._looks:
-            self._compare_files()
+            self._remove_stray_files()
         if scope != "takedowns" and self._changes.parts:
-            self._change_prompts()
-        if scope != "run":  # a run writes these when it has cut all clips
+            self._update_prompts_and_stills()
+
+        if scope != "run":  # A run does this itself, once it has cut all clips.
             if target._packed:
-                self._pack()
+                self._pack_shards()
             elif self._has_changed:
                 self._write_lists()
             update_catalogue(out)
         self._store(self._record)
-        # A trainer without a known place for its cache may have one anywhere.
-        caches = {each.partition("/")[0] for each in target.caches}
-        return replace(self._followed, may_have_cache=not caches or not caches.isdisjoint(file_names(out)))
 
-    def _pack(self) -> None:
-        """A caller that can cut leaves the work to its run, which replaces any clip that turns out to be lost."""
+        # If it is not known where a trainer keeps its cache, it may have one anywhere.
+        cache_folders = {cache.partition("/")[0] for cache in target.caches}
+        return replace(
+            self._followed, may_have_cache=not cache_folders or not cache_folders.isdisjoint(file_names(out))
+        )
+
+    def _pack_shards(self) -> None:
+        """Update the tar shards to match the rows, and leave the record incomplete if clips turn out to be lost.
+
+        With the scope ``all``, the caller can cut clips. The work is then left to its run, which also replaces any lost
+        clip.
+        """
         record = self._record
         changes = self._changes
         packer = ClipShardPacker(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
@@ -144,84 +179,120 @@ class _Writer:
                 self._record = record.model_copy(update={"complete": False})
 
     def _begin_change(self) -> None:
+        """Note that the trainer's lists must be written again, and mark the export as incomplete."""
         self._has_changed = True
         self._mark_incomplete()
 
     def _mark_incomplete(self) -> None:
-        """Only the lists of a complete export agree with its rows, so this is the last moment to tell the user's edits."""
+        """Mark the stored record as incomplete if it is not yet, after backing up the lists that the user has edited.
+
+        Only the lists of a complete export agree with its rows, so this is the last moment at which edits can be
+        detected.
+        """
         if not self._stored.complete:
             return
         base = self._changes.base
         parts = sorted(self._changes.parts + self._changes.stale)
-        if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:  # else it has lost rows
+        # If parts are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
+        if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:
             self._followed.copies += back_up_edited_lists(self._out, self._target, parts)
             if is_legacy_dataset_toml(self._out):
                 self._write_lists(unchanged=True)
         self._store(self._stored.model_copy(update={"complete": False}))
 
     def _store(self, record: ExportRecord) -> None:
+        """Write ``record`` as the export's record, unless it equals the stored one."""
         if record != self._stored:
             _store_record(self._out, record)
             self._stored = record
 
     def _write_lists(self, *, unchanged: bool = False) -> None:
+        """Write the trainer's lists and configurations from the rows.
+
+        Args:
+            unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
+        """
         clips = _list_clips(self._out, self._changes.parts)
         self._followed.copies += write_all_lists(self._out, self._target, self._record.lengths, clips, unchanged)
 
-    def _discard_stale(self) -> None:
+    def _discard_stale_parts(self) -> None:
+        """Remove the clips and the fragments of the stale parts."""
         self._begin_change()
         self._discard(self._changes.stale, lambda _: True)
-        if self._changes.scope == "takedowns" and self._erases:
+        if self._changes.scope == "takedowns" and self._should_erase:
             remove_edited_backups(self._out)
         _remove_fragments(self._out, self._changes.stale)
 
-    def _discard(self, parts: Sequence[int], goes: Callable[[str], bool]) -> None:
-        """Take the files of clips away that are about to lose their rows."""
+    def _discard(self, parts: Sequence[int], should_discard: Callable[[str], bool]) -> None:
+        """Remove the files of clips that are about to lose their rows.
+
+        After a takedown the files are deleted, and otherwise they are moved to :data:`UNKNOWN`.
+
+        Args:
+            should_discard: Takes the id of a clip in ``parts``, and returns whether it is removed.
+        """
         out = self._out
         target = self._target
-        clips = {row["clip_id"]: part for part, row in self._list_with_files(parts) if goes(row["clip_id"])}
-        if clips and not self._erases:
-            move_unknown_clips(out, target, clips)
-            self._followed.unknown += len(clips)
-        remove_files(out, target, self._changes.erased.union(clips) if self._erases else clips.keys())
-        self._followed.removed += len(clips)
+        part_by_clip = {
+            row["clip_id"]: part for part, row in self._iter_rows_with_files(parts) if should_discard(row["clip_id"])
+        }
+        if part_by_clip and not self._should_erase:
+            move_unknown_clips(out, target, part_by_clip)
+            self._followed.unknown += len(part_by_clip)
+        remove_files(
+            out, target, self._changes.erased.union(part_by_clip) if self._should_erase else part_by_clip.keys()
+        )
+        self._followed.removed += len(part_by_clip)
 
-    def _list_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
+    def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
+        """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
         for part, fragment in _read_fragments(self._out, parts):
             yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
 
     def _erase_traces(self) -> None:
-        """Delete what else may show or name something that was taken down."""
+        """Delete whatever else may show or name something that was taken down.
+
+        This covers stills, the stored selection, backups, files without a row, temporary files and logs.
+        """
         out = self._out
-        before = self._before
+        old_record = self._before
         remove_taken_down_stills(self._dataset, out, self._target, self._begin_change)
         forget_taken_down(self._dataset, out)
-        if self._erases:
+        if self._should_erase:
             remove_folder(out / UNKNOWN)
             if self._changes.erased or self._changes.bereft:
                 remove_edited_backups(out)
-        is_whole = before.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
-        if not is_whole and not (is_remote(out) and 0 < before.takedowns == self._record.takedowns):
-            sync_files_with_rows(out, self._target)  # nothing says whose the files without a row are
+
+        # In an incomplete export, nothing says whom the files without a row show, so they must go. A remote export is
+        # listed for this only if there is a new receipt, or none has been recorded.
+        was_complete = old_record.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
+        if not was_complete and not (is_remote(out) and 0 < old_record.takedowns == self._record.takedowns):
+            sync_files_with_rows(out, self._target)
+
         if self._has_changed:
             for folder in (out, out / OUTCOMES):
                 remove_temporaries(folder)
-            if log := logs.default_file(out, "export"):
-                for path in log.parent.glob(f"{log.name}*"):
+            if log_file := logs.default_file(out, "export"):
+                for path in log_file.parent.glob(f"{log_file.name}*"):
                     path.unlink()
 
-    def _compare_files(self) -> None:
-        """A copy that was refreshed has the new rows, and still the old files."""
-        followed = self._followed
-        followed.strays, followed.unexplained = remove_strays(
+    def _remove_stray_files(self) -> None:
+        """Compare all files with the rows, and remove the strays.
+
+        A copy of an export that was refreshed by copying over it has the new rows, but still the old files.
+        """
+        applied_changes = self._followed
+        applied_changes.strays, applied_changes.unexplained = remove_strays(
             self._dataset, self._changes.base, self._out, self._target
         )
-        if followed.strays:
+        if applied_changes.strays:
             self._begin_change()
             remove_edited_backups(self._out)
+            # Without any clip ids, this still deletes the caches in which many clips share a file.
             remove_files(self._out, self._target, set())
 
-    def _change_clips(self) -> None:
+    def _apply_clip_actions(self) -> None:
+        """Apply the plan's actions to the rows, and then move or delete the files to match."""
         out = self._out
         target = self._target
         changes = self._changes
@@ -229,18 +300,21 @@ class _Writer:
             if not self._before.complete and not is_remote(out):
                 sync_files_with_rows(out, target, changes.is_unwanted)
             return
+
+        # Back up the edited caption files that are about to be replaced.
         if changes.scope != "takedowns":
             self._followed.copies += back_up_recut_texts(
                 ReplacedRows(self._dataset, changes.base), out, target, changes.actions
             )
         parts = sorted(changes.actions)
         if changes.scope != "takedowns":
-            rewritten = {
+            prompts_to_rewrite = {
                 row["clip_id"]: row["caption"]
-                for part, row in self._list_with_files(parts)
+                for part, row in self._iter_rows_with_files(parts)
                 if changes.actions[part].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
             }
-            self._followed.copies += back_up_edited_texts(out, target, rewritten)
+            self._followed.copies += back_up_edited_texts(out, target, prompts_to_rewrite)
+
         if changes.erased:
             self._discard(parts, changes.erased.__contains__)
         forget_origins(out, target, changes.bereft)
@@ -252,19 +326,29 @@ class _Writer:
             )
 
     def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
+        """Return a part's fragment with the plan's actions applied. The paired videos of bereft clips are removed from
+        its metadata.
+        """
         actions = self._changes.actions[part]
         left_out = self._changes.left_out.get_part_reasons(part)
         rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
-        changed = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
+        new_fragment = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
         drivers = drivers_of(fragment)
         if drivers is None and self._changes.scope != "takedowns":
-            return changed
-        erased = self._changes.bereft
-        return with_drivers(changed, {clip: path for clip, path in (drivers or {}).items() if clip not in erased})
+            return new_fragment
+        bereft_ids = self._changes.bereft
+        return with_drivers(
+            new_fragment, {clip_id: path for clip_id, path in (drivers or {}).items() if clip_id not in bereft_ids}
+        )
 
     def _change_row(
         self, row: _Row, action: ClipUpdateAction | None, left_out: Mapping[str, ExportExclusionReason]
     ) -> _Row | None:
+        """Return a clip's row after an action, or None if the row is removed, and count the change.
+
+        Args:
+            left_out: The reason for each left-out sample of the clip's part, by id.
+        """
         if action is None:
             return row
         if action is ClipUpdateAction.FORGET:
@@ -272,19 +356,23 @@ class _Writer:
         if action is ClipUpdateAction.RESTORE:
             self._followed.brought_back += 1
             return row | {"outcome": "exported", "stage": None, "error": None, "message": None}
-        clip = row["clip_id"]
+        clip_id = row["clip_id"]
         if action in (ClipUpdateAction.CUT, ClipUpdateAction.LEAVE_OUT):
-            reason = _WAITS if action is ClipUpdateAction.CUT else left_out[clip]
+            reason = _WAITING_REASON if action is ClipUpdateAction.CUT else left_out[clip_id]
             return without_files(row, reason.message) | {"stage": reason.state}
-        if clip in self._changes.bereft:
-            row = row | {each.name: None for each in FIELDS} | {"stage": ClipExportState.BEREFT}
+
+        # The remaining actions, MEND and SET_ASIDE, both set the clip aside.
+        if clip_id in self._changes.bereft:
+            row = row | {column.name: None for column in FIELDS} | {"stage": ClipExportState.BEREFT}
         if action is ClipUpdateAction.MEND:
             self._followed.mending += 1
             message = LOST
         else:
             self._followed.set_aside += row["outcome"] == "exported"
             message = (
-                left_out[clip].message if clip in left_out and not self._changes.is_unchosen(clip) else UNCHOSEN_MESSAGE
+                left_out[clip_id].message
+                if clip_id in left_out and not self._changes.is_unchosen(clip_id)
+                else UNCHOSEN_MESSAGE
             )
         return row | {
             "outcome": "left out",
@@ -293,13 +381,15 @@ class _Writer:
             "message": message,
         }
 
-    def _change_prompts(self) -> None:
+    def _update_prompts_and_stills(self) -> None:
+        """Rewrite the outdated prompts of clips, and update the stills unless a run will do that."""
         record = self._record
-        followed = self._followed
-        paths = (self._dataset, self._out)
+        applied_changes = self._followed
         if parts := sorted(self._changes.recaptioned):
-            followed.prompts, followed.edited = sync_prompts(*paths, record, parts, self._begin_change)
+            applied_changes.prompts, applied_changes.edited = sync_prompts(
+                self._dataset, self._out, record, parts, self._begin_change
+            )
         if record._gets_stills and self._changes.scope != "run":
-            followed.stills = sync_stills(*paths, self._target, self._begin_change)
-            followed.prompts += followed.stills.prompts
-            followed.edited += followed.stills.edited
+            applied_changes.stills = sync_stills(self._dataset, self._out, self._target, self._begin_change)
+            applied_changes.prompts += applied_changes.stills.prompts
+            applied_changes.edited += applied_changes.stills.edited
