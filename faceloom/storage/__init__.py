@@ -1,1 +1,1 @@
-"""Files on a disk or at a URL: locations, transfers, temporary files and safe overwriting."""
+"""Read and write files on a local disk or at a URL: paths, transfers, temporary files and safe overwriting."""

@@ -1,4 +1,8 @@
-"""Small notes that the driver and the workers of one Ray job share, in the cluster's key-value store. Never imports Ray."""
+"""Share small values between the driver and the workers of one Ray job, through the cluster's key-value store.
+
+The *driver* is the process that runs a command and hands out work. This module uses Ray only if the process is already
+connected to a cluster, so other processes do not pay for importing it.
+"""
 
 import json
 import os
@@ -7,46 +11,48 @@ from typing import Any
 
 _NAMESPACE = "faceloom"
 _is_fork = False
+"""Whether this process was forked from one that was connected to Ray."""
 
 
 def get_ray_job_id() -> str | None:
-    """What tells this job on this cluster from all others; None without a cluster."""
-    worker = _find_worker()
+    """Return an id that is unique to this Ray job and this cluster, or None if the process is not connected to a cluster."""
+    worker = _find_ray_connection()
     return worker and f"{worker.node.session_name}/{worker.current_job_id.hex()}"
 
 
 def is_ray_worker() -> bool:
-    """Whether this process runs an actor or tasks."""
-    return (worker := _find_worker()) is not None and worker.mode == sys.modules["ray"].WORKER_MODE
+    """Return whether this process is a Ray worker, which runs an actor or tasks."""
+    return (worker := _find_ray_connection()) is not None and worker.mode == sys.modules["ray"].WORKER_MODE
 
 
 def put_shared_value(name: str, value: Any) -> None:
-    """Store anything that JSON can represent. Does nothing without a cluster."""
-    if job := get_ray_job_id():
+    """Store a JSON-serialisable value for all processes of this job. Without a cluster, this does nothing."""
+    if job_id := get_ray_job_id():
         from ray.experimental.internal_kv import _internal_kv_put
 
-        _internal_kv_put(f"{job}/{name}", json.dumps(value), namespace=_NAMESPACE)
+        _internal_kv_put(f"{job_id}/{name}", json.dumps(value), namespace=_NAMESPACE)
 
 
 def get_shared_value(name: str) -> Any:
-    """What was last posted under ``name``, or None."""
-    if job := get_ray_job_id():
+    """Return the value that was last stored under ``name``, or None if there is none or there is no cluster."""
+    if job_id := get_ray_job_id():
         from ray.experimental.internal_kv import _internal_kv_get
 
-        return json.loads(_internal_kv_get(f"{job}/{name}", namespace=_NAMESPACE) or "null")
+        return json.loads(_internal_kv_get(f"{job_id}/{name}", namespace=_NAMESPACE) or "null")
     return None
 
 
-def _find_worker() -> Any:
+def _find_ray_connection() -> Any:
+    """Return Ray's ``global_worker`` object, or None if this process has no connection of its own to a cluster."""
     worker = getattr(sys.modules.get("ray._private.worker"), "global_worker", None)
     return worker if worker is not None and worker.connected and not _is_fork else None
 
 
-def _note_fork() -> None:
-    """A loader's process must not use its parent's connection."""
+def _record_fork() -> None:
+    """Mark a forked child, such as a data loader's process, so that it does not use its parent's Ray connection."""
     global _is_fork
-    _is_fork = _is_fork or _find_worker() is not None
+    _is_fork = _is_fork or _find_ray_connection() is not None
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_note_fork)
+    os.register_at_fork(after_in_child=_record_fork)

@@ -1,4 +1,8 @@
-"""The paths of object stores. They keep their guard and their account when they are joined, pickled or written as text."""
+"""Path classes for object stores: S3, Google Cloud Storage and Azure.
+
+Their file system is a :class:`GuardedFileSystem`, which handles outages. A path keeps that file system and its Azure
+account when it is joined or pickled, and its text names the account too.
+"""
 
 import os
 from collections.abc import Mapping
@@ -9,51 +13,59 @@ from upath.implementations import cloud
 from faceloom.storage._guard import GuardedFileSystem
 
 
-class _Guarded(cloud.CloudPath):
+class _GuardedCloudPath(cloud.CloudPath):
+    """A cloud path whose requests go through a :class:`GuardedFileSystem`."""
+
     __slots__ = ()
 
     def __new__(cls, *_: Any, **__: Any) -> Any:
-        return object.__new__(cls)  # UPath insists on the class in its registry, which the user's own paths share
+        # Bypass UPath, which insists on the class in its registry. The user's own paths share that registry, so these
+        # classes are not entered in it.
+        return object.__new__(cls)
 
     @classmethod
     def _fs_factory(cls, urlpath: str, protocol: str, storage_options: Mapping[str, Any]) -> Any:
+        """Create the fsspec file system and wrap it in a guard. This overrides a hook of ``UPath``."""
         system = super()._fs_factory(urlpath, protocol, storage_options)
         return GuardedFileSystem(system, f"{cls.__name__}/{_find_account(storage_options)}")
 
 
-class S3Path(_Guarded, cloud.S3Path):
-    """On S3, or a store with its interface."""
+class S3Path(_GuardedCloudPath, cloud.S3Path):
+    """A path on S3 or on an S3-compatible store."""
 
     __slots__ = ()
 
 
-class GCSPath(_Guarded, cloud.GCSPath):
-    """On Google Cloud."""
+class GCSPath(_GuardedCloudPath, cloud.GCSPath):
+    """A path on Google Cloud Storage."""
 
     __slots__ = ()
 
 
-class AzurePath(_Guarded, cloud.AzurePath):
-    """On Azure."""
+class AzurePath(_GuardedCloudPath, cloud.AzurePath):
+    """A path on Azure. Its text includes the storage account, unless the environment provides that."""
 
     __slots__ = ()
 
     def __str__(self) -> str:
         text = super().__str__()
-        protocol, is_url, rest = text.partition("://")
-        if not is_url or not (account := _find_account(self.storage_options)):
+        protocol, separator, container_and_key = text.partition("://")
+        if not separator or not (account := _find_account(self.storage_options)):
             return text
-        container, _, key = rest.partition("/")
+        container, _, key = container_and_key.partition("/")
         return f"{protocol}://{container}@{account}.dfs.core.windows.net/{key}"
 
 
 def _find_account(options: Mapping[str, Any]) -> str:
-    """The Azure account that only the URL names. Otherwise paths stay short, as older ledgers have them."""
+    """Return the Azure account of a path, or "" if there is none or the environment already provides it.
+
+    Omitting an account that the environment provides keeps paths in the short form that older datasets have stored.
+    """
     account = options.get("account_name", "")
-    is_known = (
+    is_in_environment = (
         os.environ.get("AZURE_STORAGE_CONNECTION_STRING") or os.environ.get("AZURE_STORAGE_ACCOUNT_NAME") == account
     )
-    return "" if is_known else str(account)
+    return "" if is_in_environment else str(account)
 
 
 PATH_CLASS_BY_PROTOCOL: dict[str, Any] = {
@@ -61,3 +73,4 @@ PATH_CLASS_BY_PROTOCOL: dict[str, Any] = {
     **dict.fromkeys(("gs", "gcs"), GCSPath),
     **dict.fromkeys(("abfs", "abfss", "az"), AzurePath),
 }
+"""The path class for each URL protocol of an object store."""

@@ -1,4 +1,4 @@
-"""What kind a file is, by its name and by its first bytes."""
+"""Recognise videos, animated images and failed downloads from a file's name or its first bytes."""
 
 import re
 
@@ -10,10 +10,11 @@ VIDEO_SUFFIXES = frozenset({
     ".mpe", ".mpeg", ".mpg", ".mqv", ".mts", ".mxf", ".nut", ".obu", ".ogm", ".ogv", ".qt", ".rm", ".rmvb", ".tod", ".tp",
     ".trp", ".ts", ".vob", ".vro", ".vvc", ".webm", ".wmv", ".wtv", ".y4m",
 })
-"""Of the containers that curation opens (``footage/containers.py``), as cameras, recorders and FFmpeg spell them."""
+"""The suffixes that cameras, recorders and FFmpeg use for the formats that ``curation/footage/containers.py`` opens."""
 # fmt: on
 
 HEAD_BYTES = 1024
+"""How many bytes to read from the start of a file to recognise its type."""
 VIDEO_HEADER_PATTERN = re.compile(
     rb"\0...ftyp(?!M4[ABP] |hei[cxms]|m[is]f1|avi[fs]|crx )|\0...(?:moov|wide|free|skip)|....mdat"  # MP4 and QuickTime
     rb"|\x1a\x45\xdf\xa3|RIFF....AVI |FLV\x01|\0\0\x01[\xba\xb3]|OggS.{24,400}\x80theora"
@@ -21,33 +22,47 @@ VIDEO_HEADER_PATTERN = re.compile(
     rb"|(?=.*\0)(?:(?:G.{187}){5}|(?:....G.{187}){5})",  # transport streams
     re.DOTALL,
 )
-_ANIMATION = re.compile(
+"""Matches the first bytes of common video containers."""
+_ANIMATION_HEADER_PATTERN = re.compile(
     rb"RIFF....WEBPVP8X....(.)|\x89PNG(?:(?!IDAT).)*\0\x08acTL|\0...ftypavis|GIF89a.*NETSCAPE2", re.DOTALL
 )
+"""Matches the start of an animated PNG, AVIF or GIF, or of an extended WebP. Group 1 is the WebP's byte of flags."""
 ANIMATED_IMAGE_MESSAGE = "is an animated picture, which is not read; convert it to MP4"
+"""The error for an animated image. It continues a sentence that begins with the file's path."""
 LFS_POINTER_MESSAGE = "is only a Git LFS pointer, so get the file with: git lfs pull"
-_STAND_INS = {
+"""The error for a Git LFS pointer. It continues a sentence that begins with the file's path."""
+_PLACEHOLDER_MESSAGES = {
     rb"version https://(?:git-lfs|hawser)": LFS_POINTER_MESSAGE,
     rb"(?:(?:\.\./)*\.git)?/annex/objects/": "is only a git-annex pointer, so get the file with: git annex get",
     rb"(?:<\?xml[^>]*>\s*)?<(?:!|html|head|body|title|script|meta|h1|div)": "is a web page; download it again",
     rb"(?:<\?xml[^>]*>\s*)?<Error|\{\s*\"|[ -~]{0,200}(?:not found|denied|forbidden|unauthorized|restricted|expired"
     rb"|too many requests|invalid username)": "is a server's message in place of the file; download it again",
 }
+"""Maps a pattern for the start of a text that a download can leave in place of a file to the error message."""
 
 
 def is_video(path: str) -> bool:
-    """Whether the name is that of a video."""
+    """Return whether a file's name has a video suffix."""
     stem, _, suffix = path.rpartition("/")[2].rpartition(".")
     return bool(stem) and f".{suffix.lower()}" in VIDEO_SUFFIXES
 
 
 def is_animated(head: bytes) -> bool:
-    """Whether a WebP, PNG, AVIF or GIF file that begins so has several frames."""
-    found = _ANIMATION.match(head)
-    return found is not None and (found[1] is None or bool(found[1][0] & 2))
+    """Return whether the first bytes of a file are those of an animated WebP, PNG, AVIF or GIF image."""
+    header_match = _ANIMATION_HEADER_PATTERN.match(head)
+    return header_match is not None and (header_match[1] is None or bool(header_match[1][0] & 2))
 
 
 def explain_placeholder_file(head: bytes) -> str | None:
-    """If this begins a text that a download left in place of the file: what it is and what to do, to follow its path."""
+    """Explain a file that holds a text, such as an error page or a Git LFS pointer, in place of the expected content.
+
+    Args:
+        head: The first bytes of the file.
+
+    Returns:
+        What the file is and what to do, worded to follow the file's path. None if it is not such a placeholder.
+    """
     text = b"" if b"\0" in head else head.removeprefix(b"\xef\xbb\xbf").lstrip()
-    return next((told for start, told in _STAND_INS.items() if re.match(start, text, re.IGNORECASE)), None)
+    return next(
+        (message for pattern, message in _PLACEHOLDER_MESSAGES.items() if re.match(pattern, text, re.IGNORECASE)), None
+    )

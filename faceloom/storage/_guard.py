@@ -1,4 +1,14 @@
-"""The file system behind the paths of an object store. It guards the methods that Faceloom uses, even ``exists``."""
+"""Wrap the fsspec file system of an object store, so that requests survive outages and writes respect the run's leases.
+
+The wrapper, or *guard*, covers the methods that Faceloom uses, including those that normally swallow errors, such as
+``exists``. When a request fails, it tells an outage from a problem with one object, if necessary by *probing*: reading
+one byte of an object. The retry loop itself is in :mod:`faceloom.storage.transfers`.
+
+- An *outage* means that a whole storage is unreachable or busy, or refuses the credentials.
+- A *run* is a long command with a *driver* process, which waits out outages, and its Ray workers. See
+  :mod:`faceloom.storage._runs`.
+- A *lease* is a file that keeps a second driver out of a folder. A run must not write after losing its lease.
+"""
 
 import math
 import os
@@ -23,39 +33,49 @@ from faceloom.storage.storage_errors import (
 )
 from faceloom.storage.transfers import _is_in_retry_loop, current
 
-_READS = frozenset({"cat_file", "get_file", "info", "size", "exists", "isfile", "open"})
-_LISTINGS = frozenset({"ls", "listdir", "find", "glob", "isdir", "call_s3"})
-_WRITES = frozenset({"pipe_file", "put_file", "cp_file", "rm_file", "rm", "mv", "touch"})
-_UPLOADS = frozenset({"pipe_file", "put_file", "touch"})
-_GUARDED = _READS | _LISTINGS | _WRITES
-_OWN_TRIES = 2
-"""Of s3fs, in a run. Its fifth could start a minute after the lease was checked."""
+_READ_METHODS = frozenset({"cat_file", "get_file", "info", "size", "exists", "isfile", "open"})
+_LISTING_METHODS = frozenset({"ls", "listdir", "find", "glob", "isdir", "call_s3"})
+_WRITE_METHODS = frozenset({"pipe_file", "put_file", "cp_file", "rm_file", "rm", "mv", "touch"})
+_UPLOAD_METHODS = frozenset({"pipe_file", "put_file", "touch"})
+_GUARDED_METHODS = _READ_METHODS | _LISTING_METHODS | _WRITE_METHODS
+_S3FS_TRIES_IN_RUN = 2
+"""How often s3fs itself tries a request during a run. Its fifth try could start a minute after the lease was checked."""
 _RELOAD_EVERY_S = 1.0
-_NEW_S = 5.0
+"""The minimum time between two searches for new credentials."""
+_NEW_CREDENTIALS_S = 5.0
+"""How long credentials count as new after they have changed."""
 
-_fenced: ContextVar[bool] = ContextVar("fenced", default=True)
-_hidden: ContextVar[list[Exception] | None] = ContextVar("hidden", default=None)
+_should_check_leases: ContextVar[bool] = ContextVar("fenced", default=True)
+"""Whether writes first verify the run's leases."""
+_hidden_errors: ContextVar[list[Exception] | None] = ContextVar("hidden", default=None)
+"""Collects the errors that fsspec may swallow during the current request."""
 _failures: ContextVar[list[Exception] | None] = ContextVar("failures", default=None)
+"""The list of the innermost :func:`collect_outage_errors` block."""
 _last_downloads: dict[tuple[str, str], str] = {}
+"""Maps ``(storage, bucket)`` to the key that was last downloaded in a run, and is therefore known to be readable."""
 _written: set[tuple[str, str]] = set()
-_reloading = threading.Lock()
+"""The ``(storage, bucket)`` pairs that have accepted an upload from this process."""
+_reload_lock = threading.Lock()
 
 
 @contextmanager
 def suspend_guard() -> Iterator[None]:
-    """For a lease's own requests: they are made once, and without a look at the leases."""
-    repeated = _is_in_retry_loop.set(True)
-    fenced = _fenced.set(False)
+    """Turn off the guard's retries and lease checks within the block, for example for the requests of a lease itself."""
+    retry_token = _is_in_retry_loop.set(True)
+    lease_token = _should_check_leases.set(False)
     try:
         yield
     finally:
-        _is_in_retry_loop.reset(repeated)
-        _fenced.reset(fenced)
+        _is_in_retry_loop.reset(retry_token)
+        _should_check_leases.reset(lease_token)
 
 
 @contextmanager
 def collect_outage_errors() -> Iterator[list[Exception]]:
-    """Yield a list of the block's errors that an outage could have caused, whoever has caught them."""
+    """Yield a list that collects the block's transient or refused requests' errors, even those that other code catches.
+
+    These are the errors that an outage could have caused.
+    """
     failures: list[Exception] = []
     token = _failures.set(failures)
     try:
@@ -65,14 +85,19 @@ def collect_outage_errors() -> Iterator[list[Exception]]:
 
 
 class GuardedFileSystem:
-    """Stands in for the fsspec file system ``system``. ``storage`` names all that has the same address and credentials."""
+    """A proxy for an fsspec file system that sends each read, listing and write through a :class:`StorageRequest`.
+
+    Args:
+        system: The file system to wrap. Its ``_ls`` and ``_info`` are patched to record their errors.
+        storage: A name shared by all file systems with the same address and credentials.
+    """
 
     def __init__(self, system: Any, storage: str) -> None:
         self._system = system
         self.storage = storage
         for name in ("_ls", "_info"):
-            setattr(system, name, partial(_note_hidden, system, name))
-        if "s3" in system.protocol and system._s3 is None and _is_other_store(system):
+            setattr(system, name, partial(_call_recording_errors, system, name))
+        if "s3" in system.protocol and system._s3 is None and _should_omit_checksums(system):
             # Some versions of Ceph refuse the CRC that botocore adds to uploads, and R2 refuses it beside an MD5.
             system.config_kwargs = {"request_checksum_calculation": "when_required", **system.config_kwargs}
 
@@ -80,117 +105,149 @@ class GuardedFileSystem:
         return GuardedFileSystem, (self._system, self.storage)
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._system, name)
-        return partial(self._call, name, found) if name in _GUARDED else found
+        attribute = getattr(self._system, name)
+        return partial(self._call_guarded, name, attribute) if name in _GUARDED_METHODS else attribute
 
-    def _call(self, name: str, method: Callable[..., Any], /, *given: Any, **options: Any) -> Any:
-        key = given[name == "put_file"] if given else options.get("path", "")
+    def _call_guarded(self, name: str, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call a file system method as a :class:`StorageRequest`. If it opens a file, guard its reads too."""
+        # The remote key is the first argument, except in `put_file`, where the local path comes first.
+        key = args[name == "put_file"] if args else kwargs.get("path", "")
         if name == "call_s3":
+            # The first argument names an S3 operation. Treat it as a listing if it only reads, and otherwise as a write.
             name = "ls" if key.startswith(("list", "get", "head")) else "rm"
-            key = options.get("Bucket", "")
+            key = kwargs.get("Bucket", "")
+
         request = StorageRequest(self._system, self.storage, name, str(key))
-        result = request.make(method, *given, **options)
+        result = request.make(method, *args, **kwargs)
         if name == "open" and (cache := getattr(result, "cache", None)) is not None:
             cache.fetcher = partial(request.make, cache.fetcher)
         return result
 
 
-def _is_other_store(system: Any) -> bool:
-    """Whether s3fs will talk to another store than Amazon's, and the user has not chosen its checksums."""
+def _should_omit_checksums(system: Any) -> bool:
+    """Return whether s3fs will talk to a store other than Amazon's, and the user has not configured upload checksums."""
     from botocore.exceptions import BotoCoreError
     from botocore.session import Session
 
     profile = {}
-    with suppress(BotoCoreError):  # the first request says what is wrong
+    with suppress(BotoCoreError):  # The first request will report the problem.
         profile = Session(profile=system.kwargs.get("profile")).get_scoped_config()
     if "AWS_REQUEST_CHECKSUM_CALCULATION" in os.environ or "request_checksum_calculation" in profile:
         return False
-    given = system.endpoint_url, system.client_kwargs.get("endpoint_url")
-    named = (
+    explicit_endpoints = system.endpoint_url, system.client_kwargs.get("endpoint_url")
+    configured_endpoints = (
         *map(os.environ.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")),
         *map(profile.get, ("services", "endpoint_url")),
     )
-    return ".amazonaws.com" not in next(filter(None, (*given, *named)), ".amazonaws.com")
+    return ".amazonaws.com" not in next(filter(None, (*explicit_endpoints, *configured_endpoints)), ".amazonaws.com")
 
 
-async def _note_hidden(system: Any, name: str, /, *given: Any, **options: Any) -> Any:
-    """After any error in these, fsspec's ``isfile`` says no, and ``glob`` finds nothing."""
+async def _call_recording_errors(system: Any, name: str, /, *args: Any, **kwargs: Any) -> Any:
+    """Call the file system's original method ``name``, and record any error before raising it.
+
+    This wraps ``_ls`` and ``_info``. After any error in them, fsspec's ``isfile`` returns False and ``glob`` finds
+    nothing, so an outage would look like missing files.
+    """
     try:
-        return await getattr(type(system), name)(system, *given, **options)
+        return await getattr(type(system), name)(system, *args, **kwargs)
     except Exception as error:
-        if (hidden := _hidden.get()) is not None:
-            hidden.append(error)
+        if (hidden_errors := _hidden_errors.get()) is not None:
+            hidden_errors.append(error)
         raise
 
 
 @dataclass(frozen=True)
 class StorageRequest:
-    """A call of the method ``name`` of a file system."""
+    """One call of a file system method. It also tells the retry loop how to handle the call's errors.
+
+    Attributes:
+        system: The unwrapped fsspec file system.
+        storage: A name shared by all file systems with the same address and credentials.
+        name: The name of the method, which classifies the call as a read, a listing or a write.
+        key: The remote path that the call concerns, beginning with the bucket.
+    """
 
     system: Any
     storage: str
     name: str
     key: str
 
-    def make(self, method: Callable[..., Any], /, *given: Any, **options: Any) -> Any:
-        """Call ``method``. In a run, it is repeated like a transfer, unless it is part of one."""
-        once = partial(self._try, partial(method, *given, **options))
+    def make(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call ``method`` and return its result.
+
+        In a run, the call is retried like a transfer. If it is already part of a transfer, retrying is left to that
+        transfer.
+        """
+        try_once = partial(self._try_once, partial(method, *args, **kwargs))
         if _is_in_retry_loop.get():
-            return once()
-        verb = "reading" if self.name in _READS else "listing" if self.name in _LISTINGS else "writing"
-        return current()._retry(f"{verb} {self.key}", once, only_in_run=True)
+            return try_once()
+        verb = "reading" if self.name in _READ_METHODS else "listing" if self.name in _LISTING_METHODS else "writing"
+        return current()._retry(f"{verb} {self.key}", try_once, only_in_run=True)
 
     def is_checksum_unsupported(self, error: Exception) -> bool:
-        """Whether the store rejects the checksum of a write, and has taken none from this process."""
-        return self.name in _UPLOADS and self._bucket not in _written and _rejects_checksum(error)
+        """Return whether an upload's checksum was rejected, and the bucket has accepted none from this process."""
+        return self.name in _UPLOAD_METHODS and self._bucket not in _written and _rejects_checksum(error)
 
     def can_wait(self) -> bool:
-        """Whether a run would wait for this storage."""
+        """Return whether this process is part of a run that would wait out an outage of this storage."""
         return (run := find_run()) is not None and run.can_wait_for(self.storage)
 
-    def pause(self, what: str, error: Exception) -> None:
-        """Sleep until the next try, or raise :class:`OutageError` in a worker."""
+    def pause(self, description: str, error: Exception) -> None:
+        """Sleep until the next try in the driver, or raise :class:`OutageError` in a worker. Outside a run, do nothing."""
         if run := find_run():
-            run.pause(self.storage, what, error)
+            run.pause(self.storage, description, error)
 
     def end_pause(self) -> None:
-        """End the wait."""
+        """End the driver's wait for this storage, if there is one."""
         if driver := find_driver():
             driver.end_pause(self.storage)
 
     def is_outage(self, error: Exception) -> bool:
-        """Whether ``error`` is the whole storage's and not this object's. It may take a request for another object."""
+        """Return whether an error concerns the whole storage and not just this object. This may probe another object."""
         if _is_throttled(error) or _lacks_credentials(error):
             return True
         if is_transient(error):
-            beside = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
-            return self.name not in _READS or ((met := self._probe(beside)) is not None and _may_be_outage(met))
-        # A revoked session gets the same answer as a forbidden object.
-        allowed = _last_downloads.get(self._bucket, self.key)
+            probe_key = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
+            return self.name not in _READ_METHODS or (
+                (probe_error := self._probe(probe_key)) is not None and _may_be_outage(probe_error)
+            )
+        # A revoked session gets the same answer as a forbidden object. To tell them apart, probe an object that was
+        # readable before.
+        readable_key = _last_downloads.get(self._bucket, self.key)
         return (
-            is_refused(error) and allowed != self.key and (met := self._probe(allowed)) is not None and is_refused(met)
+            is_refused(error)
+            and readable_key != self.key
+            and (probe_error := self._probe(readable_key)) is not None
+            and is_refused(probe_error)
         )
 
     def has_new_credentials(self) -> bool:
-        """Whether other credentials were found a moment ago, so that the request may have had the old ones."""
-        return time.monotonic() - getattr(self.system, "_renewed_at", -math.inf) < _NEW_S
+        """Return whether the credentials changed a moment ago, so that the request may still have used the old ones."""
+        return time.monotonic() - getattr(self.system, "_renewed_at", -math.inf) < _NEW_CREDENTIALS_S
 
     @property
     def _bucket(self) -> tuple[str, str]:
+        """The pair ``(storage, bucket name)``."""
         return self.storage, self.key.partition("/")[0]
 
-    def _try(self, call: Callable[[], Any]) -> Any:
+    def _try_once(self, call: Callable[[], Any]) -> Any:
+        """Make the call once, after verifying the run's leases if it is a write, and record the outcome.
+
+        A transient or refused request is attached to its error as ``_failed_request``, where the retry loop finds it.
+        """
         run = find_run()
         if "s3" in self.system.protocol:
-            self.system.retries = min(type(self.system).retries, _OWN_TRIES if run else math.inf)
-        if run and self.name in _WRITES and _fenced.get():
+            self.system.retries = min(type(self.system).retries, _S3FS_TRIES_IN_RUN if run else math.inf)
+        if run and self.name in _WRITE_METHODS and _should_check_leases.get():
             if isinstance(run, DriverRun):
                 run.check_leases()
             else:
                 run.check_leases(GuardedFileSystem(self.system, self.storage))
+
         try:
-            result = self._call_openly(call)
+            result = self._call_exposing_errors(call)
         except Exception as error:
+            # A "not found" answer also shows that the address and the credentials work.
             if run and isinstance(error, FileNotFoundError):
                 run.record_success(self.storage)
             if is_transient(error) or is_refused(error):
@@ -198,7 +255,8 @@ class StorageRequest:
                 if (failures := _failures.get()) is not None:
                     failures.append(error)
             raise
-        if self.name in _UPLOADS:
+
+        if self.name in _UPLOAD_METHODS:
             _written.add(self._bucket)
         if run:
             run.record_success(self.storage)
@@ -206,57 +264,67 @@ class StorageRequest:
                 _last_downloads[self._bucket] = self.key
         return result
 
-    def _call_openly(self, call: Callable[[], Any]) -> Any:
+    def _call_exposing_errors(self, call: Callable[[], Any]) -> Any:
+        """Make the call, and raise any error that may mean an outage, even if fsspec has swallowed it."""
         errors: list[Exception] = []
-        token = _hidden.set(errors)
+        token = _hidden_errors.set(errors)
         try:
             return call()
         except Exception as error:
             errors.insert(0, error)
             raise
         finally:
-            _hidden.reset(token)
-            for each in errors:
-                if (named := self._name_trouble(each)) is not None:
-                    raise named
+            _hidden_errors.reset(token)
+            for recorded_error in errors:
+                if (outage_error := self._find_outage_error(recorded_error)) is not None:
+                    raise outage_error
 
-    def _name_trouble(self, error: Exception) -> Exception | None:
-        """The trouble with the storage that ``error`` means, if any. An answer to HEAD has no code, but one to GET has."""
+    def _find_outage_error(self, error: Exception) -> Exception | None:
+        """Return the error to raise if ``error`` may mean an outage, and otherwise None.
+
+        S3's answer to a HEAD request has no error code, so the object is then probed with a GET, whose answer has one.
+        If S3 credentials are missing or expired, or are refused during a run, this also searches for new ones.
+        """
         if _lacks_error_code(error):
-            met = self._probe(self.key)
-            if met is not None and _may_be_outage(met):
-                error = met
-            elif self.has_new_credentials() and not (met and is_refused(met)):
+            probe_error = self._probe(self.key)
+            if probe_error is not None and _may_be_outage(probe_error):
+                error = probe_error
+            elif self.has_new_credentials() and not (probe_error and is_refused(probe_error)):
                 return ConnectionError("the credentials were renewed during a request")
         if "s3" in self.system.protocol and (_lacks_credentials(error) or (is_refused(error) and find_run())):
             _reload_credentials(self.system)
         return error if _may_be_outage(error) else None
 
     def _probe(self, key: str) -> Exception | None:
+        """Read the first byte of an object, and return the error, or None if the read succeeded."""
         try:
             self.system.cat_file(key, start=0, end=1)
-        except Exception as error:  # every fsspec backend has its own exceptions
+        except Exception as error:  # Every fsspec backend has its own exceptions.
             return error
         return None
 
 
 def _reload_credentials(system: Any) -> None:
-    """Look for credentials as at the start, because botocore renews only those that state their expiry.
+    """Search for S3 credentials again as at start-up, because botocore renews only those that state their expiry.
 
-    ``connect(refresh=True)`` would do that too, but s3fs keeps each old client, and an outage would make hundreds.
+    ``connect(refresh=True)`` would do that too, but s3fs keeps each old client, and an outage would create hundreds.
+    Nothing is done if the file system has an explicit key or is anonymous, or if the last search was a moment ago.
     """
     from fsspec.asyn import sync  # type: ignore[import-untyped]
 
     async def reload() -> None:
         signer = system._s3._request_signer
         system.session._credentials = None
-        if new := await system.session.get_credentials():
-            old = signer._credentials
-            signer._credentials = new
-            if old is None or await old.get_frozen_credentials() != await new.get_frozen_credentials():
+        if new_credentials := await system.session.get_credentials():
+            old_credentials = signer._credentials
+            signer._credentials = new_credentials
+            if (
+                old_credentials is None
+                or await old_credentials.get_frozen_credentials() != await new_credentials.get_frozen_credentials()
+            ):
                 system._renewed_at = time.monotonic()
 
-    with _reloading, suppress(Exception):  # the next request says what is wrong
+    with _reload_lock, suppress(Exception):  # The next request will report any problem.
         is_due = time.monotonic() - getattr(system, "_reloaded_at", -math.inf) >= _RELOAD_EVERY_S
         if is_due and not system.key and not system.anon:
             system._reloaded_at = time.monotonic()

@@ -1,4 +1,4 @@
-"""Lets the many readers behind one answer share what they read."""
+"""Cache reads for the duration of a block, so that the many functions behind one query do not read the same file again."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -9,13 +9,17 @@ from typing import Any, ParamSpec, TypeVar, cast
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 _read_cache: ContextVar[dict[object, Any] | None] = ContextVar("read_once", default=None)
+"""Maps a function and its arguments to the result. It is None outside a :func:`cache_reads` block."""
 
 
 @contextmanager
 def cache_reads() -> Iterator[None]:
-    """In this block, which must write nothing, each :func:`cacheable_read` function runs once for the same arguments."""
-    known = _read_cache.get()
-    token = _read_cache.set({} if known is None else known)
+    """Run each :func:`cacheable_read` function only once for the same arguments within the block.
+
+    The block must not write, because the cache is never invalidated. Nested blocks share one cache.
+    """
+    outer_cache = _read_cache.get()
+    token = _read_cache.set({} if outer_cache is None else outer_cache)
     try:
         yield
     finally:
@@ -23,14 +27,17 @@ def cache_reads() -> Iterator[None]:
 
 
 def cacheable_read(read: Callable[_P, _T]) -> Callable[_P, _T]:
-    """Mark a function with hashable arguments, whose result nobody changes."""
+    """Decorate a function so that its results are cached within a :func:`cache_reads` block.
+
+    Its arguments must be hashable, and callers must not modify its result.
+    """
 
     @wraps(read)
     def read_once(*args: _P.args, **kwargs: _P.kwargs) -> _T:
-        if (known := _read_cache.get()) is None:
+        if (cache := _read_cache.get()) is None:
             return read(*args, **kwargs)
-        if (key := (read, args, *kwargs.items())) not in known:
-            known[key] = read(*args, **kwargs)
-        return cast(_T, known[key])
+        if (key := (read, args, *kwargs.items())) not in cache:
+            cache[key] = read(*args, **kwargs)
+        return cast(_T, cache[key])
 
     return read_once

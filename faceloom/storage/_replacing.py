@@ -1,8 +1,12 @@
-"""Replaces files of a dataset all at once: at every moment, whoever opens it finds all of the old ones or all of the new.
+"""Replace several files of a dataset atomically: whoever opens the dataset finds either all old files or all new ones.
 
-New files are prepared in the folder ``next/``, below their names in the dataset. Then ``dataset.json`` is marked, in one
-write: from now on they count. They are moved to their places, the new ``dataset.json`` last, which has no mark. If that is
-interrupted, whoever opens the dataset next goes on with it, as databases do with their journals.
+The protocol resembles a database's journal:
+
+1. The new files are prepared in the folder ``next/``, under the relative paths that they will have in the dataset.
+2. A single write marks ``dataset.json``. This commits the replacement.
+3. The files are moved into place. The new ``dataset.json``, which has no mark, is moved last.
+
+If the last step is interrupted, whoever opens the dataset next completes it.
 """
 
 from itertools import groupby
@@ -13,40 +17,47 @@ from faceloom.host._commands import quote_path
 from faceloom.storage._whole_files import files_below, make_folder, map_parts, move_file, remove_folder
 
 NEXT_FOLDER = "next"
+"""The folder of a dataset in which new files are prepared."""
 RECEIPTS_FOLDER = "takedowns"
+"""The folder of a dataset that holds *receipts*, the records of requests to remove footage (takedowns)."""
 
 
 class UnfinishedReplacement(UserError):
-    """Files of a dataset count that are not there."""
+    """Raised if a dataset is marked as having a committed replacement, but the new files are missing."""
 
 
 def discard_prepared(root: Path) -> None:
-    """Delete what was prepared for ``root`` and never counted."""
+    """Delete the files that were prepared for the dataset at ``root`` but never committed."""
     remove_folder(root / NEXT_FOLDER)
 
 
 def put_in_place(root: Path, last: str) -> None:
-    """Move the prepared files to their places in ``root``, with the file ``last`` as the last one.
+    """Move the prepared files from ``next/`` to their places in the dataset at ``root``.
 
-    Any number of processes may do so at the same time. Empty folders stay in ``next/``. Raises :class:`UserError` if this one
-    may not write there.
+    Any number of processes may do this at the same time. Empty folders remain in ``next/``.
+
+    Args:
+        last: The name of the file to move after all others.
+
+    Raises:
+        UserError: If a file cannot be moved, for example because this process may not write there.
     """
-    prepared = root / NEXT_FOLDER
+    prepared_folder = root / NEXT_FOLDER
     files = sorted(
-        files_below(prepared),
-        key=lambda path: (path == prepared / last, path.parent == prepared / RECEIPTS_FOLDER, str(path)),
+        files_below(prepared_folder),
+        key=lambda path: (path == prepared_folder / last, path.parent == prepared_folder / RECEIPTS_FOLDER, str(path)),
     )
-    steps = [path.parts[len(prepared.parts) :] for path in files]
+    relative_parts = [path.parts[len(prepared_folder.parts) :] for path in files]
 
-    def move(number: int) -> None:
-        make_folder((target := root.joinpath(*steps[number])).parent)
-        move_file(files[number], target)
+    def move(index: int) -> None:
+        make_folder((target := root.joinpath(*relative_parts[index])).parent)
+        move_file(files[index], target)
 
     try:
-        # One folder after the other, so that a receipt is younger than the files that it lists.
-        for _, numbers in groupby(range(len(files)), lambda number: steps[number][0]):
-            map_parts(root, move, numbers)
-    except Exception as error:  # every fsspec backend has its own exceptions
+        # Move one top-level folder after the other, so that a receipt is newer than the files that it lists.
+        for _, indices in groupby(range(len(files)), lambda index: relative_parts[index][0]):
+            map_parts(root, move, indices)
+    except Exception as error:  # Every fsspec backend has its own exceptions.
         raise UserError(
             f"files of {root} were being replaced when that was interrupted, and cannot be put in place: {error}; run "
             f"`faceloom status {quote_path(root)}` as a user with write access"

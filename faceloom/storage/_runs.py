@@ -1,7 +1,15 @@
-"""What a process does about an outage depends on its part in a run.
+"""Decide how a process reacts to an outage of remote storage, which depends on its role in a run.
 
-The driver waits in place, in any thread. Its workers raise :class:`OutageError`. Both make sure of the driver's leases before
-they write. All other processes, such as readers and short commands, are in no run: they fail when their tries are spent.
+A *run* is a long command, executed inside :func:`run_as_driver`. An *outage* means that a whole storage is unreachable
+or busy, or refuses the credentials. A *lease* is a file that keeps a second driver out of a folder.
+
+- The *driver*, the process that runs the command, waits in whichever thread met the outage.
+- Its Ray *workers* raise :class:`OutageError`, and leave the waiting to the driver.
+- Other processes, such as readers and short commands, are not in a run. They fail when their tries are used up.
+
+The driver and the workers verify the driver's leases before they write. For that, the driver publishes its leases, and
+the storages that have worked, in Ray's key-value store. A ``storage`` argument is a name for an address with its
+credentials.
 """
 
 import math
@@ -19,13 +27,21 @@ from faceloom.storage import _board
 from faceloom.storage._outage import NEVER_WORKED_PREFIX, RENEW_CREDENTIALS_SUFFIX, OutageError, OutageTimer, logger
 from faceloom.storage.storage_errors import _has_expired, _is_throttled, _lacks_credentials, is_refused, reason, remedy
 
-_SURE_S = 30.0
-"""Half the time after which a lease can be taken over."""
-_POST_EVERY_S = 0.5
+_LEASE_TRUST_S = 30.0
+"""How long a worker trusts a lease after its renewal. This is half the time after which a lease can be taken over."""
+_PUBLISH_INTERVAL_S = 0.5
 
 
 class LeaseClaim(NamedTuple):
-    """A remote lease. ``renewed_at`` is in seconds since the epoch, and ``check`` raises if the lease is lost."""
+    """A lease that the driver holds in remote storage.
+
+    Attributes:
+        storage: The name of the storage that holds the lease file.
+        key: The file's path in that storage.
+        token: A string that the file contains while the lease belongs to this driver.
+        renewed_at: The time of the last renewal in seconds since the epoch, or 0 if the lease is in doubt or lost.
+        check: Raises an error if the lease is lost.
+    """
 
     storage: str
     key: str
@@ -35,149 +51,192 @@ class LeaseClaim(NamedTuple):
 
 
 class _GaveUp(BaseException):
-    """Takes the end of a wait past all handlers, to the end of the run."""
+    """Raised when the driver stops waiting for a storage. It passes all ``except Exception`` handlers and ends the run."""
 
 
 class DriverRun:
-    """The run that this process drives."""
+    """The driver's side of a run: it waits out outages and publishes the run's state to the workers.
+
+    Args:
+        wait_s: How long each outage may last.
+    """
 
     def __init__(self, wait_s: float) -> None:
         self._id = secrets.token_hex(8)
         self._wait_s = wait_s
-        self._worked: set[str] = set()
+        self._working_storages: set[str] = set()
         self._outages: dict[str, OutageTimer] = {}
         self._gave_up: str | None = None
-        self._posted: object = None
-        self._posting = threading.Lock()
+        self._published_state: object = None
+        self._publish_lock = threading.Lock()
         self.stopped = threading.Event()
-        """Once it is set, no thread waits any longer."""
+        """Set when the run ends, is interrupted or gives up. From then on, no thread waits for a storage."""
         self.claims: dict[str, LeaseClaim] = {}
-        """By URL. A lost lease stays, so that the run writes nothing more."""
+        """The run's remote leases, by URL. A lost lease is not removed, so that the run writes nothing more."""
 
     def record_success(self, storage: str) -> None:
-        """Record that address and credentials of ``storage`` are right."""
-        self._worked.add(storage)
+        """Record that a request to ``storage`` has worked, which shows that its address and credentials are right."""
+        self._working_storages.add(storage)
 
     def can_wait_for(self, storage: str) -> bool:
-        """Whether ``storage`` has worked in this run."""
-        return storage in self._worked or bool(_board.get_shared_value(f"{self._id}/{storage}"))
+        """Return whether ``storage`` is worth waiting for, because it has worked for the driver or a worker."""
+        return storage in self._working_storages or bool(_board.get_shared_value(f"{self._id}/{storage}"))
 
-    def pause(self, storage: str, what: str, error: Exception) -> None:
-        """Sleep until the next try. Ends the run after ``storage.wait_s``, or if it was interrupted."""
+    def pause(self, storage: str, description: str, error: Exception) -> None:
+        """Sleep until the next try during an outage.
+
+        If the outage has lasted ``storage.wait_s``, or the run was stopped, this raises a ``BaseException`` that ends
+        the run.
+
+        Args:
+            description: Names the failed transfer in messages.
+        """
         if not self.stopped.is_set():
             try:
                 self.stopped.wait(
-                    self._outages.setdefault(storage, OutageTimer(self._wait_s)).record_failure(_as_outage(what, error))
+                    self._outages.setdefault(storage, OutageTimer(self._wait_s)).record_failure(
+                        _make_outage_error(description, error)
+                    )
                 )
-            except UserError as end:
-                self._gave_up = str(end)
+            except UserError as timeout_error:
+                self._gave_up = str(timeout_error)
                 self.stopped.set()
         if self.stopped.is_set():
             raise _GaveUp(self._gave_up) if self._gave_up else KeyboardInterrupt
 
     def end_pause(self, storage: str) -> None:
-        """End the wait that :meth:`pause` began."""
+        """End the wait for ``storage`` that :meth:`pause` began, and log that it answers again."""
         if (outage := self._outages.get(storage)) and outage.reason and not self.stopped.is_set():
             logger.warning("the storage answers again")
             outage.end()
 
     def check_leases(self) -> None:
-        """Raise :class:`UserError` if one is lost. Costs nothing while renewals succeed."""
+        """Raise :class:`UserError` if one of the run's leases is lost. This costs nothing while renewals succeed."""
         for claim in self.claims.copy().values():
             claim.check()
 
     def publish_state(self) -> None:
-        """Tell the workers what has changed."""
-        with self._posting, suppress(Exception):  # a cluster that is lost ends the run elsewhere
+        """Publish the run's id, its working storages and its leases to the workers, if any of them has changed."""
+        with self._publish_lock, suppress(Exception):  # If the cluster is lost, other code ends the run.
             leases = [claim[:-1] for claim in self.claims.copy().values()]
             is_over = self.stopped.is_set() and not leases
-            run = None if is_over else {"id": self._id, "worked": sorted(self._worked), "leases": leases}
-            if (news := (_board.get_ray_job_id(), run)) != self._posted:
-                _board.put_shared_value("run", run)
-                self._posted = news
+            run_state = (
+                None if is_over else {"id": self._id, "worked": sorted(self._working_storages), "leases": leases}
+            )
+            if (job_and_state := (_board.get_ray_job_id(), run_state)) != self._published_state:
+                _board.put_shared_value("run", run_state)
+                self._published_state = job_and_state
 
-    def _post_on(self) -> None:
-        while not self.stopped.wait(_POST_EVERY_S):  # the driver may join its cluster at any time
+    def _publish_until_stopped(self) -> None:
+        """Publish the state periodically until the run stops."""
+        while not self.stopped.wait(_PUBLISH_INTERVAL_S):  # The driver may join its cluster at any time.
             self.publish_state()
 
 
 class WorkerRun:
-    """The run that this process works for, as its driver has last posted it."""
+    """A worker's side of a run, based on the state that the driver last published."""
 
     def __init__(self) -> None:
         self._id: str | None = None
-        self._of_driver: list[str] = []
+        self._driver_storages: list[str] = []
+        """The storages that have worked for the driver."""
         self._leases: list[tuple[str, str, str, float]] = []
-        self._worked: set[str] = set()
+        """The ``(storage, key, token, renewed_at)`` of each of the driver's leases, as in :class:`LeaseClaim`."""
+        self._published_names: set[str] = set()
+        """The names under which this worker has published that a storage works."""
         self._read_at = -math.inf
 
-    def refresh(self, older_s: float = 0.0) -> bool:
-        """Read the driver's post if ours is older than this. Returns whether there is a run."""
-        if self._id is None or abs(time.time() - self._read_at) >= older_s:
-            run = _board.get_shared_value("run") or {"id": None, "worked": [], "leases": []}
-            self._id, self._of_driver, self._leases = run["id"], run["worked"], run["leases"]
+    def refresh(self, max_age_s: float = 0.0) -> bool:
+        """Read the driver's published state, and return whether a run is in progress.
+
+        Args:
+            max_age_s: If a run is already known, a cached state that is younger than this is used.
+        """
+        if self._id is None or abs(time.time() - self._read_at) >= max_age_s:
+            run_state = _board.get_shared_value("run") or {"id": None, "worked": [], "leases": []}
+            self._id = run_state["id"]
+            self._driver_storages = run_state["worked"]
+            self._leases = run_state["leases"]
             self._read_at = time.time()
         return self._id is not None
 
     def record_success(self, storage: str) -> None:
-        """As for the driver. A worker that starts during an outage relies on this."""
-        if (name := f"{self._id}/{storage}") not in self._worked:
-            self._worked.add(name)
+        """Publish that ``storage`` has worked for a worker. Another worker that starts during an outage relies on this."""
+        if (name := f"{self._id}/{storage}") not in self._published_names:
+            self._published_names.add(name)
             _board.put_shared_value(name, True)
 
     def can_wait_for(self, _storage: str) -> bool:
-        """Whether the driver wants to hear of trouble."""
+        """Return whether a run is in progress, so that outages of any storage should be reported to its driver."""
         return self.refresh()
 
-    def pause(self, storage: str, what: str, error: Exception) -> None:
-        """Leave the waiting to the driver. That its own key works says nothing of the workers' key."""
-        is_wrong_key = _lacks_credentials(error) and not _has_expired(error)
+    def pause(self, storage: str, description: str, error: Exception) -> None:
+        """Raise :class:`OutageError`, which leaves the waiting to the driver.
+
+        If there is no sign that workers can use this storage, the message begins with :data:`NEVER_WORKED_PREFIX`, and
+        the driver does not wait. That the driver's credentials work does not show that the workers' credentials do.
+
+        Args:
+            description: Names the failed transfer in the message.
+        """
+        has_wrong_credentials = _lacks_credentials(error) and not _has_expired(error)
         if (
             _is_throttled(error)
             or _board.get_shared_value(f"{self._id}/{storage}")
-            or (storage in self._of_driver and not is_wrong_key)
+            or (storage in self._driver_storages and not has_wrong_credentials)
         ):
-            raise _as_outage(what, error) from None
-        raise OutageError(f"{NEVER_WORKED_PREFIX}{what}: {reason(error)}; {remedy(error)}") from None
+            raise _make_outage_error(description, error) from None
+        raise OutageError(f"{NEVER_WORKED_PREFIX}{description}: {reason(error)}; {remedy(error)}") from None
 
     def check_leases(self, system: Any) -> None:
-        """Raise :class:`OutageError` if one in this file system is lost. It is read only if it was not renewed lately."""
-        if self._list_doubtful(system.storage) and self.refresh():
-            for key, token in self._list_doubtful(system.storage):
+        """Raise :class:`OutageError` if the driver has lost a lease in the storage of the guarded file system ``system``.
+
+        A lease file is read only if it was not renewed recently.
+        """
+        if self._list_stale_leases(system.storage) and self.refresh():
+            for key, token in self._list_stale_leases(system.storage):
                 with suppress(FileNotFoundError):
                     if token.encode() in system.cat_file(key):
                         continue
                 raise OutageError(f"{key} no longer names this run")
 
-    def _list_doubtful(self, storage: str) -> list[tuple[str, str]]:
+    def _list_stale_leases(self, storage: str) -> list[tuple[str, str]]:
+        """Return the key and the token of each lease in ``storage`` that was not renewed recently enough to be trusted."""
         now = time.time()
-        return [(key, token) for where, key, token, at in self._leases if where == storage and abs(now - at) > _SURE_S]
+        return [
+            (key, token)
+            for lease_storage, key, token, renewed_at in self._leases
+            if lease_storage == storage and abs(now - renewed_at) > _LEASE_TRUST_S
+        ]
 
 
-def _as_outage(what: str, error: Exception) -> OutageError:
+def _make_outage_error(description: str, error: Exception) -> OutageError:
+    """Create the :class:`OutageError` for a failed transfer. It advises renewing the credentials if they were refused."""
     advice = RENEW_CREDENTIALS_SUFFIX if is_refused(error) else ""
-    return OutageError(f"{what}: {reason(error).rstrip('.')}{advice}")
+    return OutageError(f"{description}: {reason(error).rstrip('.')}{advice}")
 
 
 _drivers: list[DriverRun] = []
+"""Holds the run that this process is driving, if there is one."""
 _WORKER = WorkerRun()
 
 
 def find_driver() -> DriverRun | None:
-    """The run that this process drives."""
+    """Return the run that this process is driving, or None."""
     return next(iter(_drivers), None)
 
 
 def find_run() -> DriverRun | WorkerRun | None:
-    """The part that this process has in a run."""
-    return find_driver() or (_WORKER if _board.is_ray_worker() and _WORKER.refresh(_SURE_S) else None)
+    """Return this process's side of the current run, as its driver or as a worker, or None if it is not in a run."""
+    return find_driver() or (_WORKER if _board.is_ray_worker() and _WORKER.refresh(_LEASE_TRUST_S) else None)
 
 
 @contextmanager
 def run_as_driver(wait_s: float) -> Iterator[DriverRun]:
-    """Make the block a run, which waits up to ``wait_s`` for each outage and then raises :class:`UserError`.
+    """Make this process the driver of a run for the duration of the block. Within another run, yield that run instead.
 
-    Within another run, it is just a part of that.
+    Raises:
+        UserError: If an outage lasts longer than ``wait_s``.
     """
     if driver := find_driver():
         yield driver
@@ -185,11 +244,11 @@ def run_as_driver(wait_s: float) -> Iterator[DriverRun]:
     _drivers.append(driver := DriverRun(wait_s))
     try:
         driver.publish_state()
-        threading.Thread(target=driver._post_on, name="run", daemon=True).start()
-        with _noting_interrupt(driver.stopped):
+        threading.Thread(target=driver._publish_until_stopped, name="run", daemon=True).start()
+        with _set_on_interrupt(driver.stopped):
             yield driver
-    except _GaveUp as end:
-        raise UserError(str(end)) from None
+    except _GaveUp as expiry:
+        raise UserError(str(expiry)) from None
     finally:
         _drivers.remove(driver)
         driver.stopped.set()
@@ -199,22 +258,25 @@ def run_as_driver(wait_s: float) -> Iterator[DriverRun]:
 
 
 @contextmanager
-def _noting_interrupt(stopped: threading.Event) -> Iterator[None]:
-    """Ctrl-C reaches only the main thread, which would then wait for the other threads, and they for the storage."""
-    before = signal.getsignal(signal.SIGINT)
+def _set_on_interrupt(stopped: threading.Event) -> Iterator[None]:
+    """Set the event ``stopped`` if Ctrl-C interrupts the block. This has no effect outside the main thread.
 
-    def interrupt(number: int, frame: FrameType | None) -> None:
-        assert callable(before)
+    Ctrl-C reaches only the main thread. Without the event, it would wait for the other threads, and they for the storage.
+    """
+    previous_handler = signal.getsignal(signal.SIGINT)
+
+    def interrupt(signal_number: int, frame: FrameType | None) -> None:
+        assert callable(previous_handler)
         try:
-            before(number, frame)
+            previous_handler(signal_number, frame)
         except KeyboardInterrupt:
             stopped.set()
             raise
 
-    if callable(before) and threading.current_thread() is threading.main_thread():
+    if callable(previous_handler) and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, interrupt)
     try:
         yield
     finally:
         if signal.getsignal(signal.SIGINT) is interrupt:
-            signal.signal(signal.SIGINT, before)
+            signal.signal(signal.SIGINT, previous_handler)

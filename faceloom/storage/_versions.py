@@ -1,4 +1,4 @@
-"""Tells which files of a folder have changed, without a request for each."""
+"""Detect which files of a folder have changed, without making a request for each file."""
 
 import hashlib
 from collections.abc import Iterable, Mapping
@@ -14,38 +14,46 @@ from faceloom.storage.location import is_remote
 
 
 def read_file_versions(folder: Path) -> dict[str, str]:
-    """By name, a text that changes with the content of each small file directly in ``folder``. Raises ``OSError``.
+    """Return a string that changes with the content for each file directly in ``folder``, by name.
 
-    That is the ETag from one listing. A file without one is hashed as S3 would, so a copy of the folder has the same.
+    The string is the ETag from a single listing. A file without one, such as a local file, is read and hashed as S3
+    would hash it, so a copy of the folder has the same versions. The files should therefore be small.
+
+    Raises:
+        OSError: If the folder or a file cannot be read. A missing folder gives an empty result.
     """
-    tags: dict[str, str | None] = {}
+    etags: dict[str, str | None] = {}
     if is_remote(folder):
         with suppress(FileNotFoundError):
             files = (entry for entry in transfers.listing(folder) if entry["type"] == "file")
-            tags = {PurePosixPath(entry["name"]).name: get_etag(entry) for entry in files}
+            etags = {PurePosixPath(entry["name"]).name: get_etag(entry) for entry in files}
     else:
-        tags = dict.fromkeys(name for name in file_names(folder) if not is_temporary(folder / name))
+        etags = dict.fromkeys(name for name in file_names(folder) if not is_temporary(folder / name))
     versions = {}
-    for name in sorted(tags):
+    for name in sorted(etags):
         with suppress(FileNotFoundError, IsADirectoryError):
-            versions[name] = tags[name] or hashlib.md5(read_bytes(folder / name), usedforsecurity=False).hexdigest()
+            versions[name] = etags[name] or hashlib.md5(read_bytes(folder / name), usedforsecurity=False).hexdigest()
     return versions
 
 
 def read_change_stamps(paths: Iterable[Path]) -> dict[Path, object]:
-    """For each file or folder that exists, something that changes when it is written. Reads no file. Raises ``OSError``."""
+    """Return a value for each existing file or folder that changes when it is written. No file's content is read.
+
+    Raises:
+        OSError: If a path cannot be examined for another reason than that it is missing.
+    """
     stamps: dict[Path, object] = {}
     list_once = cache(list_entries)
     for path in paths:
         with suppress(FileNotFoundError, NotADirectoryError):
             if not is_remote(path):
-                found = path.stat()
-                stamps[path] = found.st_ino, found.st_mtime_ns, found.st_size
+                status = path.stat()
+                stamps[path] = status.st_ino, status.st_mtime_ns, status.st_size
             elif entry := list_once(path.parent).get(path.name):
                 stamps[path] = entry if entry["type"] == "file" else list_once(path)
     return stamps
 
 
 def get_etag(entry: Mapping[str, Any]) -> str | None:
-    """The ETag in an entry of a listing. s3fs spells the key in one way, gcsfs and adlfs in the other."""
+    """Return the ETag in a listing's entry, or None. s3fs spells the key ``ETag``, and gcsfs and adlfs spell it ``etag``."""
     return str(entry.get("ETag") or entry.get("etag") or "").strip('"') or None

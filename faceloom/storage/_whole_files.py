@@ -1,8 +1,10 @@
-"""Files that are either whole or missing, even after a crash or a power cut.
+"""Read, write, list, move and delete local or remote files. A written file is whole or missing, even after a power cut.
 
-A file is written under a temporary name in its own folder, because a rename is atomic only within a file system. It is
-flushed to disk and renamed. Then the folder is flushed too; otherwise a rename could be lost after it was reported. A
-remote file is uploaded: an object store shows an object only when it has all of it.
+A local file is written under a temporary name in its own folder, because a rename is atomic only within a file system.
+It is flushed to disk and renamed. Then the folder is flushed too; otherwise a rename could be lost after it was
+reported. A remote file is simply uploaded, because an object store shows an object only when it has all of it.
+
+A *part* is a numbered group of a dataset's files, such as the tables ``part-NNNNN.parquet``.
 """
 
 import io
@@ -29,8 +31,10 @@ if TYPE_CHECKING:
 
 _TEMPORARY_SUFFIX = ".faceloom-tmp"
 _CONNECTIONS = 16
-_AHEAD = 64
-_PART = re.compile(r"part-(\d+)\.parquet")
+"""How many remote requests run at the same time."""
+_PREFETCH_FILES = 64
+"""How many files :func:`parquet_sources` fetches in one batch."""
+_PART_TABLE_PATTERN = re.compile(r"part-(\d+)\.parquet")
 _T = TypeVar("_T")
 
 
@@ -53,49 +57,50 @@ def write_atomic(path: Path, data: bytes | Callable[[BinaryIO], object]) -> None
 
 @contextmanager
 def replacement(path: Path) -> Iterator[BinaryIO]:
-    """A new file that replaces the local ``path`` if the block ends without an exception.
+    """Yield a new file that atomically replaces the local ``path`` if the block ends without an exception.
 
-    Writers that need a name can open and write ``stream.name``.
+    Writers that need a file name can open and write ``stream.name``.
     """
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}{_TEMPORARY_SUFFIX}")
+    temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}{_TEMPORARY_SUFFIX}")
     try:
-        with temporary.open("xb") as stream:
+        with temporary_path.open("xb") as stream:
             yield stream
             stream.flush()
             os.fsync(stream.fileno())
-        temporary.replace(path)
+        temporary_path.replace(path)
     except BaseException:
-        temporary.unlink(missing_ok=True)
+        temporary_path.unlink(missing_ok=True)
         raise
     sync_folder(path.parent)
 
 
 def read_bytes(path: Path) -> bytes:
-    """The bytes of a file. Remote reads are retried, see :mod:`faceloom.storage.transfers`."""
+    """Return the content of a local or remote file. Remote reads are retried; see :mod:`faceloom.storage.transfers`."""
     return transfers.read_bytes(path) if is_remote(path) else path.read_bytes()
 
 
 def read_range(path: Path, start: int, nbytes: int) -> bytes:
-    """``nbytes`` of a file from ``start`` on, or as many as there are. The numbers may come from an untrusted source."""
+    """Return up to ``nbytes`` bytes of a file from offset ``start``. Both numbers may come from an untrusted source."""
     start = max(0, start)
     nbytes = max(0, nbytes)
     if is_remote(path):
         return transfers.read_bytes(path, start, start + nbytes) if nbytes else b""
     with path.open("rb") as stream:
-        # A read allocates all the memory that is requested.
+        # Clamp the range to the file, because a read allocates all the memory that is requested.
         size = stream.seek(0, 2)
         start = stream.seek(min(start, size))
         return stream.read(min(nbytes, size - start))
 
 
 def write_table(path: Path, table: "pa.Table") -> None:
-    """Write a Parquet file with page checksums, whole or not at all, and the folder that it lies in."""
+    """Atomically write a Parquet file with page checksums, creating its folder if necessary."""
     make_folder(path.parent)
     write_atomic(path, _serialise_table(table))
 
 
 def _serialise_table(table: "pa.Table") -> bytes:
-    import pyarrow.parquet as pq  # not every user of this module has tables
+    """Return a table as the bytes of a Parquet file with page checksums."""
+    import pyarrow.parquet as pq  # Imported late, because not every user of this module has tables.
 
     buffer = io.BytesIO()
     pq.write_table(table, buffer, write_page_checksum=True)
@@ -103,44 +108,60 @@ def _serialise_table(table: "pa.Table") -> bytes:
 
 
 def parquet_source(path: Path) -> Path | BinaryIO:
-    """What pyarrow reads a small Parquet file from. A remote file is fetched whole, in one request."""
+    """Return what PyArrow should read a small Parquet file from: its local path, or its content, fetched in one request."""
     return io.BytesIO(transfers.read_bytes(path)) if is_remote(path) else path
 
 
 def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | BinaryIO]]:
-    """Each path with its :func:`parquet_source`, in order. Many remote files are fetched at the same time."""
-    remote = [path for path in paths if is_remote(path)]
-    if not remote:
+    """Yield each path with its :func:`parquet_source`, in order. Remote files are fetched concurrently."""
+    remote_paths = [path for path in paths if is_remote(path)]
+    if not remote_paths:
         yield from ((path, path) for path in paths)
         return
     with ThreadPoolExecutor(_CONNECTIONS) as pool:
-        for start in range(0, len(paths), _AHEAD):
-            some = paths[start : start + _AHEAD]
-            read = [pool.submit(copy_context().run, parquet_source, path) for path in some]
-            yield from zip(some, (each.result() for each in read), strict=True)
+        for start in range(0, len(paths), _PREFETCH_FILES):
+            batch = paths[start : start + _PREFETCH_FILES]
+            futures = [pool.submit(copy_context().run, parquet_source, path) for path in batch]
+            yield from zip(batch, (future.result() for future in futures), strict=True)
 
 
 def map_parts(root: Path, read: Callable[[int], _T], parts: Iterable[int]) -> list[_T]:
-    """What ``read`` gives for each of ``parts``. If ``root`` is remote, many are read at the same time."""
+    """Return the result of ``read`` for each part number, in order. If ``root`` is remote, use threads."""
     if not is_remote(root):
         return list(map(read, parts))
     with ThreadPoolExecutor(_CONNECTIONS) as pool:
-        return [each.result() for each in [pool.submit(copy_context().run, read, part) for part in parts]]
+        return [future.result() for future in [pool.submit(copy_context().run, read, part) for part in parts]]
 
 
 def part_numbers(folder: Path) -> list[int]:
-    """The numbers of the :func:`part_tables`. Making a remote path for each takes longer than the listing."""
-    return sorted(int(found[1]) for name in file_names(folder) if (found := _PART.fullmatch(name)))
+    """Return the sorted numbers of the files ``part-NNNNN.parquet`` in ``folder``.
+
+    This is quicker than :func:`part_tables`, because creating a remote path for each file takes longer than the listing.
+    """
+    return sorted(
+        int(name_match[1]) for name in file_names(folder) if (name_match := _PART_TABLE_PATTERN.fullmatch(name))
+    )
 
 
 def part_tables(folder: Path, but: Container[int] = ()) -> list[Path]:
-    """The files ``part-NNNNN.parquet`` in ``folder``, ``but`` for some parts, by number, from one listing."""
-    names = (name for name in file_names(folder) if (found := _PART.fullmatch(name)) and int(found[1]) not in but)
+    """Return the files ``part-NNNNN.parquet`` in ``folder``, sorted by number, from one listing.
+
+    Args:
+        but: The part numbers to leave out.
+    """
+    names = (
+        name
+        for name in file_names(folder)
+        if (name_match := _PART_TABLE_PATTERN.fullmatch(name)) and int(name_match[1]) not in but
+    )
     return [folder / name for name in sorted(names, key=lambda name: (len(name), name))]
 
 
 def file_names(folder: Path) -> set[str]:
-    """The names in a folder, without a file manager's, from one listing; empty if the folder does not exist."""
+    """Return the names of a folder's entries from one listing, or an empty set if the folder does not exist.
+
+    Files that a file manager creates, such as ``.DS_Store``, are left out.
+    """
     try:
         return set(list_entries(folder) if is_remote(folder) else os.listdir(folder)) - FILE_BROWSER_FILES  # noqa: PTH208 - makes no paths
     except (FileNotFoundError, NotADirectoryError):
@@ -148,20 +169,24 @@ def file_names(folder: Path) -> set[str]:
 
 
 def file_sizes(folder: Path) -> dict[str, int]:
-    """The size in bytes of each file directly in a folder, by name, from one listing; empty if the folder does not exist."""
+    """Return the size in bytes of each file directly in a folder, by name, from one listing.
+
+    The result is empty if the folder does not exist. For a local folder, it also has an entry for each subfolder.
+    """
     if not is_remote(folder):
         sizes = {}
         for path in folder.iterdir() if folder.is_dir() else ():
-            with suppress(FileNotFoundError):  # another command has just renamed its temporary file
+            with suppress(FileNotFoundError):  # Another command has just renamed its temporary file.
                 sizes[path.name] = path.stat().st_size
         return sizes
     return {name: entry["size"] for name, entry in list_entries(folder).items() if entry["type"] == "file"}
 
 
 def change_times(folder: Path) -> dict[str, float]:
-    """When each entry of a folder was last written or put there, by the storage's clock; 0 if that is not known.
+    """Return when each entry of a folder was last written or put there, by name.
 
-    Copying and restoring can keep the time of modification, but not this time.
+    The times are seconds since the epoch by the storage's clock, or 0 if unknown. Copying and restoring a file can
+    preserve its modification time, but not this time (``st_ctime`` for local files).
     """
     times = {}
     if is_remote(folder):
@@ -176,7 +201,7 @@ def change_times(folder: Path) -> dict[str, float]:
 
 
 def resolve(path: Path) -> Path:
-    """The one name of a folder or URL."""
+    """Return the canonical form of a path: absolute and without symlinks if it is local, and unchanged if it is remote."""
     return path if is_remote(path) else Path(os.path.realpath(path))
 
 
@@ -190,9 +215,13 @@ def make_folder(folder: Path) -> None:
 
 
 def move_folder(folder: Path, target: Path) -> None:
-    """Rename ``folder``, whose files must all be flushed, to ``target`` in the same parent: a missing or empty folder.
+    """Durably rename a local folder whose files have all been flushed.
 
-    Raises :class:`UserError` for remote folders, which cannot be renamed.
+    Args:
+        target: A missing or empty folder with the same parent.
+
+    Raises:
+        UserError: If the folder is remote, where it cannot be renamed.
     """
     if is_remote(folder):
         raise UserError(
@@ -203,9 +232,9 @@ def move_folder(folder: Path, target: Path) -> None:
 
 
 def move_file(path: Path, target: Path) -> None:
-    """Move a file, which must be flushed, to ``target``, replacing what is there. Its folder must exist.
+    """Move a file that has been flushed to ``target``, replacing any file there. The target's folder must exist.
 
-    If another process is moving it, too, both succeed.
+    A missing source is ignored, so two processes that move the same file both succeed.
     """
     if not is_remote(path):
         with suppress(FileNotFoundError):
@@ -218,27 +247,27 @@ def move_file(path: Path, target: Path) -> None:
 
 
 def remove_files(paths: Sequence[Path]) -> None:
-    """Delete those of ``paths`` that exist, durably and in any order. They are in one storage."""
+    """Durably delete those of ``paths`` that exist, in any order. All paths must be in the same storage."""
     if paths and is_remote(paths[0]):
-        map_parts(paths[0], lambda number: delete_file(paths[number]), range(len(paths)))
+        map_parts(paths[0], lambda index: delete_file(paths[index]), range(len(paths)))
         return
-    there = [path for path in paths if os.path.lexists(path)]
-    for path in there:
+    existing_paths = [path for path in paths if os.path.lexists(path)]
+    for path in existing_paths:
         path.unlink(missing_ok=True)
-    for folder in {path.parent for path in there}:
+    for folder in {path.parent for path in existing_paths}:
         sync_folder(folder)
 
 
 def files_below(folder: Path) -> list[Path]:
-    """All files in a folder and the folders in it; none if there is no such folder."""
+    """Return all files in a folder and its subfolders, or an empty list if there is no such folder."""
     if is_remote(folder):
         entries = ((folder / name, entry["type"]) for name, entry in list_entries(folder).items())
         return [file for path, kind in entries for file in ([path] if kind == "file" else files_below(path))]
-    return [Path(at) / name for at, _, names in os.walk(folder) for name in names]
+    return [Path(parent) / name for parent, _, names in os.walk(folder) for name in names]
 
 
 def remove_folder(folder: Path) -> None:
-    """Delete a folder with all that is in it, if there is one."""
+    """Delete a folder and its content, if it exists. For a local folder, errors are ignored."""
     if is_remote(folder):
         remove_files(files_below(folder))
     else:
@@ -246,14 +275,15 @@ def remove_folder(folder: Path) -> None:
 
 
 def is_temporary(path: Path) -> bool:
-    """Whether the name is one that :func:`write_atomic` gives to unfinished files."""
+    """Return whether a file has the kind of name that :func:`write_atomic` gives to unfinished files."""
     return path.name.startswith(".") and path.name.endswith(_TEMPORARY_SUFFIX)
 
 
 def remove_temporaries(folder: Path) -> list[Path]:
-    """Delete what dead writers left directly in ``folder``, and return the paths. Nobody may be writing to the folder.
+    """Delete the temporary files that killed writers left directly in ``folder``, and return their paths.
 
-    Remote writes leave none. If an upload to S3 was interrupted, a rule of the bucket must remove its remains.
+    No process may be writing to the folder. Remote writes leave no such files. If an upload to S3 was interrupted, a
+    lifecycle rule of the bucket must remove its remains.
     """
     if is_remote(folder):
         return []
@@ -264,13 +294,14 @@ def remove_temporaries(folder: Path) -> list[Path]:
 
 
 def _write_remote(path: Path, data: bytes | Callable[[BinaryIO], object]) -> None:
+    """Upload bytes, or what a callback writes. A callback writes to a temporary local file first."""
     if not callable(data):
         transfers.write_bytes(path, data)
         return
-    local = transfers.current().scratch.file(path.suffix)
+    local_copy = transfers.current().scratch.file(path.suffix)
     try:
-        with local.open("xb") as stream:
+        with local_copy.open("xb") as stream:
             data(stream)
-        transfers.upload(local, path)
+        transfers.upload(local_copy, path)
     finally:
-        local.unlink(missing_ok=True)
+        local_copy.unlink(missing_ok=True)

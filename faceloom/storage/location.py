@@ -1,7 +1,7 @@
-"""Where a file or a dataset lies: on this machine, or behind any URL that fsspec supports.
+"""Turn a string into the path of a file or a dataset: on this machine, at any URL that fsspec supports, or in an archive.
 
-A remote path is a ``UPath`` (package universal_pathlib). It has the interface of ``pathlib``, so the same code reads and
-lists both. :mod:`faceloom.storage.transfers` moves bytes to and from it.
+The path of a URL is a ``UPath`` (package universal_pathlib). It has the interface of ``pathlib``, so the same code
+reads and lists local and remote files. :mod:`faceloom.storage.transfers` moves bytes to and from it.
 """
 
 import os
@@ -16,24 +16,27 @@ from faceloom.storage._urls import is_remote as is_remote
 from faceloom.storage._urls import parse_path
 
 AnyPath = str | os.PathLike[str]
-"""What public functions take as a path. :func:`location` makes a ``Path`` of it."""
+"""What public functions accept as a path. :func:`location` converts it to a ``Path``."""
 
 
 def location(text: AnyPath) -> Path:
-    """Return the path that a string of a user or a manifest means. A path, such as an option's default, is returned as it is.
+    """Convert a string from a user or a manifest to a path. A path object is returned as it is.
 
-    Without a protocol, or with ``file://``, the result is a plain ``Path``. With any other protocol it is a ``UPath``, which
-    has the interface of ``Path`` but is no subclass. It is typed as a ``Path``, and :func:`is_remote` tells the two apart.
-    ``ARCHIVE!/name`` means a member of a zip or tar, which can only be read, and counts as remote wherever the archive lies.
-    The storage is not contacted yet. Raises :class:`UserError` for a protocol that is unknown or whose package is missing,
-    for chained URLs, and for a URL with a password or a signature, because credentials must come from the environment.
+    Without a protocol, or with ``file://``, the result is a plain ``Path``. With any other protocol it is a ``UPath``,
+    which has the interface of ``Path`` but is not a subclass. It is typed as a ``Path``, and :func:`is_remote` tells
+    the two apart. ``ARCHIVE!/name`` means a member of a zip, tar or Parquet file. It is read-only, and counts as remote
+    wherever the archive is. Remote storage is not contacted yet.
+
+    Raises:
+        UserError: For a protocol that is unknown or whose package is missing, for a chained URL, and for a URL with a
+            password or a signature, because credentials must come from the environment.
     """
     if not isinstance(text, str):
         return Path(text) if not hasattr(text, "iterdir") and isinstance(text, os.PathLike) else cast(Path, text)
-    if inside := split_member_path(text):
-        from faceloom.storage._archives.paths import MemberPath  # slow to import, and rarely needed
+    if archive_and_member := split_member_path(text):
+        from faceloom.storage._archives.paths import MemberPath  # Slow to import, and rarely needed.
 
-        return cast(Path, MemberPath(str(parse_path(inside[0])), "") / inside[1])
+        return cast(Path, MemberPath(str(parse_path(archive_and_member[0])), "") / archive_and_member[1])
     return parse_path(text)
 
 

@@ -1,7 +1,7 @@
-"""Keeps commands from overwriting files that Faceloom did not write.
+"""Keep commands from overwriting files that Faceloom did not write.
 
-Files that it did write may be replaced. They are recognised by their content, which a function beside their writer checks.
-Names prove nothing, and files from earlier versions carry no mark.
+Files that Faceloom did write may be replaced. They are recognised by their content, with a function that is defined
+beside the code that writes them. A file's name proves nothing, and files from earlier versions carry no special mark.
 """
 
 import os
@@ -13,46 +13,50 @@ from faceloom.errors import UserError
 from faceloom.storage.location import is_remote
 
 Known = Callable[[Path], bool]
-"""Whether Faceloom wrote the file at a path. The file exists and is not empty."""
+"""A function that returns whether Faceloom wrote the file at a path. It is called only for existing, non-empty files."""
 
-_HEAD = 4096
+_HEAD_BYTES = 4096
+"""How much of a file :func:`begins_with` examines."""
 
 
 def refuse_foreign(path: Path, is_ours: Known, option: str = "out", inputs: Iterable[Path] = ()) -> None:
     """Raise :class:`UserError` if writing to ``path`` would destroy a file of the user.
 
-    That is a file that ``is_ours`` does not recognise, or one of ``inputs``, whoever wrote it and whichever link leads there.
-    An empty file may be overwritten, because programs create such files to reserve a name. ``option`` (without dashes) is the
-    option that ``path`` comes from.
+    An empty file that is not an input may be overwritten, because programs create such files to reserve a name.
+
+    Args:
+        is_ours: Recognises the files that may be overwritten.
+        option: The command-line option that supplied the path, without dashes, for the error message.
+        inputs: The command's inputs. They are protected whoever wrote them, and whichever link leads to them.
     """
     if not (path.exists() if is_remote(path) else os.path.exists(path)):  # noqa: PTH110 - raises nothing on a closed folder
         return
-    if any(os.path.exists(given) and path.samefile(given) for given in inputs):  # noqa: PTH110
+    if any(os.path.exists(input_path) and path.samefile(input_path) for input_path in inputs):  # noqa: PTH110
         raise UserError(f"{path} is an input of this command and would be overwritten; choose another --{option}")
     try:
-        ours = path.is_file() and (path.stat().st_size == 0 or is_ours(path))
+        may_overwrite = path.is_file() and (path.stat().st_size == 0 or is_ours(path))
     except OSError:
         if is_remote(path):
             raise
-        ours = False
-    if not ours:
+        may_overwrite = False
+    if not may_overwrite:
         raise UserError(
             f"{path} exists and was not written by this command; choose another --{option}, or move that file away first"
         )
 
 
 def begins_with(pattern: bytes) -> Known:
-    """Recognise files whose first bytes match ``pattern``, a regular expression in which a dot matches any byte."""
+    """Return a function that recognises files whose first bytes match a regex, in which a dot matches any byte."""
 
     def is_ours(path: Path) -> bool:
         with path.open("rb") as stream:
-            return re.match(pattern, stream.read(_HEAD), re.DOTALL) is not None
+            return re.match(pattern, stream.read(_HEAD_BYTES), re.DOTALL) is not None
 
     return is_ours
 
 
 def has_columns(are_ours: Callable[[list[str]], bool]) -> Known:
-    """Recognise Parquet files whose column names satisfy ``are_ours``."""
+    """Return a function that recognises Parquet files by passing their column names to ``are_ours``."""
 
     def is_ours(path: Path) -> bool:
         import pyarrow as pa

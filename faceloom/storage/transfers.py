@@ -1,8 +1,11 @@
-"""Transfers to and from remote storage. They are complete or have no effect, and are repeated if the storage failed.
+"""Transfer files to and from remote storage, and retry if the storage fails. An upload is complete or has no effect.
 
-A library may retry single requests itself, for a few seconds and without a message (s3fs tries five times). A transfer that
-still fails is repeated here from its beginning, in the same way for every storage, as often as :class:`StorageConfig` says.
-A run also waits out the outages of an object store: see :mod:`faceloom.storage._runs`.
+A library may retry single requests itself, for a few seconds and without a message (s3fs tries five times). A transfer
+that still fails is repeated here from its beginning, in the same way for every storage, as often as
+:class:`StorageConfig` says.
+
+A *run*, which is a long command with a driver process and its workers, also waits out *outages*, in which a whole
+object store fails. See :mod:`faceloom.storage._runs`.
 """
 
 import atexit
@@ -40,9 +43,12 @@ logger = getLogger("faceloom.transfers")
 T = TypeVar("T")
 
 _FIRST_WAIT_S = 1.0
-_LONGEST_WAIT_S = 60.0
-_OUTAGE_TRIES, _OUTAGE_S = 4, 30.0
-"""After so many tries or seconds, an outage is waited for. More would use up a clip's deadline."""
+"""The limit of the wait before the first retry. It doubles with each further retry."""
+_MAX_WAIT_S = 60.0
+_OUTAGE_TRIES = 4
+"""After this many tries during an outage, the run takes over the waiting. More would use up a clip's deadline."""
+_OUTAGE_S = 30.0
+"""The run also takes over the waiting for an outage once a transfer has taken this many seconds."""
 
 
 class StorageConfig(Section):
@@ -62,7 +68,11 @@ class StorageConfig(Section):
 
 
 class Attempts:
-    """Repeats transfers as the configuration says. ``retries`` counts the repetitions."""
+    """Retries transfers according to a configuration, and owns the temporary folder for local copies.
+
+    Attributes:
+        retries: How many times a transfer was repeated after a back-off.
+    """
 
     def __init__(self, config: StorageConfig) -> None:
         self.config = config
@@ -70,22 +80,32 @@ class Attempts:
         self._scratch: Scratch | None = None
 
     def run(self, what: str, transfer: Callable[[], T]) -> T:
-        """Return the result of ``transfer``. After an :func:`is_transient` error, it is repeated from its beginning.
+        """Return the result of ``transfer``, repeating it from its beginning after an :func:`is_transient` error.
 
-        Raises the last error when no tries are left, and any other error at once. An error of a storage library becomes an
-        ``OSError`` that says what to do; all others are raised unchanged. ``what`` names the transfer in the log.
+        The last error is raised when no tries are left. Other errors are raised at once, unless an outage or a change
+        of credentials may explain them. An error of a storage library becomes an ``OSError`` that says what to do.
+
+        Args:
+            what: Names the transfer in the log, as in "reading PATH".
         """
         try:
             return self._retry(what, transfer)
         except Exception as error:
             raise _as_os_error(error) from error
 
-    def _retry(self, what: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
-        """As :meth:`run`, but errors stay as they are. Tries during an outage do not count against the object."""
-        failed = 0
-        in_outage = 0
-        until = monotonic() + _OUTAGE_S
-        paused: _Request | None = None
+    def _retry(self, description: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
+        """Call ``transfer`` until it succeeds or its tries are used up, and then raise its last error unchanged.
+
+        Failures during an outage that the run waits for do not count towards the limit.
+
+        Args:
+            description: Names the transfer in the log.
+            only_in_run: Retry transient errors only if this process is in a run that can wait for the storage.
+        """
+        num_failures = 0
+        num_outage_failures = 0
+        back_off_deadline = monotonic() + _OUTAGE_S
+        paused_request: _Request | None = None
         token = _is_in_retry_loop.set(True)
         try:
             while True:
@@ -94,34 +114,45 @@ class Attempts:
                 except Exception as error:
                     request = _find_request(error)
                     if request and request.is_checksum_unsupported(error):
-                        if (failed := failed + 1) > 1:  # one upload may have been damaged on its way
+                        # Try twice, because one upload may have been damaged on its way.
+                        if (num_failures := num_failures + 1) > 1:
                             raise
                         continue
+
+                    # In an outage, back off a few times. Then the driver waits for it to end, and a worker raises.
                     can_wait = request is not None and request.can_wait()
                     if request and can_wait and request.is_outage(error):
-                        in_outage += 1
-                        if in_outage < (most := min(self.config.tries, _OUTAGE_TRIES)) and monotonic() < until:
-                            self._back_off(what, error, in_outage, most)
+                        num_outage_failures += 1
+                        if (
+                            num_outage_failures < (max_tries := min(self.config.tries, _OUTAGE_TRIES))
+                            and monotonic() < back_off_deadline
+                        ):
+                            self._back_off(description, error, num_outage_failures, max_tries)
                         else:
-                            (paused := request).pause(what, error)
+                            (paused_request := request).pause(description, error)
                         continue
-                    failed += 1
-                    most = self.config.tries if is_transient(error) and (can_wait or not only_in_run) else 1
+
+                    # Any other failure counts towards the limit of tries.
+                    num_failures += 1
+                    max_tries = self.config.tries if is_transient(error) and (can_wait or not only_in_run) else 1
                     if can_wait or (request and request.has_new_credentials()):
-                        most = max(most, 2)  # an outage may have ended just after this try
-                    if failed >= most:
+                        max_tries = max(max_tries, 2)  # An outage may have ended just after this try.
+                    if num_failures >= max_tries:
                         raise
                     if is_transient(error):
-                        self._back_off(what, error, failed, most)
+                        self._back_off(description, error, num_failures, max_tries)
         finally:
             _is_in_retry_loop.reset(token)
-            if paused:
-                paused.end_pause()
+            if paused_request:
+                paused_request.end_pause()
 
-    def _back_off(self, what: str, error: Exception, failed: int, most: int) -> None:
+    def _back_off(self, description: str, error: Exception, num_failures: int, max_tries: int) -> None:
+        """Log a failed try, and sleep for a random time that grows exponentially with the number of failures."""
         self.retries += 1
-        wait_s = min(_FIRST_WAIT_S * 2 ** (failed - 1), _LONGEST_WAIT_S) * random.uniform(0.5, 1)  # noqa: S311
-        logger.warning("%s: %s; try %d of %d in %.1f s", what, reason(error), failed + 1, most, wait_s)
+        wait_s = min(_FIRST_WAIT_S * 2 ** (num_failures - 1), _MAX_WAIT_S) * random.uniform(0.5, 1)  # noqa: S311
+        logger.warning(
+            "%s: %s; try %d of %d in %.1f s", description, reason(error), num_failures + 1, max_tries, wait_s
+        )
         time.sleep(wait_s)
 
     @contextmanager
@@ -135,7 +166,7 @@ class Attempts:
 
     @property
     def scratch(self) -> Scratch:
-        """The scratch folder. It is created on first use and removed by :meth:`close`."""
+        """The temporary folder for local copies. It is created on first use and removed by :meth:`close`."""
         if self._scratch is None:
             self._scratch = Scratch(self.config.scratch)
         return self._scratch
@@ -151,36 +182,37 @@ _DEFAULT = Attempts(StorageConfig())
 atexit.register(_DEFAULT.close)
 _current: ContextVar[Attempts] = ContextVar("attempts", default=_DEFAULT)
 _is_in_retry_loop: ContextVar[bool] = ContextVar("is_repeated", default=False)
+"""Whether an enclosing call is responsible for retries, so that single requests are made only once."""
 
 
 def current() -> Attempts:
-    """Return the object that transfers use here: that of the innermost :func:`attempts`, or one with the defaults."""
+    """Return the :class:`Attempts` of the innermost :func:`attempts` block, or one with the default settings."""
     return _current.get()
 
 
 @contextmanager
 def attempts(config: StorageConfig) -> Iterator[Attempts]:
-    """Repeat transfers in the block as ``config`` says. Their scratch folder is removed afterwards."""
-    made = Attempts(config)
+    """Retry the transfers in the block according to ``config``, and remove their temporary folder afterwards."""
+    block_attempts = Attempts(config)
     try:
-        with made.in_use():
-            yield made
+        with block_attempts.in_use():
+            yield block_attempts
     finally:
-        made.close()
+        block_attempts.close()
 
 
 class TooLarge(Exception):
-    """A file is larger than allowed."""
+    """Raised if a file to be downloaded is larger than the caller allows."""
 
 
 def read_bytes(path: Path, start: int | None = None, stop: int | None = None) -> bytes:
-    """Read a remote file, or its bytes from ``start`` to ``stop``, as far as there are any."""
+    """Return the content of a remote file, or the bytes from ``start`` to ``stop``. A range is cut off at the file's end."""
     if member := _as_member(path):
         return member.read_bytes(start, stop)
-    system, key = _split(path)
-    # With more than one connection, s3fs first asks for the size.
-    more = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
-    data = bytes(current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **more)))
+    system, key = _split_remote_path(path)
+    # Use one connection, because with more, s3fs first asks for the size.
+    read_options = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
+    data = bytes(current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **read_options)))
     if start is not None and stop is not None and len(data) > stop - start:
         _warn_of_whole_files(str(path.parent))
         return data[start:stop]
@@ -188,24 +220,25 @@ def read_bytes(path: Path, start: int | None = None, stop: int | None = None) ->
 
 
 def listing(folder: Path) -> list[dict[str, Any]]:
-    """What fsspec says of each entry in a remote folder: ``name``, ``size`` and ``type`` at least."""
+    """Return fsspec's description of each entry in a remote folder, which has at least ``name``, ``size`` and ``type``."""
     if member := _as_member(folder):
         return member.list_entries()
-    system, key = _split(folder)
+    system, key = _split_remote_path(folder)
     return list(current().run(f"listing {folder}", lambda: system.ls(key, detail=True)))
 
 
 def _walk_remote_files(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The key and the entry of each file below a remote folder."""
+    """Yield the key and fsspec's description of each file at any depth below a remote folder."""
     if member := _as_member(folder):
-        yield from ((each["name"], each) for each in member.walk_files())
+        yield from ((entry["name"], entry) for entry in member.walk_files())
         return
-    system, key = _split(folder)
+    system, key = _split_remote_path(folder)
     yield from system.find(key, detail=True).items()
 
 
 @cache
 def _warn_of_whole_files(folder: str) -> None:
+    """Warn, once per folder, that its server ignores range requests."""
     logger.warning(
         "%s: the server sends a whole file for each part that is asked for, which is slow; copy the folder, or use a server "
         "that supports ranges, such as nginx",
@@ -214,100 +247,127 @@ def _warn_of_whole_files(folder: str) -> None:
 
 
 def write_bytes(path: Path, data: bytes) -> None:
-    """Create or replace a remote file, in one request or, from 100 MiB on S3, in parts that show only once all are there."""
-    system, key = _split(path)
+    """Create or replace a remote file atomically.
+
+    This takes one request. On S3, files of 100 MiB or more are sent in parts, which appear only once all have arrived.
+    """
+    system, key = _split_remote_path(path)
     current().run(f"writing {path}", lambda: system.pipe_file(key, data))
 
 
 def upload(local: Path, path: Path) -> None:
-    """Create or replace a remote file with the bytes of a local one, as :func:`write_bytes` does."""
-    system, key = _split(path)
+    """Create or replace the remote file ``path`` atomically with the content of the file ``local``."""
+    system, key = _split_remote_path(path)
     current().run(f"writing {path}", lambda: system.put_file(str(local), key))
 
 
 def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
     """Copy a remote file to ``local``, which is complete when this returns.
 
-    Raises :class:`TooLarge` as soon as the file is known to have more than ``max_bytes``, and the errors of the storage.
+    Raises:
+        TooLarge: As soon as the file is known to have more than ``max_bytes``.
+        OSError: If the storage fails.
     """
     if member := _as_member(path):
         member.download(local, max_bytes)
         return
-    system, key = _split(path)
-    more = plain(system)
+    system, key = _split_remote_path(path)
+    read_options = plain(system)
 
     def transfer() -> None:
-        watch = _Watch(max_bytes)
-        system.get_file(key, str(local), callback=watch, **more)
-        # Some servers send a compressed file all the same. Its size is another, and aiohttp checks that it is complete.
-        if not more and watch.size is not None and local.stat().st_size != watch.size:
-            raise ConnectionError(f"{path} broke off after {local.stat().st_size} of {watch.size} bytes")
+        size_limit = _SizeLimitCallback(max_bytes)
+        system.get_file(key, str(local), callback=size_limit, **read_options)
+        # Skip the size check for web servers. Some send a compressed file although asked not to, so that the sizes
+        # differ, and aiohttp already checks that the download is complete.
+        if not read_options and size_limit.size is not None and local.stat().st_size != size_limit.size:
+            raise ConnectionError(f"{path} broke off after {local.stat().st_size} of {size_limit.size} bytes")
 
     current().run(f"reading {path}", transfer)
 
 
 def plain(system: Any) -> dict[str, Any]:
-    """Options for reading that tell a web server to send files as they are; other storages do so anyway."""
+    """Return the read options that ask a web server not to compress files. They are empty for other file systems."""
     return {"headers": {"Accept-Encoding": "identity"}} if "https" in system.protocol else {}
 
 
-class _Watch(Callback):  # type: ignore[misc]
-    """Stops a download that is too large, before it begins if the storage reports the size, otherwise on the way."""
+class _SizeLimitCallback(Callback):  # type: ignore[misc]
+    """A progress callback that stops a download by raising :class:`TooLarge`.
+
+    It raises before the download begins if the storage reports the size, and otherwise once too many bytes have arrived.
+    """
 
     def __init__(self, max_bytes: int | None) -> None:
         super().__init__()
         self._max_bytes = max_bytes
 
     def set_size(self, size: int | None) -> None:
+        """Record the size that the storage reports, and check it against the limit."""
         super().set_size(size)
         self._check(size or 0)
 
     def relative_update(self, inc: int = 1) -> None:
+        """Add ``inc`` received bytes to the total, and check that against the limit."""
         super().relative_update(inc)
         self._check(self.value)
 
     def _check(self, nbytes: int) -> None:
+        """Raise :class:`TooLarge` if ``nbytes`` exceeds the limit."""
         if self._max_bytes is not None and nbytes > self._max_bytes:
             raise TooLarge
 
 
 def _as_os_error(error: Exception) -> Exception:
+    """Convert a storage error to an ``OSError`` with an ``errno``, and with advice unless the file is missing.
+
+    Errors that do not come from the storage are returned unchanged.
+    """
     if is_refused(error):
         return PermissionError(errno.EACCES, f"{reason(error)}; {remedy(error)}")
     if isinstance(error, FileNotFoundError):
         return FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
-    unexplained = type(error) is OSError and not error.strerror
-    if unexplained or is_of_storage(error) or is_transient(error):
+    is_unexplained = type(error) is OSError and not error.strerror
+    if is_unexplained or is_of_storage(error) or is_transient(error):
         return OSError(_files.REMOTE_ERRNO, f"{reason(error)}; {remedy(error)}")
     return error
 
 
 class _Request(Protocol):
+    """What the retry loop needs from a failed request. :class:`faceloom.storage._guard.StorageRequest` implements it."""
+
     def can_wait(self) -> bool: ...
     def is_checksum_unsupported(self, error: Exception) -> bool: ...
     def is_outage(self, error: Exception) -> bool: ...
     def has_new_credentials(self) -> bool: ...
-    def pause(self, what: str, error: Exception) -> None: ...
+    def pause(self, description: str, error: Exception) -> None: ...
     def end_pause(self) -> None: ...
 
 
 def _find_request(error: BaseException) -> _Request | None:
-    """The request to an object store that raised ``error``, if that may pass. See :mod:`faceloom.storage._guard`."""
-    return next(filter(None, (getattr(each, "_failed_request", None) for each in _iter_error_chain(error))), None)
+    """Return the object-store request that raised ``error``, or None.
+
+    :mod:`faceloom.storage._guard` attaches the request only to errors that may pass: transient ones and refusals.
+    """
+    return next(filter(None, (getattr(cause, "_failed_request", None) for cause in _iter_error_chain(error))), None)
 
 
-class _Member(Protocol):
+class _ArchivePath(Protocol):
+    """The methods of a path inside an archive. :class:`faceloom.storage._archives.paths.MemberPath` implements them."""
+
     def read_bytes(self, start: int | None, stop: int | None) -> bytes: ...
     def download(self, local: Path, max_bytes: int | None) -> None: ...
     def walk_files(self) -> Iterator[dict[str, Any]]: ...
     def list_entries(self) -> list[dict[str, Any]]: ...
 
 
-def _as_member(path: Path) -> _Member | None:
-    """``path`` if it lies in an archive. Its reads of the archive come back here, and are repeated one by one."""
-    return cast(_Member, path) if hasattr(path, "archive") else None
+def _as_member(path: Path) -> _ArchivePath | None:
+    """Return ``path`` if it lies in an archive, and otherwise None.
+
+    Such a path needs no retry loop here. It reads a remote archive through this module, so each of its reads is retried.
+    """
+    return cast(_ArchivePath, path) if hasattr(path, "archive") else None
 
 
-def _split(path: Path) -> tuple[Any, str]:
-    remote: Any = path
-    return remote.fs, remote.path
+def _split_remote_path(path: Path) -> tuple[Any, str]:
+    """Return the fsspec file system of a remote path, and the path's key in it."""
+    remote_path: Any = path
+    return remote_path.fs, remote_path.path
