@@ -1,7 +1,9 @@
-"""Guesses the code page of the names in a zip. Windows writes them in that of its language, and does not say which.
+"""Guess the code page (legacy text encoding) of the file names in a zip.
 
-A few names are too short for ``charset_normalizer``: see ``bench.zip_names``. Here each language gives a reading a cost in
-bits, by how common its letters are, and the cheapest wins.
+Windows writes names in the code page of its language, and does not record which that is. A few names are too little
+text for ``charset_normalizer``; see ``bench/scaling/zip_names.py``. Here the names are decoded with the code page of
+each language in turn. The text gets a cost in bits, which is lower the more common its letters are in that language,
+and the cheapest wins.
 """
 
 import math
@@ -12,7 +14,8 @@ from functools import cache
 from itertools import pairwise
 
 DEFAULT_CODE_PAGE = "cp437"
-_LATIN = {
+"""The code page that the zip specification prescribes for names that are not marked as UTF-8."""
+_LATIN_LETTERS = {
     DEFAULT_CODE_PAGE: "üäöß éèàêçôîâëïùû óáíéñúü àèùòìé äöåé",
     "cp850": "ãçáéíóêõúâôà åøæé óáíéñúüàèòç éèàêçôîâëïùû üäöß ðíáóæöúþýé äõüö",
     "cp852": "łęążóśćńź íáéěýřčžšůúľťňôďä áéóöőíüúű ăţşîâ čšžćđ",
@@ -21,17 +24,18 @@ _LATIN = {
     "cp1258": "\u0301\u0323\u0300ê\u0309ôđươâàá\u0303ăóíúùé",
     "cp1252": "éüäöáóíèãçñàåøêßúæõô",
 }
-"""For each language, the letters beyond ASCII, with the most common first."""
-_CYRILLIC = "оаеинтрсвлкдмпуяызьбгйчюхжшцфщэёъєїіў"
-_ALPHABETS = {
-    "cp866": _CYRILLIC,
-    "cp1251": _CYRILLIC,
+"""The non-ASCII letters of Latin-script languages, by code page, most common first. Spaces separate the languages."""
+_CYRILLIC_LETTERS = "оаеинтрсвлкдмпуяызьбгйчюхжшцфщэёъєїіў"
+_NON_LATIN_LETTERS = {
+    "cp866": _CYRILLIC_LETTERS,
+    "cp1251": _CYRILLIC_LETTERS,
     "cp737": "αοτεινρσηκπμυλςίάέόγήδωχύθφώβξζψϊ",
     "cp862": "יוהתלמראבנשעקדחפכםסטגצןזךףץ",
     "cp720": "اليمورتنةبدعفسكقحهجصطشأخإزغضذثئءىظآؤ",
     "cp874": "านรอกเ่ง้มัยีลวดทิสตะปบคหแพขจไใชืุู์็โำึถผซศณธษภญฟฐฉฝฮ๊ฤๆฎฏ๋ฒฑฆฬ",
 }
-_WIDE = {
+"""The letters of other alphabets, by code page, most common first."""
+_DOUBLE_BYTE_PAGES = {
     "gb18030": (
         "的一是不人大中国上个年月日时会说话视频采访第段新建文件夹素材录像片数据集测试训练男女生老师课讲演"
         "二三四五小王李张刘陈表情面头原始副本主播电影在有我发学工作出成分用行动方",
@@ -53,58 +57,101 @@ _WIDE = {
         (0xB0A1, 0xC8FE),
     ),
 }
-"""Common characters, and the codes of those that the standard counts as usual."""
-_COMMON_PAGES = (DEFAULT_CODE_PAGE, "cp866", "cp874", *_WIDE)
-_SIGNS = "№°ºª«»–—‘’“”…·\u3000、。・「」『』【】《》（）！？，：～＿－０１２３４５６７８９"
-_RUN = re.compile(r"[^\0-\x7f]+")
-_MIXED = re.compile(r"(?<=[A-Za-z])[^\0-\x7f]|(?<=[^\0-\x7f])[A-Za-z]")
+"""The frequent characters of each Chinese, Japanese and Korean code page.
+
+Each value holds the very common characters, and the first and last code of those that the standard counts as usual.
+"""
+_COMMON_PAGES = (DEFAULT_CODE_PAGE, "cp866", "cp874", *_DOUBLE_BYTE_PAGES)
+"""The code pages that are most likely beforehand. The others get a small penalty."""
+_SHARED_SYMBOLS = "№°ºª«»–—‘’“”…·\u3000、。・「」『』【】《》（）！？，：～＿－０１２３４５６７８９"
+"""Non-ASCII punctuation and digits, which are plausible in any language."""
+_NON_ASCII_RUN = re.compile(r"[^\0-\x7f]+")
+_SCRIPT_CHANGE = re.compile(r"(?<=[A-Za-z])[^\0-\x7f]|(?<=[^\0-\x7f])[A-Za-z]")
+"""Matches where an ASCII letter and a non-ASCII character are adjacent."""
 _ASCII_BITS = 4
-_ODD_BITS = 20
-_MOST_PARTS = 200
+"""The cost of an ASCII character."""
+_FOREIGN_CHARACTER_BITS = 20
+"""The cost of a character that is not expected in the language."""
+_MAX_SAMPLE_WORDS = 200
 
 
 def guess_code_page(names: Iterable[bytes]) -> str:
-    """The encoding of those ``names`` that are not UTF-8. A folder or a numbered name counts once."""
-    others = (name for name in names if name.decode(errors="ignore").encode() != name)
-    parts = dict.fromkeys(part for name in others for part in re.split(rb"[ -?]+", name) if not part.isascii())
-    sample = b" ".join([*parts][:_MOST_PARTS])
-    return min(_list_languages(), key=lambda each: _count_bits(sample, *each))[0] if sample else DEFAULT_CODE_PAGE
+    """Return the most likely code page of those names that are not valid UTF-8, or the default if there are none.
+
+    Names are split at slashes, digits and most punctuation, and each distinct word counts once. A folder or a numbered
+    series of files therefore does not outweigh the other names.
+    """
+    non_utf8_names = (name for name in names if name.decode(errors="ignore").encode() != name)
+    words = dict.fromkeys(word for name in non_utf8_names for word in re.split(rb"[ -?]+", name) if not word.isascii())
+    sample = b" ".join([*words][:_MAX_SAMPLE_WORDS])
+    return (
+        min(_list_languages(), key=lambda language: _count_bits(sample, *language))[0] if sample else DEFAULT_CODE_PAGE
+    )
 
 
-def decode_zip_name(raw: bytes, page: str) -> str:
-    """A name of a zip whose code page is ``page``. Another program may have added it in UTF-8, or it is that by chance."""
-    raw, usual = raw.partition(b"\0")[0], dict(_list_languages())[page]
-    fits = page not in _LATIN and all(each.isascii() or each in usual for each in raw.decode(page, "replace"))
-    for encoding in (page, "utf-8") if fits else ("utf-8", page):
+def decode_zip_name(raw: bytes, code_page: str) -> str:
+    """Decode a member's name in a zip for which ``code_page`` was guessed.
+
+    Another program may have added the name in UTF-8, so UTF-8 is normally tried first. But a name can also be valid
+    UTF-8 by chance, so a non-Latin code page comes first if it gives only characters that are expected in its language.
+    """
+    raw = raw.partition(b"\0")[0]
+    character_costs = dict(_list_languages())[code_page]
+    fits_page = code_page not in _LATIN_LETTERS and all(
+        character.isascii() or character in character_costs for character in raw.decode(code_page, "replace")
+    )
+    for encoding in (code_page, "utf-8") if fits_page else ("utf-8", code_page):
         with suppress(UnicodeDecodeError):
             return raw.decode(encoding)
     return raw.decode(DEFAULT_CODE_PAGE)
 
 
-def _count_bits(sample: bytes, page: str, costs: dict[str, float]) -> float:
-    text = sample.decode(page, "replace")
-    bits = sum(costs.get(each, _ASCII_BITS if each.isascii() else _ODD_BITS) for each in text)
-    bits += 8 * sum(one.islower() and other.isupper() for one, other in pairwise(text))
-    if page in _LATIN:  # accented letters stand among plain ones
-        bits += sum(5 * len(run) - 2 for run in _RUN.findall(text))
+def _count_bits(sample: bytes, code_page: str, costs: dict[str, float]) -> float:
+    """Return the cost in bits of reading ``sample`` as text in one language. A lower cost is more plausible.
+
+    Args:
+        costs: The cost in bits of each character that is expected in the language.
+    """
+    text = sample.decode(code_page, "replace")
+    bits = sum(
+        costs.get(character, _ASCII_BITS if character.isascii() else _FOREIGN_CHARACTER_BITS) for character in text
+    )
+
+    # Penalise capitals within a word. In Latin scripts, accented letters stand among plain ones, so penalise runs of
+    # them. In other scripts, penalise mixing with ASCII letters.
+    bits += 8 * sum(previous.islower() and following.isupper() for previous, following in pairwise(text))
+    if code_page in _LATIN_LETTERS:
+        bits += sum(5 * len(run) - 2 for run in _NON_ASCII_RUN.findall(text))
     else:
-        bits += 7 * len(_MIXED.findall(text))
-    return bits + 4 * (page not in _COMMON_PAGES)
+        bits += 7 * len(_SCRIPT_CHANGE.findall(text))
+    return bits + 4 * (code_page not in _COMMON_PAGES)
 
 
 @cache
 def _list_languages() -> list[tuple[str, dict[str, float]]]:
-    """Each language's code page, and the bits of its characters."""
-    found = []
-    shared = dict.fromkeys(_SIGNS, 10.0) | {"\ufffd": 2.0 * _ODD_BITS}
-    for page, languages in (_LATIN | _ALPHABETS).items():
-        borrowed = dict.fromkeys(filter(_RUN.match, languages + languages.upper()), 8.0)
+    """Return the code page of each language, with the cost in bits of each character that is expected in the language."""
+    language_costs = []
+    shared_costs = dict.fromkeys(_SHARED_SYMBOLS, 10.0) | {"\ufffd": 2.0 * _FOREIGN_CHARACTER_BITS}
+    for page, languages in (_LATIN_LETTERS | _NON_LATIN_LETTERS).items():
+        # A name may borrow letters from the other languages of its code page.
+        borrowed_costs = dict.fromkeys(filter(_NON_ASCII_RUN.match, languages + languages.upper()), 8.0)
         for letters in languages.split():
-            small = {each: math.log2(len(letters) / 3) + 4.5 * at / len(letters) for at, each in enumerate(letters)}
-            capitals = {each.upper(): bits + 2 for each, bits in small.items() if not each.upper().isascii()}
-            found.append((page, shared | borrowed | capitals | small))
-    for page, (common, (first, last)) in _WIDE.items():
-        codes = (code.to_bytes(2) for code in range(first, last + 1) if code % 256 >= first % 256 or page == "cp932")
-        usual = dict.fromkeys((code.decode(page, "replace") for code in codes), 13.0 if page == "cp949" else 12.0)
-        found.append((page, usual | shared | dict.fromkeys(common, 7.5)))
-    return found
+            lowercase_costs = {
+                letter: math.log2(len(letters) / 3) + 4.5 * rank / len(letters) for rank, letter in enumerate(letters)
+            }
+            capital_costs = {
+                letter.upper(): bits + 2 for letter, bits in lowercase_costs.items() if not letter.upper().isascii()
+            }
+            language_costs.append((page, shared_costs | borrowed_costs | capital_costs | lowercase_costs))
+
+    for page, (common_characters, (first_code, last_code)) in _DOUBLE_BYTE_PAGES.items():
+        codes = (
+            code.to_bytes(2)
+            for code in range(first_code, last_code + 1)
+            if code % 256 >= first_code % 256 or page == "cp932"
+        )
+        frequent_costs = dict.fromkeys(
+            (code.decode(page, "replace") for code in codes), 13.0 if page == "cp949" else 12.0
+        )
+        language_costs.append((page, frequent_costs | shared_costs | dict.fromkeys(common_characters, 7.5)))
+    return language_costs

@@ -1,21 +1,35 @@
-"""What an index says of a member, and the limits for all kinds of archives."""
+"""The record that an archive's index keeps for each member, and the limits and errors shared by all archive formats.
+
+A *member* is a file in an archive, and the *index* is the table of members. The limits protect against decompression
+bombs. Each message continues a sentence that begins with the path of an archive or a member.
+"""
 
 from typing import NamedTuple
 
 CHUNK_BYTES = 1 << 20
+"""The usual size of the chunks in which members are read."""
 MAX_MEMBERS = 5_000_000
+"""The most members that one archive may have."""
 MAX_EXPANSION_RATIO = 200
-"""Footage hardly shrinks in an archive; zeros shrink to a thousandth."""
+"""The limit on uncompressed size over compressed size. Footage hardly compresses, while zeros shrink to a thousandth."""
 EXPANSION_ALLOWANCE_BYTES = 256 << 20
-"""So much of an archive may expand further, as silence and blank frames do."""
+"""How many uncompressed bytes may exceed :data:`MAX_EXPANSION_RATIO`, because silence and blank frames do."""
 
 DAMAGED_MESSAGE = "is damaged; download the archive again"
-EXPANSION_MESSAGE = f"expands to more than {MAX_EXPANSION_RATIO} times its size, which footage does not; unpack it yourself if you trust it"
+EXPANSION_MESSAGE = (
+    f"expands to more than {MAX_EXPANSION_RATIO} times its size, which footage does not; "
+    "unpack it yourself if you trust it"
+)
 LINK_MESSAGE = "is a link, not a file; pack the file itself"
 
 
 class ArchiveError(OSError):
-    """An archive or a member cannot be read, and trying again will not help. The text names it, the cause and a remedy."""
+    """Raised if an archive or a member cannot be read, and trying again will not help.
+
+    Attributes:
+        path: The path of the archive or the member.
+        problem: The cause and a remedy. The message is the path followed by this text.
+    """
 
     def __init__(self, path: str, problem: str) -> None:
         super().__init__(f"{path} {problem}")
@@ -28,24 +42,29 @@ class ArchiveError(OSError):
 
 
 class FormatError(Exception):
-    """Raised by code that knows no path. The text is the ``problem`` of an :class:`ArchiveError`."""
+    """A fault in an archive, raised by code that does not know the path.
+
+    Its message becomes the ``problem`` of an :class:`ArchiveError`.
+    """
 
 
 class ArchiveEntry(NamedTuple):
-    """A row of an index. Sizes and positions are in bytes."""
+    """A row of an archive's index, which locates one member. Sizes and positions are in bytes."""
 
     name: str
     size: int = 0
+    """The uncompressed size."""
     start: int = 0
-    """Where its header begins; in a .tgz, after unpacking."""
+    """The offset of the member's header. In a .tgz, it is an offset in the uncompressed tar. For Parquet, see ``skip``."""
     packed: int = 0
-    """Its size in the archive; in a .tgz, where it ends in the file."""
+    """The member's size in the archive, or in a .tgz, the offset in the compressed file at which it ends."""
     method: int = 0
-    """How a zip or Parquet compresses it."""
+    """The number of the compression method in a zip or a Parquet file. It is 0 for none."""
     crc: int = 0
-    """CRC-32 of its content; in a plain tar, of its header."""
+    """The CRC-32 of the content, or in a plain tar, of the header."""
     problem: str | None = None
+    """Why the member cannot be read, or None if it can."""
     content: bytes | None = None
-    """Of a small member that would be costly to reach again."""
+    """The content itself, for a small member that would be costly to reach again."""
     skip: int = 0
-    """In Parquet, ``start`` is where unpacking begins, and so many unpacked bytes precede the member."""
+    """In a Parquet file, decompression begins at ``start``, and this many uncompressed bytes precede the member."""

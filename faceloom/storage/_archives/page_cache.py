@@ -1,4 +1,8 @@
-"""Reads a video of a Parquet file. A page of several that cannot be entered is unpacked once for all processes of a node."""
+"""Read a video from a cell of a Parquet file.
+
+Parquet compresses values in *pages*, and one page may hold many videos. With most codecs, a page can be decompressed
+only from its beginning. Such a page is decompressed once into a file that all processes of the node share.
+"""
 
 import os
 from collections import deque
@@ -12,40 +16,58 @@ from faceloom.storage._archives.index import ArchiveIndex, ensure_index_folder
 from faceloom.storage._archives.pages import SNAPPY_BLOCK_BYTES, SNAPPY_METHOD, ArrowFile, ParquetPageReader
 from faceloom.storage._archives.parts import ArchiveCursor
 
-_KEPT_BYTES = _PAGE_BYTES = 2 << 30
+_MAX_CACHE_BYTES = 2 << 30
+"""The size to which the cache is reduced before a page is added."""
+_MAX_PAGE_BYTES = 2 << 30
+"""The largest uncompressed size of a page."""
 
 
-def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first: int) -> Iterator[bytes]:
-    """The content, unchecked. The first request asks for ``first`` bytes. Raises :class:`FormatError` and ``OSError``."""
+def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: int) -> Iterator[bytes]:
+    """Yield the content of a video in chunks, without verifying its checksum.
+
+    Args:
+        first_request_bytes: How many bytes the first request to the storage asks for.
+
+    Raises:
+        FormatError: If the page is damaged.
+        OSError: If the storage or the local disk fails.
+    """
     stop = entry.start + entry.packed
     page = ParquetPageReader(
-        ArrowFile(index.parts, ArchiveCursor(index.parts, entry.start, stop, first), stop), entry.method
+        ArrowFile(index.parts, ArchiveCursor(index.parts, entry.start, stop, first_request_bytes), stop), entry.method
     )
+
+    # Read directly if the page can be entered close to the video, or holds little else.
     if entry.method <= SNAPPY_METHOD or max(entry.skip, entry.packed - entry.size) < SNAPPY_BLOCK_BYTES:
         deque(page.read_chunks(entry.skip), 0)
         yield from page.read_chunks(entry.size)
         return
-    kept = ensure_index_folder() / f"{index.key}-{entry.start}"  # a takedown removes it with the indexes
-    with kept.with_suffix(".lock").open("w") as lock:
-        draft = _locks.claim_temporary_path(lock.fileno(), kept)
+
+    # The page is cached beside the archive indexes, so that a takedown (a removal of footage) deletes it with them.
+    cache_path = ensure_index_folder() / f"{index.key}-{entry.start}"
+    with cache_path.with_suffix(".lock").open("w") as lock:
+        temporary_path = _locks.claim_temporary_path(lock.fileno(), cache_path)
         try:
-            os.utime(kept)
-            file = kept.open("rb")
+            os.utime(cache_path)
+            file = cache_path.open("rb")
         except FileNotFoundError:
-            _make_room(kept.parent)
-            with draft.open("wb") as copy:
-                copy.writelines(page.read_chunks(_PAGE_BYTES))
-            file = draft.open("rb")
-            draft.replace(kept)
+            _evict_old_pages(cache_path.parent)
+            with temporary_path.open("wb") as copy:
+                copy.writelines(page.read_chunks(_MAX_PAGE_BYTES))
+            file = temporary_path.open("rb")
+            temporary_path.replace(cache_path)
     with file:
         file.seek(entry.skip)
-        yield from (file.read(min(CHUNK_BYTES, left)) for left in range(entry.size, 0, -CHUNK_BYTES))
+        yield from (
+            file.read(min(CHUNK_BYTES, remaining_bytes)) for remaining_bytes in range(entry.size, 0, -CHUNK_BYTES)
+        )
 
 
-def _make_room(folder: Path) -> None:
-    room = _KEPT_BYTES
-    with suppress(FileNotFoundError):  # another process is at it
+def _evict_old_pages(folder: Path) -> None:
+    """Delete the least recently used pages until the others fit into the cache's size limit."""
+    remaining_bytes = _MAX_CACHE_BYTES
+    with suppress(FileNotFoundError):  # Another process is evicting pages too.
         for file in sorted(folder.glob("*-*[0-9]"), key=lambda file: -file.stat().st_mtime_ns):
-            if (room := room - file.stat().st_size) < 0:
+            if (remaining_bytes := remaining_bytes - file.stat().st_size) < 0:
                 file.unlink()
                 file.with_suffix(".lock").unlink(missing_ok=True)

@@ -1,6 +1,8 @@
-"""The binary values in the pages of a Parquet column (``parquet.thrift`` and ``Encodings.md`` of apache/parquet-format).
+"""Locate and stream the binary values in the pages of a Parquet column.
 
-Writers put up to 2 GiB of videos into one page. PyArrow holds such a page several times over, and cannot begin within it.
+A *page* is Parquet's unit of compression, and writers put up to 2 GiB of videos into one. PyArrow holds such a page in
+memory several times over, and cannot begin within it, so this module parses pages itself. The format is specified in
+``parquet.thrift`` and ``Encodings.md`` of apache/parquet-format.
 """
 
 import io
@@ -26,20 +28,30 @@ from faceloom.storage._archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage._file_kinds import HEAD_BYTES
 
 _CODECS = ("UNCOMPRESSED", "SNAPPY", "ZSTD", "GZIP", "BROTLI")
-"""By ``Entry.method``. Those after Snappy can only be unpacked from the beginning of a page."""
-_STORED = 0
+"""The codecs, indexed by ``ArchiveEntry.method``. Those after Snappy can be decompressed only from the start of a page."""
+_UNCOMPRESSED_METHOD = 0
 SNAPPY_METHOD = 1
-_UNSUPPORTED = "stores its videos with {}, which is not supported; write it again with the defaults of PyArrow"
-SNAPPY_BLOCK_BYTES, _PACKED_BLOCK_BYTES = 64 << 10, 76 << 10
-"""Snappy compresses blocks of this size each by itself, to at most that size."""
-_OF_STORAGE = "while a Parquet file was read"
-_DATA, _DICTIONARY, _DATA_V2 = 5, 7, 8  # fields of a page's header
-_PLAIN = 0
-_BY_DICTIONARY = (2, 8)
+"""The value of ``ArchiveEntry.method`` for Snappy."""
+_UNSUPPORTED_MESSAGE = "stores its videos with {}, which is not supported; write it again with the defaults of PyArrow"
+SNAPPY_BLOCK_BYTES = 64 << 10
+"""Snappy compresses blocks of this size independently, so decompression can begin at any block."""
+_MAX_COMPRESSED_BLOCK_BYTES = 76 << 10
+"""An upper bound on the size of a Snappy block after compression."""
+_STORAGE_ERROR_NOTE = "while a Parquet file was read"
+"""The note that marks an exception as coming from the storage rather than from parsing."""
+_DATA_PAGE = 5
+"""The number of the field in a page's header that describes a data page of version 1."""
+_DICTIONARY_PAGE = 7
+"""The number of the field in a page's header that describes a dictionary page."""
+_DATA_PAGE_V2 = 8
+"""The number of the field in a page's header that describes a data page of version 2."""
+_PLAIN_ENCODING = 0
+_DICTIONARY_ENCODINGS = (2, 8)
+"""The encodings ``PLAIN_DICTIONARY`` and ``RLE_DICTIONARY``, in which a page holds indices into the dictionary page."""
 
 
 class ArrowFile(io.RawIOBase):
-    """The bytes from ``cursor`` to ``stop``, for PyArrow."""
+    """A file object through which PyArrow reads an archive, from the cursor's position to the offset ``stop``."""
 
     def __init__(self, parts: ArchiveFiles, cursor: ArchiveCursor, stop: int) -> None:
         self._parts = parts
@@ -47,17 +59,20 @@ class ArrowFile(io.RawIOBase):
         self.stop = stop
 
     def readable(self) -> bool:
+        """Return True."""
         return True
 
     def read(self, size: int = -1) -> bytes:
-        left = max(0, self.stop - self.cursor.position)
+        """Read up to ``size`` bytes, or all up to ``stop``. Errors are marked as coming from the storage."""
+        remaining_bytes = max(0, self.stop - self.cursor.position)
         try:
-            return self.cursor.read(left if size < 0 else min(size, left))
+            return self.cursor.read(remaining_bytes if size < 0 else min(size, remaining_bytes))
         except Exception as error:
-            error.add_note(_OF_STORAGE)
+            error.add_note(_STORAGE_ERROR_NOTE)
             raise
 
     def seek(self, offset: int, whence: int = 0) -> int:
+        """Move to a position and return it. After a move, reads fetch only the requested bytes, without reading ahead."""
         if (position := offset + (0, self.cursor.position, self.stop)[whence]) != self.cursor.position:
             self.cursor = ArchiveCursor(self._parts, position, 0)
         return position
@@ -65,32 +80,45 @@ class ArrowFile(io.RawIOBase):
 
 @contextmanager
 def translate_parse_errors(problem: str = DAMAGED_MESSAGE) -> Iterator[None]:
-    """Make the errors of parsing a :class:`FormatError`. PyArrow's have the same class as those of the storage."""
+    """Convert the parsing errors in the block to a :class:`FormatError` with the message ``problem``.
+
+    PyArrow's errors can have the same class as those of the storage. The latter are recognised by the note that
+    :meth:`ArrowFile.read` adds, and pass unchanged, as does ``MemoryError``.
+    """
     try:
         yield
     except (pa.ArrowException, OSError, ValueError, LookupError, TypeError, RecursionError) as error:
-        if _OF_STORAGE in getattr(error, "__notes__", ()) or isinstance(error, MemoryError):
+        if _STORAGE_ERROR_NOTE in getattr(error, "__notes__", ()) or isinstance(error, MemoryError):
             raise
         raise FormatError(problem) from None
 
 
 class ParquetPageReader:
-    """Reads the unpacked bytes of ``file`` forward. It may begin at the ``start`` of any value's entry."""
+    """Reads the uncompressed bytes of a page sequentially.
+
+    Args:
+        file: The page's data. It may also be positioned at the ``start`` of any value's entry.
+        method: The codec, as an index into :data:`_CODECS`.
+    """
 
     def __init__(self, file: ArrowFile, method: int) -> None:
         self._file = file
         self._method = method
         self._block = memoryview(b"")
-        self._ahead = b""
+        """The decompressed bytes that have not been returned yet."""
+        self._read_ahead = b""
+        """The compressed bytes that were read beyond the current Snappy block."""
         self._start = file.cursor.position
+        """The last offset in the file from which decompression can begin."""
         self._skip = 0
+        """How many uncompressed bytes have been returned since ``_start``."""
         self._stream = (
             pa.CompressedInputStream(pa.PythonFile(file, "r"), _CODECS[method]) if method > SNAPPY_METHOD else file
         )
 
     def read_chunks(self, count: int) -> Iterator[bytes]:
-        """The next ``count`` bytes; fewer only at the end. Raises :class:`FormatError`."""
-        while count > 0 and (self._block or self._unpack()):
+        """Yield the next ``count`` bytes in chunks, or fewer at the end. Raises :class:`FormatError` if they are damaged."""
+        while count > 0 and (self._block or self._decompress_next_block()):
             data = bytes(self._block[:count])
             self._block = self._block[count:]
             count = count - len(data)
@@ -98,119 +126,155 @@ class ParquetPageReader:
             yield data
 
     def read(self, count: int) -> bytes:
-        """The same in one piece."""
+        """Return the next ``count`` bytes, or fewer at the end. The result is capped at 32 MiB."""
         return b"".join(self.read_chunks(min(count, 32 * CHUNK_BYTES)))
 
     def read_value(self) -> tuple[ArchiveEntry, bytes]:
-        """Where the next value lies, and how it begins."""
-        size = int.from_bytes(length := self.read(4), "little")
+        """Read past the next length-prefixed value, and return an unnamed entry that locates it, and its first bytes."""
+        size = int.from_bytes(length_prefix := self.read(4), "little")
         start = self._start
         skip = self._skip
         head = self.read(min(size, HEAD_BYTES))
         crc = zlib.crc32(head)
-        left = size - len(head)
-        for chunk in self.read_chunks(left):
+        remaining_bytes = size - len(head)
+        for chunk in self.read_chunks(remaining_bytes):
             crc = zlib.crc32(chunk, crc)
-            left = left - len(chunk)
-        if left or len(length) < 4:
+            remaining_bytes = remaining_bytes - len(chunk)
+        if remaining_bytes or len(length_prefix) < 4:
             raise FormatError(DAMAGED_MESSAGE)
-        stop = self._file.stop if self._method > SNAPPY_METHOD else self._file.cursor.position - len(self._ahead)
+        stop = self._file.stop if self._method > SNAPPY_METHOD else self._file.cursor.position - len(self._read_ahead)
         return ArchiveEntry("", size, start, stop - start, self._method, crc, skip=skip), head
 
-    def _unpack(self) -> bool:
+    def _decompress_next_block(self) -> bool:
+        """Refill the buffer of decompressed bytes, and return False if the page has ended."""
         if self._method <= SNAPPY_METHOD:
-            self._start = self._file.cursor.position - len(self._ahead)
+            self._start = self._file.cursor.position - len(self._read_ahead)
             self._skip = 0
         with translate_parse_errors():
             self._block = memoryview(
-                self._unsnap() if self._method == SNAPPY_METHOD else self._stream.read(SNAPPY_BLOCK_BYTES)
+                self._read_snappy_block() if self._method == SNAPPY_METHOD else self._stream.read(SNAPPY_BLOCK_BYTES)
             )
         return bool(self._block)
 
-    def _unsnap(self) -> bytes:
-        """Only the tags tell where a block ends. Video hardly shrinks, so it has few."""
-        data = self._ahead + self._file.read(_PACKED_BLOCK_BYTES - len(self._ahead))
-        at = 0
+    def _read_snappy_block(self) -> bytes:
+        """Decompress and return the next Snappy block, or ``b""`` at the end of the page.
+
+        Blocks have no header, so the end is found by adding up the lengths in Snappy's tags. This is quick, because
+        video hardly compresses and so has few tags.
+        """
+        data = self._read_ahead + self._file.read(_MAX_COMPRESSED_BLOCK_BYTES - len(self._read_ahead))
+        offset = 0
         size = 0
-        while size < SNAPPY_BLOCK_BYTES and at < len(data):
-            length, kind = divmod(data[at], 4)
-            if kind:  # a copy
-                at = at + (2, 3, 5)[kind - 1]
-                size = size + (length % 8 + 4 if kind == 1 else length + 1)
+        while size < SNAPPY_BLOCK_BYTES and offset < len(data):
+            length, tag_type = divmod(data[offset], 4)
+            if tag_type:  # A copy of earlier output. Type 0 is a literal.
+                offset = offset + (2, 3, 5)[tag_type - 1]
+                size = size + (length % 8 + 4 if tag_type == 1 else length + 1)
                 continue
-            if more := max(0, length - 59):
-                length = int.from_bytes(data[at + 1 : at + 1 + more], "little")
-            at = at + more + length + 2
+            if num_length_bytes := max(0, length - 59):
+                length = int.from_bytes(data[offset + 1 : offset + 1 + num_length_bytes], "little")
+            offset = offset + num_length_bytes + length + 2
             size = size + length + 1
         if size > SNAPPY_BLOCK_BYTES:
-            raise FormatError(f"is damaged, or {_UNSUPPORTED.format('a variant of Snappy')}")
-        self._ahead, varint = data[at:], bytes([size & 127 | 128, size >> 7 & 127 | 128, size >> 14])
-        return bytes(pa.decompress(varint + data[:at], size, "snappy")) if size else b""
+            raise FormatError(f"is damaged, or {_UNSUPPORTED_MESSAGE.format('a variant of Snappy')}")
+
+        self._read_ahead = data[offset:]
+        # A Snappy stream begins with its uncompressed size as a varint.
+        size_prefix = bytes([size & 127 | 128, size >> 7 & 127 | 128, size >> 14])
+        return bytes(pa.decompress(size_prefix + data[:offset], size, "snappy")) if size else b""
 
 
-def scan_column(parts: ArchiveFiles, chunk: Any, depth: int) -> Iterator[tuple[ArchiveEntry | None, bytes | None]]:
-    """For each row of a column chunk, its entry (without a size for null) and None. Raises :class:`FormatError`.
+def scan_column(parts: ArchiveFiles, chunk: Any, max_level: int) -> Iterator[tuple[ArchiveEntry | None, bytes | None]]:
+    """Locate the value of each row in a column chunk.
 
-    Between them comes ``(None, first bytes)`` for each stored value, as soon as it is read. ``depth`` is the column's
-    highest definition level.
+    Args:
+        chunk: PyArrow's metadata of the column chunk.
+        max_level: The column's maximum definition level. A row with a lower level is null.
+
+    Yields:
+        ``(entry, None)`` for each row, where a null has an entry of size 0. Between them comes ``(None, first bytes)``
+        for each stored value, as soon as it has been read.
+
+    Raises:
+        FormatError: If the chunk is damaged, expands too much, or uses an unsupported codec or encoding.
     """
     if chunk.compression not in _CODECS:
-        raise FormatError(_UNSUPPORTED.format(chunk.compression))
+        raise FormatError(_UNSUPPORTED_MESSAGE.format(chunk.compression))
     start = chunk.dictionary_page_offset or chunk.data_page_offset
     stop = start + chunk.total_compressed_size
-    known = list[ArchiveEntry]()
+    dictionary_entries = list[ArchiveEntry]()
     cursor = ArchiveCursor(parts, start, stop, CHUNK_BYTES)
     while cursor.position < stop:
         with translate_parse_errors():
             file = ArrowFile(parts, cursor, stop)
-            header, method = _read_struct(file), _CODECS.index(chunk.compression)
-            kind = min(header.keys() & {_DATA, _DICTIONARY, _DATA_V2})
-            own, file.stop = header[kind], cursor.position + header[3]
+            # Fields 2 and 3 of the header are the page's uncompressed and compressed size. Field 1 of the nested header is
+            # the number of values.
+            header = _read_struct(file)
+            method = _CODECS.index(chunk.compression)
+            page_type = min(header.keys() & {_DATA_PAGE, _DICTIONARY_PAGE, _DATA_PAGE_V2})
+            page_header = header[page_type]
+            file.stop = cursor.position + header[3]
             if (
                 header[2] > max(EXPANSION_ALLOWANCE_BYTES, MAX_EXPANSION_RATIO * header[3])
-                or len(known) + own[1] > MAX_MEMBERS
+                or len(dictionary_entries) + page_header[1] > MAX_MEMBERS
             ):
                 raise FormatError(EXPANSION_MESSAGE)
-            encoding = _PLAIN if kind == _DICTIONARY else own[2]
-            levels = b""
-            if kind == _DATA_V2:
-                encoding, levels, method = own[4], file.read(own[5]), method if own.get(7, True) else _STORED
-            if encoding not in (_PLAIN, *_BY_DICTIONARY):
-                raise FormatError(_UNSUPPORTED.format("delta encoding"))
+
+            encoding = _PLAIN_ENCODING if page_type == _DICTIONARY_PAGE else page_header[2]
+            encoded_levels = b""
+            if page_type == _DATA_PAGE_V2:
+                # In version 2, the definition levels are not compressed. Field 5 is their size, and field 7 says whether
+                # the values are compressed.
+                encoding = page_header[4]
+                encoded_levels = file.read(page_header[5])
+                method = method if page_header.get(7, True) else _UNCOMPRESSED_METHOD
+            if encoding not in (_PLAIN_ENCODING, *_DICTIONARY_ENCODINGS):
+                raise FormatError(_UNSUPPORTED_MESSAGE.format("delta encoding"))
             if method == SNAPPY_METHOD and cursor.position < file.stop:
-                _read_varint(file)
+                _read_varint(file)  # Skip the uncompressed size with which a Snappy stream begins.
+
             page = ParquetPageReader(file, method)
-            if kind == _DATA and depth:
-                levels = page.read(int.from_bytes(page.read(4), "little"))
-            found = _read_runs(io.BytesIO(levels), depth.bit_length()) if levels else repeat(depth)
-            numbers = None if encoding == _PLAIN else _read_runs(page, int.from_bytes(page.read(1)))
-            for level in islice(found, own[1]):
-                if level < depth:
+            if page_type == _DATA_PAGE and max_level:
+                encoded_levels = page.read(int.from_bytes(page.read(4), "little"))
+            definition_levels = (
+                _iter_rle_values(io.BytesIO(encoded_levels), max_level.bit_length())
+                if encoded_levels
+                else repeat(max_level)
+            )
+            dictionary_indices = (
+                None if encoding == _PLAIN_ENCODING else _iter_rle_values(page, int.from_bytes(page.read(1)))
+            )
+            for level in islice(definition_levels, page_header[1]):
+                if level < max_level:
                     entry = ArchiveEntry("")
-                elif numbers:
-                    entry = known[next(numbers)]
+                elif dictionary_indices:
+                    entry = dictionary_entries[next(dictionary_indices)]
                 else:
                     entry, head = page.read_value()
                     yield None, head
-                if kind == _DICTIONARY:
-                    known.append(entry)
+                if page_type == _DICTIONARY_PAGE:
+                    dictionary_entries.append(entry)
                 else:
                     yield entry, None
             cursor.skip(file.stop - cursor.position)
 
 
-def _read_runs(stream: ParquetPageReader | io.BytesIO, width: int) -> Iterator[int]:
-    """Numbers of ``width`` bits, in runs or packed in eights."""
+def _iter_rle_values(stream: ParquetPageReader | io.BytesIO, bit_width: int) -> Iterator[int]:
+    """Yield the numbers in Parquet's hybrid encoding, which mixes runs of one value with bit-packed groups of eight.
+
+    The encoding has no end marker, so the caller must stop after the expected count.
+    """
     while True:
         count, is_packed = divmod(_read_varint(stream), 2)
         if not is_packed:
-            yield from repeat(int.from_bytes(stream.read(-(-width // 8)), "little"), count)
+            yield from repeat(int.from_bytes(stream.read(-(-bit_width // 8)), "little"), count)
         for _ in range(count * is_packed):
-            bits = int.from_bytes(stream.read(width), "little")
-            yield from ((bits >> at * width) % (1 << width) for at in range(8))
+            bits = int.from_bytes(stream.read(bit_width), "little")
+            yield from ((bits >> index * bit_width) % (1 << bit_width) for index in range(8))
 
 
 def _read_varint(stream: ParquetPageReader | io.BytesIO | ArrowFile) -> int:
+    """Read an unsigned integer that is stored in groups of 7 bits, least significant first."""
     number = 0
     for shift in range(0, 63, 7):
         number |= ((byte := stream.read(1)[0]) & 127) << shift
@@ -220,20 +284,21 @@ def _read_varint(stream: ParquetPageReader | io.BytesIO | ArrowFile) -> int:
 
 
 def _read_struct(file: ArrowFile) -> dict[int, Any]:
-    """The fields by their numbers, in Thrift's compact protocol. Signs and binary fields are dropped."""
+    """Read a struct in Thrift's compact protocol, and return its fields by number. Signs and binary fields are dropped."""
     fields = dict[int, Any]()
-    number = 0
+    field_number = 0
     while byte := file.read(1)[0]:
-        number = number + (byte >> 4) if byte >> 4 else _read_varint(file) >> 1
+        field_number = field_number + (byte >> 4) if byte >> 4 else _read_varint(file) >> 1
+        # The types are 1 for true, 2 for false, 4 to 6 for integers, 8 for binary and 12 for a struct.
         match byte & 15:
-            case 1 | 2 as truth:
-                fields[number] = truth == 1
+            case 1 | 2 as boolean_type:
+                fields[field_number] = boolean_type == 1
             case 4 | 5 | 6:
-                fields[number] = _read_varint(file) >> 1
+                fields[field_number] = _read_varint(file) >> 1
             case 8:
                 file.cursor.skip(_read_varint(file))
             case 12:
-                fields[number] = _read_struct(file)
+                fields[field_number] = _read_struct(file)
             case _:
                 raise FormatError(DAMAGED_MESSAGE)
     return fields

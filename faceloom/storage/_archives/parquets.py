@@ -1,4 +1,8 @@
-"""A Parquet file with videos in its cells, as Hugging Face stores them. A row gives ``NAME.mp4`` and ``NAME.txt``."""
+"""Present a Parquet file with videos in its cells, as Hugging Face stores them, as an archive.
+
+Each row becomes a video, such as ``NAME.mp4``, and a file ``NAME.txt`` if it has a caption. A *heading* is the name of
+a column.
+"""
 
 import re
 import zlib
@@ -16,86 +20,134 @@ from faceloom.storage._archives.pages import ArrowFile, scan_column, translate_p
 from faceloom.storage._archives.parts import ArchiveCursor, ArchiveFiles
 from faceloom.storage._file_kinds import VIDEO_HEADER_PATTERN, is_video
 
-_NAMES = ("file_name", "filename", "video_path", "path", "__key__", "key", "clip_id", "video_id", "id", "name")
-_OF_VIDEOS = re.compile(r"(?:.*_)?(?:video|clip|mp4|webm|mov|mkv|avi)s?(?:\..*|_bytes|_data)?", re.IGNORECASE)
-_TRIED = 8
-_SAMPLED = 256
+_NAME_COLUMNS = ("file_name", "filename", "video_path", "path", "__key__", "key", "clip_id", "video_id", "id", "name")
+"""The columns from which a video may take its file name, best first."""
+_VIDEO_COLUMN_PATTERN = re.compile(
+    r"(?:.*_)?(?:video|clip|mp4|webm|mov|mkv|avi)s?(?:\..*|_bytes|_data)?", re.IGNORECASE
+)
+"""Matches column names that suggest videos. It is used for a column whose values cannot be read."""
+_NUM_PROBED_VALUES = 8
+"""How many values of a binary column are checked for a video header."""
+_NUM_SAMPLE_ROWS = 256
+"""How many rows are examined to choose the caption columns."""
 
 
 @lru_cache(64)
 @translate_parse_errors()
 def find_video_columns(parts: ArchiveFiles) -> list[int]:
-    """The binary columns that have a video among their first values. Raises :class:`FormatError` and ``OSError``."""
-    about = _open(parts).metadata
-    found = []
-    for at, column in enumerate(about.schema):
+    """Return the indices of the binary columns that have a video among their first values.
+
+    A column that cannot be read is included if its name suggests videos.
+
+    Raises:
+        FormatError: If the file is not valid Parquet.
+        OSError: If the storage fails.
+    """
+    metadata = _open_parquet(parts).metadata
+    video_columns = []
+    for column_index, column in enumerate(metadata.schema):
         if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE":
-            heads = (head for _, head in _scan_groups(parts, about, at) if head)
+            heads = (head for _, head in _scan_row_groups(parts, metadata, column_index) if head)
             try:
-                found += [at] * any(map(VIDEO_HEADER_PATTERN.match, islice(heads, _TRIED)))
-            except FormatError:  # listing it names the cause
-                found += [at] * bool(_OF_VIDEOS.fullmatch(column.path))
-    return found
+                video_columns += [column_index] * any(
+                    map(VIDEO_HEADER_PATTERN.match, islice(heads, _NUM_PROBED_VALUES))
+                )
+            except FormatError:  # Listing the column's members will report the cause.
+                video_columns += [column_index] * bool(_VIDEO_COLUMN_PATTERN.fullmatch(column.path))
+    return video_columns
 
 
 def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
-    """The videos and their captions. Several columns of videos get a folder each. Raises :class:`FormatError`."""
-    table = _open(parts)
-    columns = find_video_columns(parts)
-    binary = [each.path for each in table.schema if each.logical_type.type == "NONE" and "BYTE" in each.physical_type]
-    texts = [each.path for each in table.schema if each.logical_type.type in ("STRING", "JSON") or each.path in _NAMES]
-    texts += [each for each in binary if choose_headings([each], [])[0] or each == "json"]
+    """Yield an entry for each video and its caption. If there are several video columns, each gets a folder.
+
+    Entries with a ``problem`` report rows without a video, possible caption columns that are not used, and videos with
+    several captions.
+
+    Raises:
+        FormatError: If the file is damaged, or stores its videos in an unsupported way.
+    """
+    parquet_file = _open_parquet(parts)
+    video_columns = find_video_columns(parts)
+    binary_columns = [
+        column.path
+        for column in parquet_file.schema
+        if column.logical_type.type == "NONE" and "BYTE" in column.physical_type
+    ]
+    text_columns = [
+        column.path
+        for column in parquet_file.schema
+        if column.logical_type.type in ("STRING", "JSON") or column.path in _NAME_COLUMNS
+    ]
+    text_columns += [name for name in binary_columns if choose_headings([name], [])[0] or name == "json"]
     with translate_parse_errors():
-        for at in columns:
-            heading, taken = table.schema[at].path.partition(".")[0], set[str]()
-            batches = table.iter_batches(_SAMPLED, columns=texts, use_threads=False)
+        for column_index in video_columns:
+            heading = parquet_file.schema[column_index].path.partition(".")[0]
+            used_stems = set[str]()
+
+            # PyArrow reads the text columns. Their first rows decide which of them hold the captions.
+            batches = parquet_file.iter_batches(_NUM_SAMPLE_ROWS, columns=text_columns, use_threads=False)
             rows = chain.from_iterable(map(pa.RecordBatch.to_pylist, batches))
-            sample = list(islice(rows, _SAMPLED))
+            sample = list(islice(rows, _NUM_SAMPLE_ROWS))
             rows = chain(sample, rows)
-            lifted = [*map(flatten_nested_cells, sample)]
-            captions, unused = choose_headings([*dict.fromkeys(chain.from_iterable(lifted))], lifted)
-            has_several = False
-            for each in unused:
+            flat_sample = [*map(flatten_nested_cells, sample)]
+            caption_headings, unused_headings = choose_headings(
+                [*dict.fromkeys(chain.from_iterable(flat_sample))], flat_sample
+            )
+            has_several_captions = False
+            for unused_heading in unused_headings:
                 yield ArchiveEntry(
-                    each, problem="is a column that is not taken for the captions; name it 'caption' if it is"
+                    unused_heading, problem="is a column that is not taken for the captions; name it 'caption' if it is"
                 )
-            for number, entry in enumerate(each for each, _ in _scan_groups(parts, table.metadata, at) if each):
+
+            for row_number, entry in enumerate(
+                row_entry for row_entry, _ in _scan_row_groups(parts, parquet_file.metadata, column_index) if row_entry
+            ):
                 row: dict[str, Any] = next(rows, {})
-                stem, suffix = _name_row(row, heading, number)
-                while stem in taken:
-                    stem += f"-{number:06}"
-                taken.add(stem)
-                stem = f"{heading}/{stem}" if len(columns) > 1 else stem
+                stem, suffix = _name_row(row, heading, row_number)
+                while stem in used_stems:
+                    stem += f"-{row_number:06}"
+                used_stems.add(stem)
+                stem = f"{heading}/{stem}" if len(video_columns) > 1 else stem
                 yield entry._replace(name=stem + suffix, problem=None if entry.size else "is a row without a video")
-                found = find_captions(flatten_nested_cells(row), captions) if entry.size else []
-                has_several |= len(found) > 1
-                for text in map(str.encode, found[:1]):
+                row_captions = find_captions(flatten_nested_cells(row), caption_headings) if entry.size else []
+                has_several_captions |= len(row_captions) > 1
+                for text in map(str.encode, row_captions[:1]):
                     yield ArchiveEntry(f"{stem}.txt", len(text), crc=zlib.crc32(text), content=text)
-            if has_several:
+            if has_several_captions:
                 yield ArchiveEntry(
-                    captions[0], problem="has several captions for a video, of which only the first is used"
+                    caption_headings[0], problem="has several captions for a video, of which only the first is used"
                 )
 
 
-def _open(parts: ArchiveFiles) -> pq.ParquetFile:
+def _open_parquet(parts: ArchiveFiles) -> pq.ParquetFile:
+    """Open the archive with PyArrow, or raise :class:`FormatError` if its footer cannot be parsed."""
     file = ArrowFile(parts, ArchiveCursor(parts, 0, 0), parts.size)
     with translate_parse_errors("is cut off or damaged; download it again"):
         return pq.ParquetFile(pa.PythonFile(file, "r"), pre_buffer=False)
 
 
-def _scan_groups(
-    parts: ArchiveFiles, about: pq.FileMetaData, at: int
+def _scan_row_groups(
+    parts: ArchiveFiles, metadata: pq.FileMetaData, column_index: int
 ) -> Iterator[tuple[ArchiveEntry | None, bytes | None]]:
-    if (column := about.schema[at]).max_repetition_level:
+    """Yield the results of :func:`scan_column` for one column in all row groups.
+
+    Raises:
+        FormatError: If the column holds lists, or cannot be scanned.
+    """
+    if (column := metadata.schema[column_index]).max_repetition_level:
         raise FormatError(f"has lists of videos in {column.path}; give each video a row")
-    for group in map(about.row_group, range(about.num_row_groups)):
-        yield from scan_column(parts, group.column(at), column.max_definition_level) if group.num_rows else ()
+    for group in map(metadata.row_group, range(metadata.num_row_groups)):
+        yield from scan_column(parts, group.column(column_index), column.max_definition_level) if group.num_rows else ()
 
 
-def _name_row(row: dict[str, Any], heading: str, number: int) -> tuple[str, str]:
-    """Stem and suffix. The folders of a stored path are those of the uploader's machine."""
-    cells = ((row.get(heading) or {}).get("path"), *map(row.get, _NAMES))
+def _name_row(row: dict[str, Any], heading: str, row_number: int) -> tuple[str, str]:
+    """Return the stem and the suffix of the file name for a row's video.
+
+    The name comes from the ``path`` field of the video column ``heading``, or else from one of :data:`_NAME_COLUMNS`,
+    or else from the row number. Folders are dropped from it, because they are those of the uploader's machine.
+    """
+    cells = ((row.get(heading) or {}).get("path"), *map(row.get, _NAME_COLUMNS))
     names = (re.split(r"[/\\]", str(cell).partition("::")[0])[-1] for cell in cells if isinstance(cell, str | int))
-    name = next(filter(None, names), f"{number:06}")
+    name = next(filter(None, names), f"{row_number:06}")
     stem, dot, suffix = name.rpartition(".")
     return (stem, dot + suffix) if is_video(name) else (name, ".mp4")

@@ -1,4 +1,7 @@
-"""The bytes of an archive: one file, or the parts that it was cut into, local or remote."""
+"""Read byte ranges of a local or remote archive.
+
+An archive may be one file, or be split into several files, its *parts*. Offsets refer to the concatenation of all parts.
+"""
 
 import errno
 import os
@@ -14,54 +17,59 @@ from faceloom.storage._archives.names import get_part_name, iter_later_parts
 from faceloom.storage._urls import is_remote, parse_path
 
 MAX_READ_THROUGH_BYTES = 8 << 10
-"""Reading over so many bytes is cheaper than another request."""
-_FIRST_BYTES = 4 << 10
-_REQUEST_BYTES = 16 << 20
-_VERSIONS = ("ETag", "etag", "generation", "LastModified", "Last-Modified", "last_modified", "mtime", "created")
-_NO_RANGES = "lies on a server that sends only whole files; download it first"
+"""Reading through this many unneeded bytes is cheaper than making another request."""
+_FIRST_REQUEST_BYTES = 4 << 10
+_MAX_REMOTE_READ_AHEAD_BYTES = 16 << 20
+_VERSION_KEYS = ("ETag", "etag", "generation", "LastModified", "Last-Modified", "last_modified", "mtime", "created")
+"""The keys under which fsspec backends report the version of a file, in order of preference."""
+_NO_RANGES_MESSAGE = "lies on a server that sends only whole files; download it first"
 
 
 class _Part(NamedTuple):
+    """One file of an archive, with its size in bytes and a string that changes when the file is replaced."""
+
     path: Any
     size: int
     version: str
     changed_ns: int = 0
-    """Tells a local file from a replacement with the same size and date."""
+    """The ``st_ctime_ns`` of a local file, which tells it from a replacement with the same size and modification time."""
 
 
 @dataclass(frozen=True)
 class ArchiveFiles:
-    """The files of an archive as they were at one moment."""
+    """The files that make up an archive, in order, with the sizes and versions that they had at one moment."""
 
     files: tuple[_Part, ...]
 
     @classmethod
     def find(cls, archive: str) -> "ArchiveFiles":
-        """Ask the storage for ``archive`` and the parts that follow it. Raises the errors of the storage."""
+        """Look up the file ``archive`` and the parts that follow it. Errors of the storage are passed on."""
 
         def describe_later(name: str) -> _Part | None:
             try:
-                return _describe(name)
+                return _describe_part(name)
             except FileNotFoundError:
                 return None
 
-        return cls((_describe(archive), *iter_later_parts(archive, describe_later)))
+        return cls((_describe_part(archive), *iter_later_parts(archive, describe_later)))
 
     @property
     def size(self) -> int:
-        """Bytes in all parts."""
+        """The total size of all parts in bytes."""
         return sum(file.size for file in self.files)
 
     @property
     def are_remote(self) -> bool:
-        """Whether each read is a request."""
+        """Whether the files are in remote storage, so that each read is a request."""
         return is_remote(self.files[0].path)
 
     def make_truncation_error(self) -> FormatError:
-        """The error for an archive that ends too early."""
-        last = self.files[-1].path.name
-        if following := get_part_name(last, 1):
-            return FormatError(f"is cut off: its part {following} is missing, or {last} is incomplete; download that")
+        """Create the error for an archive that ends too early. For a split archive, it names the next part."""
+        last_name = self.files[-1].path.name
+        if next_name := get_part_name(last_name, 1):
+            return FormatError(
+                f"is cut off: its part {next_name} is missing, or {last_name} is incomplete; download that"
+            )
         return FormatError("is cut off; download it again")
 
     def require_range_requests(self) -> None:
@@ -76,11 +84,11 @@ class ArchiveFiles:
         if size and self.are_remote and "https" in path.fs.protocol:
             try:
                 transfers.current().run(f"reading {path}", read_last)
-            except ValueError:  # fsspec's answer if a range comes back as the whole file
-                raise ArchiveError(str(path), _NO_RANGES) from None
+            except ValueError:  # fsspec raises this if the server answers a range request with the whole file.
+                raise ArchiveError(str(path), _NO_RANGES_MESSAGE) from None
 
     def locate(self, start: int, stop: int) -> Iterator[tuple[Any, int, int]]:
-        """Each file that has some of this range, and the range in that file."""
+        """Yield ``(path, start, stop)`` for each file that overlaps a byte range, with the offsets within that file."""
         for path, size, *_ in self.files:
             if max(start, 0) < min(stop, size):
                 yield path, max(start, 0), min(stop, size)
@@ -88,59 +96,74 @@ class ArchiveFiles:
             stop = stop - size
 
     def read(self, start: int, stop: int) -> bytes:
-        """The bytes of a range, as far as there are any."""
-        return b"".join(_read_range(*each) for each in self.locate(start, stop))
+        """Return the bytes from ``start`` to ``stop``. The range is clipped to the archive."""
+        return b"".join(_read_range(*file_range) for file_range in self.locate(start, stop))
 
 
 class ArchiveCursor:
-    """Reads forward from ``position``. Its requests begin with ``first`` bytes, and grow while little is skipped."""
+    """A buffered, sequential reader of an archive's bytes.
+
+    It reads further ahead with each request, and starts small again after a long skip.
+
+    Args:
+        position: The offset at which to begin. The attribute of this name is the current offset.
+        stop: The offset beyond which not to read ahead, by default the archive's end. It does not limit what can be read.
+        first: How many bytes the first request reads ahead.
+    """
 
     def __init__(
-        self, parts: ArchiveFiles, position: int = 0, stop: int | None = None, first: int = _FIRST_BYTES
+        self, parts: ArchiveFiles, position: int = 0, stop: int | None = None, first: int = _FIRST_REQUEST_BYTES
     ) -> None:
         self.position = position
         self._parts = parts
-        self._ahead = first
+        self._read_ahead_bytes = first
         self._stop = parts.size if stop is None else stop
-        self._most = _REQUEST_BYTES if parts.are_remote else CHUNK_BYTES
+        self._max_read_ahead_bytes = _MAX_REMOTE_READ_AHEAD_BYTES if parts.are_remote else CHUNK_BYTES
         self._buffer = memoryview(b"")
 
     def read(self, count: int) -> bytes:
-        """The next ``count`` bytes; fewer only at the end. It does not read ahead beyond ``stop``."""
+        """Return the next ``count`` bytes, or fewer at the end of the archive."""
         if count > len(self._buffer):
             start = self.position + len(self._buffer)
-            ahead = min(self._ahead, self._most)
-            stop = max(self.position + count, min(start + ahead, self._stop))
+            read_ahead_bytes = min(self._read_ahead_bytes, self._max_read_ahead_bytes)
+            stop = max(self.position + count, min(start + read_ahead_bytes, self._stop))
             self._buffer = memoryview(bytes(self._buffer) + self._parts.read(start, stop))
-            self._ahead = ahead * 3 // 2
+            self._read_ahead_bytes = read_ahead_bytes * 3 // 2
         data = bytes(self._buffer[:count])
         self._buffer = self._buffer[count:]
         self.position += len(data)
         return data
 
     def skip(self, count: int) -> None:
-        """Pass over ``count`` bytes."""
+        """Advance by ``count`` bytes without fetching them."""
         self.position += count
         self._buffer = self._buffer[count:]
         if count > MAX_READ_THROUGH_BYTES:
-            self._ahead = _FIRST_BYTES
+            self._read_ahead_bytes = _FIRST_REQUEST_BYTES
 
 
 def _read_range(path: Any, start: int, stop: int) -> bytes:
+    """Return a byte range of one local or remote file."""
     if is_remote(path):
         return transfers.read_bytes(path, start, stop)
     with path.open("rb", buffering=0) as file:
         return os.pread(file.fileno(), stop - start, start)
 
 
-def _describe(name: str) -> _Part:
+def _describe_part(name: str) -> _Part:
+    """Look up the size and the version of the file at a path or URL.
+
+    Raises:
+        FileNotFoundError: If it is missing or is not a regular file.
+        ArchiveError: If the server does not report its size.
+    """
     path: Any = parse_path(name)
     if not is_remote(path):
         if stat.S_ISREG((status := path.stat()).st_mode):
             return _Part(path.absolute(), status.st_size, str(status.st_mtime_ns), status.st_ctime_ns)
-    elif (said := transfers.current().run(f"reading {path}", lambda: path.fs.info(path.path)))["type"] == "file":
-        if said.get("size") is None:
-            raise ArchiveError(name, _NO_RANGES)
-        # If the storage names no version, an index is good for the day.
-        return _Part(path, said["size"], str(next(filter(None, map(said.get, _VERSIONS)), time.gmtime()[:3])))
+    elif (info := transfers.current().run(f"reading {path}", lambda: path.fs.info(path.path)))["type"] == "file":
+        if info.get("size") is None:
+            raise ArchiveError(name, _NO_RANGES_MESSAGE)
+        # If the storage reports no version, use today's date, so that an index stays valid for the day.
+        return _Part(path, info["size"], str(next(filter(None, map(info.get, _VERSION_KEYS)), time.gmtime()[:3])))
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)

@@ -1,4 +1,7 @@
-"""The path of a file or folder in an archive."""
+"""A ``pathlib``-like path for a file or folder in an archive, written as ``ARCHIVE!/name``.
+
+A *member* is a file in an archive. Members are looked up in the archive's *index*, which is built on first use.
+"""
 
 import errno
 import io
@@ -20,12 +23,17 @@ from faceloom.storage.transfers import TooLarge
 
 T = TypeVar("T")
 
-_IN_MEMORY_BYTES = 256 << 20
+_MAX_IN_MEMORY_BYTES = 256 << 20
 
 
 @dataclass(frozen=True, order=True)
 class MemberPath:
-    """The reading half of ``Path``. ``member`` is empty for the archive's top folder, whose text is ``ARCHIVE!``."""
+    """A path inside an archive, with the methods of ``Path`` that only read.
+
+    Attributes:
+        archive: The archive's path or URL.
+        member: The name within the archive. It is empty for the top folder, which is written as ``ARCHIVE!``.
+    """
 
     archive: str
     member: str
@@ -38,102 +46,136 @@ class MemberPath:
 
     @property
     def path(self) -> str:
-        """As a ``UPath`` has it: what the keys of a listing begin with."""
+        """The text with which the names in a listing of this folder begin. It mirrors ``UPath.path``."""
         return str(self)
 
     @property
     def name(self) -> str:
+        """The last component of the path. For the top folder, it is the archive's file name followed by ``!``."""
         return str(self).rpartition("/")[2]
 
     @property
     def suffix(self) -> str:
+        """The member's file extension, including the dot."""
         return PurePosixPath(self.member).suffix
 
     @property
     def stem(self) -> str:
+        """The last component of the path without its suffix."""
         return self.name.removesuffix(self.suffix)
 
     @property
     def parts(self) -> tuple[str, ...]:
+        """The components of the path, including those that lead to the archive."""
         return (*self.parent.parts, self.name)
 
     @property
     def parent(self) -> Any:
+        """The enclosing folder. For the archive's top folder, it is the folder that contains the archive."""
         return replace(self, member=self.member.rpartition("/")[0]) if self.member else parse_path(self.archive).parent
 
     @property
     def parents(self) -> tuple[Any, ...]:
+        """All enclosing folders, nearest first, including those outside the archive."""
         return (self.parent, *self.parent.parents)
 
     def with_name(self, name: str) -> Any:
+        """Return the path with its last component replaced."""
         return self.parent / name
 
     def with_suffix(self, suffix: str) -> Any:
+        """Return the path with its suffix replaced."""
         return self.with_name(self.stem + suffix)
 
     def as_posix(self) -> str:
+        """Return the path as text."""
         return str(self)
 
     def relative_to(self, other: object) -> PurePosixPath:
+        """Return the path relative to ``other``, or raise ``ValueError`` if it does not lie below that."""
         return PurePosixPath(str(self)).relative_to(str(other))
 
     def is_relative_to(self, other: object) -> bool:
+        """Return whether the path equals ``other`` or lies below it."""
         return PurePosixPath(str(self)).is_relative_to(str(other))
 
     def is_absolute(self) -> bool:
+        """Return whether the archive is given by a URL or an absolute path."""
         return _is_url(self.archive) or self.archive.startswith("/")
 
     def absolute(self) -> "MemberPath":
+        """Return the path with the archive's location made absolute."""
         return self if self.is_absolute() else replace(self, archive=str(Path(self.archive).absolute()))
 
     def resolve(self) -> "MemberPath":
-        """Resolves only the archive's folder: a link's target may have a name that means no archive."""
+        """Return the path with the symlinks in a local archive's folder resolved.
+
+        A link to the archive itself is kept, because its target may have a name that is not recognised as an archive.
+        """
         file = Path(self.archive)
         return self if _is_url(self.archive) else replace(self, archive=str(file.parent.resolve() / file.name))
 
     def exists(self) -> bool:
+        """Return whether the archive exists and has a file or folder at this path."""
         return self.is_file() or self.is_dir()
 
     def is_file(self) -> bool:
-        return self._holds(lambda index: index.find(self.member) is not None)
+        """Return whether the archive exists and has a file at this path."""
+        return self._test_index(lambda index: index.find(self.member) is not None)
 
     def is_dir(self) -> bool:
-        return self._holds(lambda index: not self.member or any(index.list_members(self.member)))
+        """Return whether this is the top folder of an existing archive, or a folder with files below it."""
+        return self._test_index(lambda index: not self.member or any(index.list_members(self.member)))
 
     def stat(self) -> os.stat_result:
-        """Only the kind and the size are set."""
-        mode, size = (stat.S_IFDIR, 0) if self.is_dir() else (stat.S_IFREG, self._use(lambda _, entry: entry.size))
+        """Return a ``stat`` result in which only the file type and the size are meaningful."""
+        mode, size = (
+            (stat.S_IFDIR, 0) if self.is_dir() else (stat.S_IFREG, self._read_with_entry(lambda _, entry: entry.size))
+        )
         return os.stat_result((mode, 0, 0, 1, 0, 0, size, 0, 0, 0), {"st_mtime_ns": 0})
 
     def iterdir(self) -> Iterator["MemberPath"]:
-        return (self / each["name"].rpartition("/")[2] for each in self.list_entries())
+        """Iterate over the files and folders directly in this folder."""
+        return (self / entry["name"].rpartition("/")[2] for entry in self.list_entries())
 
-    def open(self, mode: str = "r", buffering: int = -1, **as_text: Any) -> IO[Any]:
+    def open(self, mode: str = "r", buffering: int = -1, **text_options: Any) -> IO[Any]:
+        """Open the member as a seekable binary or text file. Any mode that is not read-only raises ``OSError``."""
         if mode not in ("r", "rt", "rb"):
             raise OSError(errno.EROFS, "an archive is only read", str(self))
-        file = io.BufferedReader(self._use(MemberFile), max(buffering, io.DEFAULT_BUFFER_SIZE))
-        return file if mode == "rb" else io.TextIOWrapper(file, **as_text)
+        file = io.BufferedReader(self._read_with_entry(MemberFile), max(buffering, io.DEFAULT_BUFFER_SIZE))
+        return file if mode == "rb" else io.TextIOWrapper(file, **text_options)
 
     def read_text(self, encoding: str = "utf-8", errors: str | None = None) -> str:
+        """Return the member's content as text, with universal newlines."""
         return io.TextIOWrapper(io.BytesIO(self.read_bytes()), encoding, errors).read()
 
     def read_bytes(self, start: int | None = None, stop: int | None = None) -> bytes:
-        """The content, or a slice of it. Raises :class:`ArchiveError`, also for more than 256 MiB."""
+        """Return the member's content, or the slice from ``start`` to ``stop``.
+
+        Raises:
+            ArchiveError: If the member cannot be read, or more than 256 MiB are requested.
+        """
 
         def read(index: ArchiveIndex, entry: ArchiveEntry) -> bytes:
-            wanted = range(entry.size)[start:stop]
-            if len(wanted) > _IN_MEMORY_BYTES:
+            byte_range = range(entry.size)[start:stop]
+            if len(byte_range) > _MAX_IN_MEMORY_BYTES:
                 raise ArchiveError(str(self), "is too large to be read into memory; unpack it first")
-            if len(wanted) == entry.size:
+            if len(byte_range) == entry.size:
                 return b"".join(read_chunks(index, entry))
             with MemberFile(index, entry) as file:
-                file.seek(wanted.start)
-                return file.read(len(wanted)) or b""
+                file.seek(byte_range.start)
+                return file.read(len(byte_range)) or b""
 
-        return self._use(read)
+        return self._read_with_entry(read)
 
     def download(self, local: Path, max_bytes: int | None) -> None:
-        """As :func:`faceloom.storage.transfers.download`. Raises :class:`ArchiveError` for a bad member."""
+        """Copy the member's content to the file ``local``.
+
+        Raises:
+            TooLarge: If the member exceeds ``max_bytes``. A member of a local archive is exempt unless it expands to
+                more than twice its ``ArchiveEntry.packed``.
+            ArchiveError: If the member cannot be read.
+        """
 
         def copy(index: ArchiveIndex, entry: ArchiveEntry) -> None:
             if max_bytes is not None and is_too_large(index, entry, max_bytes):
@@ -142,12 +184,19 @@ class MemberPath:
                 with local.open("wb") as file:
                     file.writelines(read_chunks(index, entry))
 
-        self._use(copy)
+        self._read_with_entry(copy)
 
     def walk_files(self, *, fresh: bool = True) -> Iterator[dict[str, Any]]:
-        """Each file below this folder, as fsspec would describe it, with ``ETag`` and ``problem``.
+        """Yield an fsspec-style description of each file at any depth below this folder, with ``ETag`` and ``problem``.
 
-        Raises :class:`ArchiveError` if the archive is so faulty that there is none.
+        Members with ``..`` as a component of their name are skipped.
+
+        Args:
+            fresh: Always check whether a remote archive has changed, even if it was checked a moment ago.
+
+        Raises:
+            ArchiveError: If there are no files because the archive is faulty.
+            FileNotFoundError: If the archive or this folder does not exist.
         """
         index = read_index(self.archive, fresh=fresh)
         if (self.member or index.problem) and not any(index.list_members(self.member)):
@@ -163,26 +212,27 @@ class MemberPath:
                 }
 
     def list_entries(self) -> list[dict[str, Any]]:
-        """The files and folders directly in this folder."""
-        above = f"{self}/"
-        found = {}
+        """Return an fsspec-style description of each file and folder directly in this folder."""
+        prefix = f"{self}/"
+        entries_by_name = {}
         for file in self.walk_files(fresh=not self.member):
-            name, below, _ = file["name"].removeprefix(above).partition("/")
-            found[name] = {"name": above + name, "size": 0, "type": "directory"} if below else file
-        return list(found.values())
+            name, separator, _ = file["name"].removeprefix(prefix).partition("/")
+            entries_by_name[name] = {"name": prefix + name, "size": 0, "type": "directory"} if separator else file
+        return list(entries_by_name.values())
 
-    def _holds(self, test: Callable[[ArchiveIndex], bool]) -> bool:
+    def _test_index(self, test: Callable[[ArchiveIndex], bool]) -> bool:
+        """Return the result of ``test`` for the archive's index, or False if the archive does not exist."""
         try:
             return test(read_index(self.archive, fresh=False))
         except (FileNotFoundError, NotADirectoryError):
             return False
 
-    def _use(self, read: Callable[[ArchiveIndex, ArchiveEntry], T]) -> T:
-        """Call ``read``; once more if it failed because the archive was replaced."""
+    def _read_with_entry(self, read: Callable[[ArchiveIndex, ArchiveEntry], T]) -> T:
+        """Call ``read`` with the index and this member's entry, and retry once if the archive was replaced."""
         index = read_index(self.archive, fresh=False)
         try:
             return read(index, index.require(self.member))
         except OSError:
-            if (now := read_index(self.archive)).key == index.key:
+            if (fresh_index := read_index(self.archive)).key == index.key:
                 raise
-        return read(now, now.require(self.member))
+        return read(fresh_index, fresh_index.require(self.member))

@@ -1,4 +1,7 @@
-"""The content of a member: from beginning to end with its checksum, or as a file that can seek."""
+"""Read a member (a file in an archive), either as a stream of chunks whose checksum is verified, or as a seekable file.
+
+The member is located by its entry in the archive's index.
+"""
 
 import io
 import os
@@ -17,32 +20,47 @@ from faceloom.storage._archives.zips import decompress_member, skip_header
 from faceloom.storage.transfers import current
 
 _USUAL_HEADER_BYTES = 80
-"""Of a zip's member, without the name. A longer header costs another request."""
+"""The expected size of a zip member's header, without the name. A longer header costs another request."""
 
 
-def read_chunks(index: ArchiveIndex, entry: ArchiveEntry, first: int = 1 << 30) -> Iterator[bytes]:
-    """The content. The first request asks for ``first`` bytes at most. Raises :class:`ArchiveError` if it is damaged."""
-    left = entry.size
+def read_chunks(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: int = 1 << 30) -> Iterator[bytes]:
+    """Yield a member's content in chunks, and verify its size and checksum. A plain tar has no checksum of the content.
+
+    Args:
+        first_request_bytes: Limits how much content the first request fetches, for callers that may need only the start.
+
+    Raises:
+        ArchiveError: If the member is damaged.
+    """
+    remaining_bytes = entry.size
     crc = 0
-    with _naming(index, entry):
-        for chunk in _read_unchecked(index, entry, first):
-            left, crc = left - len(chunk), zlib.crc32(chunk, crc)
-            if left < 0 or (not left and index.kind != "tar" and crc != entry.crc):
+    with _add_path_to_errors(index, entry):
+        for chunk in _read_unchecked(index, entry, first_request_bytes):
+            remaining_bytes = remaining_bytes - len(chunk)
+            crc = zlib.crc32(chunk, crc)
+            if remaining_bytes < 0 or (not remaining_bytes and index.kind != "tar" and crc != entry.crc):
                 raise FormatError(DAMAGED_MESSAGE)
             yield chunk
-            if not left:
+            if not remaining_bytes:
                 return
-        if left:
+        if remaining_bytes:
             raise FormatError(DAMAGED_MESSAGE)
 
 
 def is_too_large(index: ArchiveIndex, entry: ArchiveEntry, max_bytes: int) -> bool:
-    """Whether a copy is refused. A local file has no limit, so neither has a local member that hardly expands."""
+    """Return whether a member is too large to be copied under the limit ``max_bytes``.
+
+    Ordinary local files have no size limit, so a member of a local archive that hardly expands has none either.
+    """
     return entry.size > max(max_bytes, 0 if index.parts.are_remote else 2 * entry.packed)
 
 
 class MemberFile(io.RawIOBase):
-    """A member that is open for reading. A compressed one is unpacked as far as it is read, into a file without a name."""
+    """A seekable, read-only file for a member of an archive.
+
+    An uncompressed member is read by byte ranges. A compressed or small member is unpacked into an unnamed temporary
+    file, as far as it has been read.
+    """
 
     def __init__(self, index: ArchiveIndex, entry: ArchiveEntry) -> None:
         self.size = entry.size
@@ -50,30 +68,37 @@ class MemberFile(io.RawIOBase):
         self.entry = entry
         self._position = 0
         self._chunks: Iterator[bytes] | None = None
-        self._start = 0
-        self._head = b""  # a demuxer comes back to it
+        self._content_offset = 0
+        """The offset in the archive at which the content begins, or 0 while that is unknown."""
+        self._head = b""
+        """The first bytes of the content. They are kept because a demuxer comes back to them."""
         self._unpacked: IO[bytes] | None = None
         if entry.method or entry.content or index.kind == "tgz" or entry.size <= MAX_READ_THROUGH_BYTES:
             self._unpacked = tempfile.SpooledTemporaryFile(8 * CHUNK_BYTES, dir=current().config.scratch)  # noqa: SIM115
 
     def count_unpacked(self) -> int:
-        """The bytes that were unpacked so far; 0 for a member that is read by ranges."""
+        """Return how many bytes have been unpacked so far, which is 0 for a member that is read by ranges."""
         return 0 if self._unpacked is None else self._unpacked.seek(0, os.SEEK_END)
 
     def readable(self) -> bool:
+        """Return True."""
         return True
 
     def seekable(self) -> bool:
+        """Return True."""
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        """Move to a position and return it, without reading anything."""
         self._position = max(0, offset + (0, self._position, self.size)[whence])
         return self._position
 
     def readall(self) -> bytes:
+        """Return the content from the current position to the end."""
         return self.read(max(0, self.size - self._position)) or b""
 
     def readinto(self, buffer: Any) -> int:
+        """Read into ``buffer`` from the current position, and return the number of bytes read."""
         stop = min(self._position + len(buffer), self.size)
         data = self._read(self._position, stop) if self._position < stop else b""
         buffer[: len(data)] = data
@@ -81,12 +106,14 @@ class MemberFile(io.RawIOBase):
         return len(data)
 
     def close(self) -> None:
+        """Close the file, and discard what was unpacked."""
         if self._unpacked is not None:
             self._unpacked.close()
         super().close()
 
     def _read(self, start: int, stop: int) -> bytes:
-        with _naming(self.index, self.entry):
+        """Return the content from ``start`` to ``stop``, which must lie within the member."""
+        with _add_path_to_errors(self.index, self.entry):
             if self._unpacked is not None:
                 self._chunks = self._chunks or read_chunks(self.index, self.entry, max(stop, MAX_READ_THROUGH_BYTES))
                 while self.count_unpacked() < stop:
@@ -94,40 +121,55 @@ class MemberFile(io.RawIOBase):
                         raise FormatError(DAMAGED_MESSAGE)
                 self._unpacked.seek(start)
                 return self._unpacked.read(stop - start)
+
+            # A read of the whole member can verify the checksum. Otherwise, the first read parses the header to find
+            # the content, and a read from the start fetches its bytes in the same request.
             if stop - start == self.size > len(self._head):
                 self._head = b"".join(read_chunks(self.index, self.entry))
-            elif not self._start and stop > len(self._head):
-                cursor = _enter(self.index, self.entry, first := 0 if start else stop)
-                self._start, self._head = cursor.position, cursor.read(first)
-            known = self._head[start:stop]
-            return known + self.index.parts.read(self._start + start + len(known), self._start + stop)
+            elif not self._content_offset and stop > len(self._head):
+                cursor = _open_content(self.index, self.entry, head_bytes := 0 if start else stop)
+                self._content_offset = cursor.position
+                self._head = cursor.read(head_bytes)
+            cached_bytes = self._head[start:stop]
+            return cached_bytes + self.index.parts.read(
+                self._content_offset + start + len(cached_bytes), self._content_offset + stop
+            )
 
 
-def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first: int) -> Iterator[bytes]:
+def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: int) -> Iterator[bytes]:
+    """Iterate over a member's content in chunks, for any archive format, without verifying its size or checksum."""
     if entry.content is not None:
         return iter([entry.content])
     if index.kind == "parquet":
-        from faceloom.storage._archives.page_cache import read_parquet_video  # loads PyArrow
+        from faceloom.storage._archives.page_cache import read_parquet_video  # This loads PyArrow.
 
-        return read_parquet_video(index, entry, first)
+        return read_parquet_video(index, entry, first_request_bytes)
     stream: ArchiveCursor | Inflater
     if index.kind == "tgz":
         stream = Inflater(index.parts, index.find_access_point(entry.start + BLOCKSIZE), entry.packed)
         stream.skip(entry.start + BLOCKSIZE - stream.position)
     else:
-        stream = _enter(index, entry, first)
+        stream = _open_content(index, entry, first_request_bytes)
         if entry.method:
             return decompress_member(stream, entry)
-    step = min(first, CHUNK_BYTES)
-    return (stream.read(min(step, left)) for left in range(entry.size, 0, -step))
+    chunk_bytes = min(first_request_bytes, CHUNK_BYTES)
+    return (stream.read(min(chunk_bytes, remaining_bytes)) for remaining_bytes in range(entry.size, 0, -chunk_bytes))
 
 
-def _enter(index: ArchiveIndex, entry: ArchiveEntry, first: int) -> ArchiveCursor:
-    """A cursor behind the member's header. One request gets the header and ``first`` more bytes."""
+def _open_content(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: int) -> ArchiveCursor:
+    """Return a cursor at the stored data of a member of a zip, a plain tar or a Parquet file.
+
+    One request fetches the member's header and ``first_request_bytes`` more.
+
+    Raises:
+        FormatError: If the header is damaged.
+    """
     if index.kind == "parquet":
-        return ArchiveCursor(index.parts, entry.start + entry.skip, entry.start + entry.packed, first)
-    header = BLOCKSIZE if index.kind == "tar" else _USUAL_HEADER_BYTES + len(entry.name.encode())
-    cursor = ArchiveCursor(index.parts, entry.start, entry.start + header + entry.packed, header + first)
+        return ArchiveCursor(index.parts, entry.start + entry.skip, entry.start + entry.packed, first_request_bytes)
+    header_bytes = BLOCKSIZE if index.kind == "tar" else _USUAL_HEADER_BYTES + len(entry.name.encode())
+    cursor = ArchiveCursor(
+        index.parts, entry.start, entry.start + header_bytes + entry.packed, header_bytes + first_request_bytes
+    )
     if index.kind == "zip":
         skip_header(cursor)
     elif zlib.crc32(cursor.read(BLOCKSIZE)) != entry.crc:
@@ -136,7 +178,8 @@ def _enter(index: ArchiveIndex, entry: ArchiveEntry, first: int) -> ArchiveCurso
 
 
 @contextmanager
-def _naming(index: ArchiveIndex, entry: ArchiveEntry) -> Iterator[None]:
+def _add_path_to_errors(index: ArchiveIndex, entry: ArchiveEntry) -> Iterator[None]:
+    """Convert a :class:`FormatError` in the block to an :class:`ArchiveError` that names the member."""
     try:
         yield
     except FormatError as error:

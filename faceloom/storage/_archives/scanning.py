@@ -1,4 +1,13 @@
-"""Finds out what kind an archive is, and writes its index as an SQLite file."""
+"""Detect the format of an archive, scan its members (files), and write its index as an SQLite file.
+
+The index has these tables:
+
+- ``archive``: one row with the format, and the problem that cut the scan short, if any.
+- ``entries``: one :class:`ArchiveEntry` per member.
+- ``formers``: the garbled names that earlier releases gave to a zip's members.
+- ``points``: the :class:`GzipAccessPoint` values of a .tgz, from which decompression can begin.
+- ``unnamed`` (temporary): a zip's members whose names wait for the code page to be guessed.
+"""
 
 import sqlite3
 import sys
@@ -18,11 +27,14 @@ from faceloom.storage._archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADE
 from faceloom.storage._file_kinds import explain_placeholder_file
 
 INDEX_FORMAT_VERSION = 4
-"""Raise it whenever an archive would get another index."""
+"""Part of each index's key. Increase it whenever the same archive would get a different index."""
 NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
-_UNCHECKED = "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
-_NAME_LENGTH = 4096
-_TEXT_BYTES = 512 << 20
+_UNVERIFIED_GZIP_MESSAGE = (
+    "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
+)
+_MAX_NAME_LENGTH = 4096
+_MAX_INDEX_DATA_BYTES = 512 << 20
+"""The limit on the total size of the names and the inlined contents in one index."""
 _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA synchronous = OFF;
@@ -32,44 +44,56 @@ _SCHEMA = f"""
     CREATE TEMP TABLE unnamed (raw, {", ".join(ArchiveEntry._fields)});
     CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
 """
-_VALUES = ", ".join("?" * len(ArchiveEntry._fields))
-_OVERLAP = """
+_ENTRY_PLACEHOLDERS = ", ".join("?" * len(ArchiveEntry._fields))
+_OVERLAP_QUERY = """
     SELECT 1 FROM (
         SELECT start + packed + ? AS stop, lead(start) OVER (ORDER BY start) AS next FROM entries WHERE problem IS NULL
     ) WHERE stop > next
 """
-_COMPRESSED = "is compressed with {0}, which cannot be read in place; make a plain .tar of it with: {0} -d"
-_REFUSED = {
+"""Returns a row if a zip's member reaches into the next one. Its parameter is the smallest size of a header."""
+_COMPRESSED_MESSAGE = "is compressed with {0}, which cannot be read in place; make a plain .tar of it with: {0} -d"
+_UNSUPPORTED_FORMATS = {
     b"Rar!": "is a RAR archive, which is not supported; unpack it first",
     b"7z\xbc\xaf": "is a 7z archive, which is not supported; unpack it first",
-    b"BZh": _COMPRESSED.format("bzip2"),
-    b"\xfd7zXZ": _COMPRESSED.format("xz"),
-    b"\x5d\0\0": _COMPRESSED.format("lzma"),
-    b"\x28\xb5\x2f\xfd": _COMPRESSED.format("zstd"),
-    b"\x04\x22\x4d\x18": _COMPRESSED.format("lz4"),
+    b"BZh": _COMPRESSED_MESSAGE.format("bzip2"),
+    b"\xfd7zXZ": _COMPRESSED_MESSAGE.format("xz"),
+    b"\x5d\0\0": _COMPRESSED_MESSAGE.format("lzma"),
+    b"\x28\xb5\x2f\xfd": _COMPRESSED_MESSAGE.format("zstd"),
+    b"\x04\x22\x4d\x18": _COMPRESSED_MESSAGE.format("lz4"),
 }
+"""Maps the magic bytes of each unsupported format to the error message."""
 
 
 def write_index(parts: ArchiveFiles, file: Path, spread: ParallelMap) -> None:
-    """Write a new index. It records the faults of the archive; errors of the storage are raised."""
+    """Scan an archive and write a new index to ``file``.
+
+    Faults of the archive are recorded in the index, while errors of the storage are raised.
+
+    Args:
+        spread: Runs the parallel search for the headers of a remote tar.
+    """
     parts.require_range_requests()
-    with closing(sqlite3.connect(file)) as index, index:
-        index.executescript(_SCHEMA)
+    with closing(sqlite3.connect(file)) as connection, connection:
+        connection.executescript(_SCHEMA)
         kind = problem = None
         try:
             kind = _find_kind(parts)
-            _scan(parts, kind, index, spread)
+            _scan_members(parts, kind, connection, spread)
         except FormatError as error:
             problem = str(error)
-        _name_members(index)
-        if kind == "zip" and index.execute(_OVERLAP, [ZIP_LOCAL_HEADER.size]).fetchone():
-            index.execute("DELETE FROM entries")
+        _decode_zip_names(connection)
+        if kind == "zip" and connection.execute(_OVERLAP_QUERY, [ZIP_LOCAL_HEADER.size]).fetchone():
+            connection.execute("DELETE FROM entries")
             problem = "has members that overlap, so it is damaged or made to expand without end; download it again"
-        index.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
+        connection.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
 
 
 def _find_kind(parts: ArchiveFiles) -> str:
-    """By content, since parts have no suffix and many a .tar.gz was unpacked by a browser."""
+    """Return "tar", "tgz", "parquet" or "zip", or raise :class:`FormatError` if the archive is none of these.
+
+    The content decides where possible, because the parts of a split archive do not end in its suffix, and browsers
+    often decompress a .tar.gz without renaming it.
+    """
     head = parts.read(0, BLOCKSIZE)
     name = parts.files[0].path.name
     if parse_header(head):
@@ -78,80 +102,104 @@ def _find_kind(parts: ArchiveFiles) -> str:
         return "tgz"
     if name[-4:-2].lower() == ".z" and name[-2:].isdigit():
         raise FormatError(SPANNED_ZIP_MESSAGE)
-    for magic, problem in _REFUSED.items():
+    for magic, problem in _UNSUPPORTED_FORMATS.items():
         if head.startswith(magic):
             raise FormatError(problem)
-    if told := explain_placeholder_file(head):
-        raise FormatError(told)
+    if placeholder_message := explain_placeholder_file(head):
+        raise FormatError(placeholder_message)
     if is_parquet(name):
         return "parquet"
     if head.startswith(b"PK"):
         return "zip"
-    end = parts.read(parts.size - 22, parts.size)
-    if name[-4:].lower() == ".zip" and end.startswith(b"PK\5\6"):  # the last file of a spanned zip begins anywhere
+    tail = parts.read(parts.size - 22, parts.size)
+    if name[-4:].lower() == ".zip" and tail.startswith(b"PK\5\6"):  # A spanned zip's last file can begin anywhere.
         return "zip"
-    if (before := get_part_name(name, -1)) and not name.endswith(".001"):
-        raise FormatError(f"is not the beginning of an archive; its part {before} is missing, or must be named instead")
+    if (previous_part := get_part_name(name, -1)) and not name.endswith(".001"):
+        raise FormatError(
+            f"is not the beginning of an archive; its part {previous_part} is missing, or must be named instead"
+        )
     raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
 
 
-def _scan(parts: ArchiveFiles, kind: str, index: sqlite3.Connection, spread: ParallelMap) -> None:
-    def find(name: str) -> ArchiveEntry | None:
-        row = index.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
+def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection, spread: ParallelMap) -> None:
+    """Insert the members of an archive of the format ``kind`` into the index.
+
+    Raises:
+        FormatError: If the archive is faulty. The members found so far stay, except those of a damaged .tgz that no
+            checksum has verified.
+    """
+
+    def find_entry(name: str) -> ArchiveEntry | None:
+        row = connection.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
         return ArchiveEntry(*row) if row else None
 
     if kind == "parquet":
-        from faceloom.storage._archives.parquets import scan_parquet  # loads PyArrow
+        from faceloom.storage._archives.parquets import scan_parquet  # This loads PyArrow.
 
-        _insert(index, scan_parquet(parts))
+        _insert_records(connection, scan_parquet(parts))
         return
     if kind != "tgz":
         cursor = PrefetchingCursor(parts, spread) if parts.are_remote else ArchiveCursor(parts)
-        _insert(index, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find))
+        _insert_records(connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find_entry))
         return
     stream = Inflater(parts)
     try:
-        _insert(index, scan_tar(parts, stream, find))
+        _insert_records(connection, scan_tar(parts, stream, find_entry))
     except FormatError as error:
         if str(error) not in (EXPANSION_MESSAGE, str(parts.make_truncation_error())):
-            # Damage may show long after the bytes that it spoils, so only a checksum clears a member.
+            # Damage may show long after the bytes that it spoils, so keep only the members that a gzip checksum has
+            # verified. Read on as far as possible to reach the next checksum.
             with suppress(FormatError):
                 stream.skip(sys.maxsize)
-            if index.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE]).rowcount:
-                raise FormatError(_UNCHECKED) from None
+            if connection.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE]).rowcount:
+                raise FormatError(_UNVERIFIED_GZIP_MESSAGE) from None
         raise
 
 
-def _insert(index: sqlite3.Connection, found: Iterator[ArchiveEntry | GzipAccessPoint | UndecodedZipEntry]) -> None:
-    members = length = 0
-    for each in found:
-        if isinstance(each, GzipAccessPoint):
-            index.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", each)
+def _insert_records(
+    connection: sqlite3.Connection, records: Iterator[ArchiveEntry | GzipAccessPoint | UndecodedZipEntry]
+) -> None:
+    """Insert each entry, access point or undecoded zip entry into its table. Entries without a name are dropped.
+
+    Raises:
+        FormatError: If there are too many members for one index.
+    """
+    num_members = total_bytes = 0
+    for record in records:
+        if isinstance(record, GzipAccessPoint):
+            connection.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", record)
             continue
-        members += 1
-        length += len(each.raw) if isinstance(each, UndecodedZipEntry) else len(each.name) + len(each.content or b"")
-        if members > MAX_MEMBERS or length > _TEXT_BYTES:
+        num_members += 1
+        total_bytes += (
+            len(record.raw) if isinstance(record, UndecodedZipEntry) else len(record.name) + len(record.content or b"")
+        )
+        if num_members > MAX_MEMBERS or total_bytes > _MAX_INDEX_DATA_BYTES:
             raise FormatError("has too many members for one index; pack them into several archives")
-        if isinstance(each, UndecodedZipEntry):
-            index.execute(f"INSERT INTO unnamed VALUES (?, {_VALUES})", (each.raw, *each.entry))  # noqa: S608
-        elif each.name:  # of two members with one name the later counts, as it does after unpacking
-            index.execute(f"REPLACE INTO entries VALUES ({_VALUES})", _judge_name(each))  # noqa: S608
+        if isinstance(record, UndecodedZipEntry):
+            connection.execute(f"INSERT INTO unnamed VALUES (?, {_ENTRY_PLACEHOLDERS})", (record.raw, *record.entry))  # noqa: S608
+        elif record.name:  # Of two members with one name, the later one wins, as it does when unpacking.
+            connection.execute(f"REPLACE INTO entries VALUES ({_ENTRY_PLACEHOLDERS})", _check_name(record))  # noqa: S608
 
 
-def _name_members(index: sqlite3.Connection) -> None:
-    page = guess_code_page(raw for (raw,) in index.execute("SELECT raw FROM unnamed LIMIT 10000"))
-    for raw, former, *rest in index.execute("SELECT * FROM unnamed"):
-        if not (text := decode_zip_name(raw, page)).endswith(("/", "\\")):
-            _insert(index, iter([ArchiveEntry(name := clean_name(text), *rest)]))
-            if name != former:
-                index.execute("UPDATE formers SET former = NULL WHERE former = ?", [former])
-                index.execute("REPLACE INTO formers VALUES (?, ?)", (name, former or None))
+def _decode_zip_names(connection: sqlite3.Connection) -> None:
+    """Guess the code page of the names in the table ``unnamed``, and insert those members under their decoded names.
+
+    A name that differs from the one that earlier releases gave the member is recorded in ``formers``.
+    """
+    code_page = guess_code_page(raw for (raw,) in connection.execute("SELECT raw FROM unnamed LIMIT 10000"))
+    for raw, former_name, *other_fields in connection.execute("SELECT * FROM unnamed"):
+        if not (decoded_name := decode_zip_name(raw, code_page)).endswith(("/", "\\")):
+            _insert_records(connection, iter([ArchiveEntry(name := clean_name(decoded_name), *other_fields)]))
+            if name != former_name:
+                connection.execute("UPDATE formers SET former = NULL WHERE former = ?", [former_name])
+                connection.execute("REPLACE INTO formers VALUES (?, ?)", (name, former_name or None))
 
 
-def _judge_name(entry: ArchiveEntry) -> ArchiveEntry:
-    if len(entry.name) > _NAME_LENGTH:
+def _check_name(entry: ArchiveEntry) -> ArchiveEntry:
+    """Return the entry, with a ``problem`` if its name is too long, contains a ``..`` component or is that of an archive."""
+    if len(entry.name) > _MAX_NAME_LENGTH:
         return ArchiveEntry(
-            f"{entry.name[:100]}…", problem=f"has a name of more than {_NAME_LENGTH} characters; rename it"
+            f"{entry.name[:100]}…", problem=f"has a name of more than {_MAX_NAME_LENGTH} characters; rename it"
         )
     if "/../" in f"/{entry.name}/":
         return ArchiveEntry(entry.name, problem="has a name that leads out of its folder; pack it without '..'")

@@ -1,7 +1,11 @@
-"""Fetches the headers of a long remote tar side by side, although only each header says where the next one is.
+"""Prefetch the headers of a long remote tar in parallel, although only each header says where the next one is.
 
-A scout searches a stretch of the tar for a header, and follows the members from there. The scan itself still begins at the
-first header, and merely finds its bytes fetched. So a scout that was misled, as by a tar in the tar, only costs time.
+The part of the tar ahead of the scan is divided into segments. A *scout* searches one segment for a block that looks
+like a header, follows the members from there, and returns the bytes that it read. Scouts are started in batches, or
+*waves*.
+
+The scan itself still begins at the first header, and merely finds its bytes already fetched. A scout that was misled,
+for example by a tar inside the tar, therefore only costs time.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -16,95 +20,129 @@ from faceloom.storage._archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCurs
 from faceloom.storage._archives.tars import parse_header, scan_tar
 
 PrefetchedBytes = dict[int, bytes]
-"""By their position in the tar."""
+"""The result of each read that a scout made, by its offset in the tar."""
 ParallelMap = Callable[[Callable[[int], PrefetchedBytes], Sequence[int]], Iterator[PrefetchedBytes]]
-"""As ``map``, but side by side."""
+"""A parallel ``map``. It calls a scout function with each start offset, and yields the results in order."""
 _MEMBERS = 128
-"""So many large members come before the first scout, and are expected in a stretch. Its search fetches half of one."""
-_GROWTH = 16
-_MOST_SCOUTS = 2048
-_THREADS = 16
-_SEARCHED_SHARE = 1 / 16
-_REPORT_BYTES = 4 << 20
-_CHECKSUM_AT = 148
+"""How many large members must be passed before the first wave, and how many a segment is expected to hold.
+
+A scout's search for its first header fetches about half of one member.
+"""
+_WAVE_GROWTH = 16
+"""A wave is planned to cover this many times as many members as were passed since the previous one began."""
+_MAX_SCOUTS_PER_WAVE = 2048
+_NUM_THREADS = 16
+_SEARCHED_FRACTION = 1 / 16
+"""A scout gives up if there is no header in this first fraction of its segment."""
+_MAX_SCOUT_BYTES = 4 << 20
+"""A scout stops once it has recorded more than this many bytes."""
+_CHECKSUM_OFFSET = 148
+"""The offset in a tar header of the checksum, an octal number that begins with a zero or a space."""
 
 
 def map_threads(scout: Callable[[int], PrefetchedBytes], starts: Sequence[int]) -> Iterator[PrefetchedBytes]:
-    """The :data:`ParallelMap` of one process."""
-    context = copy_context()  # it has the settings of the storage
-    for at in range(0, len(starts), _THREADS):
-        threads = ThreadPoolExecutor(_THREADS)
-        reports = threads.map(lambda start: context.copy().run(scout, start), starts[at : at + _THREADS])
-        threads.shutdown(wait=False)
-        yield from reports
+    """Call ``scout`` with each start offset in threads, and yield the results in order.
+
+    This is the :data:`ParallelMap` for a single process.
+    """
+    context = copy_context()  # The context carries the storage settings into the threads.
+    for batch_start in range(0, len(starts), _NUM_THREADS):
+        pool = ThreadPoolExecutor(_NUM_THREADS)
+        results = pool.map(
+            lambda start: context.copy().run(scout, start), starts[batch_start : batch_start + _NUM_THREADS]
+        )
+        pool.shutdown(wait=False)
+        yield from results
 
 
 class PrefetchingCursor(ArchiveCursor):
-    """Sends scouts ahead in waves. The members of one wave say how long the stretches of the next are."""
+    """A cursor for scanning a remote tar, which serves reads from the bytes that scouts have prefetched.
+
+    The sizes of the members in one wave determine the length of the next wave's segments.
+    """
 
     def __init__(self, parts: ArchiveFiles, spread: ParallelMap) -> None:
         super().__init__(parts)
         self._spread = spread
-        self._reads: PrefetchedBytes = {}
-        self._reports: Iterator[PrefetchedBytes] = iter(())
-        self._starts = range(0)
-        self._began = self._ends = self._members = 0
+        self._prefetched: PrefetchedBytes = {}
+        self._scout_results: Iterator[PrefetchedBytes] = iter(())
+        self._pending_starts = range(0)
+        """The start offsets of the segments whose results have not been collected yet."""
+        self._wave_start = 0
+        self._wave_stop = 0
+        self._num_large_members = 0
 
     def read(self, count: int) -> bytes:
-        """The next ``count`` bytes; fewer only at the end."""
-        if self._members >= _MEMBERS and self.position >= self._ends:
+        """Return the next ``count`` bytes, or fewer at the end. This may start a wave of scouts."""
+        if self._num_large_members >= _MEMBERS and self.position >= self._wave_stop:
             self._send_wave()
-        while self._starts and self.position >= self._starts[0]:
-            beyond = {at: data for at, data in self._reads.items() if at >= self.position}
-            self._starts, self._reads = self._starts[1:], next(self._reports) | beyond
-        if len(data := self._reads.get(self.position, b"")) < count:
+
+        # Collect the result of each segment that the scan has reached.
+        while self._pending_starts and self.position >= self._pending_starts[0]:
+            still_ahead = {offset: data for offset, data in self._prefetched.items() if offset >= self.position}
+            self._prefetched = next(self._scout_results) | still_ahead
+            self._pending_starts = self._pending_starts[1:]
+        if len(data := self._prefetched.get(self.position, b"")) < count:
             return super().read(count)
         super().skip(count)
         return data[:count]
 
     def skip(self, count: int) -> None:
-        """Pass over ``count`` bytes."""
-        self._members += count > MAX_READ_THROUGH_BYTES
+        """Advance by ``count`` bytes. A long skip is counted as one large member."""
+        self._num_large_members += count > MAX_READ_THROUGH_BYTES
         super().skip(count)
 
     def _send_wave(self) -> None:
-        step = (self.position - self._began) * _MEMBERS // self._members // BLOCKSIZE * BLOCKSIZE
-        self._began = self.position - self.position % BLOCKSIZE
-        self._ends = self._began + step * min(_MOST_SCOUTS, _GROWTH * self._members // _MEMBERS)
-        self._starts = range(self._began, min(self._ends, self._stop), step)
-        self._members = 0
-        self._reports = self._spread(partial(_scout, self._parts, step), self._starts)
+        """Start the next wave of scouts from the current position, with segments sized from the members just passed."""
+        segment_bytes = (
+            (self.position - self._wave_start) * _MEMBERS // self._num_large_members // BLOCKSIZE * BLOCKSIZE
+        )
+        self._wave_start = self.position - self.position % BLOCKSIZE
+        self._wave_stop = self._wave_start + segment_bytes * min(
+            _MAX_SCOUTS_PER_WAVE, _WAVE_GROWTH * self._num_large_members // _MEMBERS
+        )
+        self._pending_starts = range(self._wave_start, min(self._wave_stop, self._stop), segment_bytes)
+        self._num_large_members = 0
+        self._scout_results = self._spread(partial(_scout_segment, self._parts, segment_bytes), self._pending_starts)
 
 
 class _RecordingCursor(ArchiveCursor):
+    """A cursor that records the result of each read in ``reads``, and counts down the bytes that it may still record."""
+
     def __init__(self, parts: ArchiveFiles, position: int) -> None:
         super().__init__(parts, position)
         self.reads: PrefetchedBytes = {}
-        self.room = _REPORT_BYTES
+        self.room = _MAX_SCOUT_BYTES
 
     def read(self, count: int) -> bytes:
-        at = self.position
-        self.reads[at], self.room = super().read(count), self.room - count
-        return self.reads[at]
+        """Return and record the next ``count`` bytes."""
+        offset = self.position
+        self.reads[offset] = super().read(count)
+        self.room = self.room - count
+        return self.reads[offset]
 
 
-def _scout(parts: ArchiveFiles, length: int, start: int) -> PrefetchedBytes:
-    """What a scan reads of the members that begin in this stretch. If it fails, the scan will meet the same fault."""
+def _scout_segment(parts: ArchiveFiles, segment_bytes: int, start: int) -> PrefetchedBytes:
+    """Return the bytes that a scan would read for the members that begin in one segment.
+
+    The result may be incomplete. Errors are ignored, because the real scan will meet the same fault.
+    """
     reads: PrefetchedBytes = {}
     with suppress(FormatError, OSError):
-        if (header := _find_header(parts, start, length)) is not None:
-            reads = (cursor := _RecordingCursor(parts, header)).reads
+        if (header_offset := _find_header(parts, start, segment_bytes)) is not None:
+            reads = (cursor := _RecordingCursor(parts, header_offset)).reads
             for _ in scan_tar(parts, cursor, lambda _: None):
-                if cursor.position >= start + length or cursor.room < 0:
+                if cursor.position >= start + segment_bytes or cursor.room < 0:
                     break
     return reads
 
 
-def _find_header(parts: ArchiveFiles, start: int, length: int) -> int | None:
-    stop = min(start + int(length * _SEARCHED_SHARE), parts.size)
-    cursor = ArchiveCursor(parts, start, stop, length // _MEMBERS // 2)
-    for at in range(start, stop - BLOCKSIZE, BLOCKSIZE):
+def _find_header(parts: ArchiveFiles, start: int, segment_bytes: int) -> int | None:
+    """Return the offset of the first valid tar header near the start of a segment, or None if there is none."""
+    stop = min(start + int(segment_bytes * _SEARCHED_FRACTION), parts.size)
+    cursor = ArchiveCursor(parts, start, stop, segment_bytes // _MEMBERS // 2)
+    for offset in range(start, stop - BLOCKSIZE, BLOCKSIZE):
         block = cursor.read(BLOCKSIZE)
-        if block.startswith((b"0", b" "), _CHECKSUM_AT) and parse_header(block):
-            return at
+        if block.startswith((b"0", b" "), _CHECKSUM_OFFSET) and parse_header(block):
+            return offset
     return None

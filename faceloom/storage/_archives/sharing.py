@@ -1,6 +1,7 @@
-"""Copies an index from another node of the Ray cluster: one that says that it has it, or else the head.
+"""Copy an archive's index (its table of members) from another node of the Ray cluster.
 
-Otherwise each node would make a request for each member of a remote tar, and unpack each .tgz once more.
+Otherwise each node would make a request for each member of a remote tar, and decompress each .tgz once more. Nodes that
+have announced that they hold the index are asked first, and then the head node.
 """
 
 import sys
@@ -9,40 +10,46 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-_HEAD = "node:__internal_head__"
+_HEAD_NODE_RESOURCE = "node:__internal_head__"
+"""The Ray resource that only the head node has."""
 _STEP_BYTES = 32 << 20
-_ANSWER_S = 60.0
+"""How many bytes of the index one Ray task returns."""
+_TASK_TIMEOUT_S = 60.0
 _NAMESPACE = "faceloom-archives"
-_HOLDERS = 4
+_MAX_HOLDERS = 4
 
 
 def announce_index(name: str) -> None:
-    """Tell the cluster, if there is one, that this node has the index. It remembers the last few such nodes."""
+    """Tell the cluster, if there is one, that this node has the index ``name``. It remembers the last few such nodes."""
     if _is_connected():
         import ray
         from ray.experimental.internal_kv import _internal_kv_put
 
         holders = list(dict.fromkeys([ray.get_runtime_context().get_node_id(), *_list_holders(name)]))
-        _internal_kv_put(name, " ".join(holders[:_HOLDERS]), namespace=_NAMESPACE)
+        _internal_kv_put(name, " ".join(holders[:_MAX_HOLDERS]), namespace=_NAMESPACE)
 
 
 def copy_index(find_folder: Callable[[], Path], name: str, target: Path) -> bool:
-    """Write the file ``name`` of another node's folder to ``target``. False if none delivers it."""
+    """Copy the index file ``name`` from another node to ``target``, and return whether any node delivered it.
+
+    Args:
+        find_folder: Returns the folder of the indexes. It is called on the other node.
+    """
     if not _is_connected():
         return False
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    here = ray.get_runtime_context().get_node_id()
-    others = {node["NodeID"]: node for node in ray.nodes() if node["Alive"] and node["NodeID"] != here}
-    heads = [each for each, node in others.items() if _HEAD in node["Resources"]]
-    for node in filter(None, map(others.get, dict.fromkeys([*_list_holders(name), *heads]))):
-        # The share of the node bounds the processes that Ray starts there.
-        share = {each: 0.125 for each in node["Resources"] if each.startswith("node:")}
-        there = NodeAffinitySchedulingStrategy(node["NodeID"], soft=False)
-        task = ray.remote(num_cpus=0, resources=share, scheduling_strategy=there)(_read_step)
+    this_node_id = ray.get_runtime_context().get_node_id()
+    other_nodes = {node["NodeID"]: node for node in ray.nodes() if node["Alive"] and node["NodeID"] != this_node_id}
+    head_ids = [node_id for node_id, node in other_nodes.items() if _HEAD_NODE_RESOURCE in node["Resources"]]
+    for node in filter(None, map(other_nodes.get, dict.fromkeys([*_list_holders(name), *head_ids]))):
+        # Claiming a fraction of the node's resource limits how many processes Ray starts there.
+        resources = {resource: 0.125 for resource in node["Resources"] if resource.startswith("node:")}
+        strategy = NodeAffinitySchedulingStrategy(node["NodeID"], soft=False)
+        task = ray.remote(num_cpus=0, resources=resources, scheduling_strategy=strategy)(_read_index_chunk)
         with suppress(ray.exceptions.RayError), target.open("wb") as file:
-            while (data := ray.get(task.remote(find_folder, name, file.tell()), timeout=_ANSWER_S)) is not None:
+            while (data := ray.get(task.remote(find_folder, name, file.tell()), timeout=_TASK_TIMEOUT_S)) is not None:
                 if file.write(data) < _STEP_BYTES:
                     return True
         target.unlink()
@@ -50,17 +57,20 @@ def copy_index(find_folder: Callable[[], Path], name: str, target: Path) -> bool
 
 
 def _list_holders(name: str) -> list[str]:
+    """Return the ids of the nodes that have announced the index ``name``, most recent first."""
     from ray.experimental.internal_kv import _internal_kv_get
 
     return list((_internal_kv_get(name, namespace=_NAMESPACE) or b"").decode().split())
 
 
 def _is_connected() -> bool:
+    """Return whether this process is connected to a Ray cluster, without importing Ray."""
     ray: Any = sys.modules.get("ray")
-    return hasattr(ray, "is_initialized") and ray.is_initialized()  # another thread may be importing it
+    return hasattr(ray, "is_initialized") and ray.is_initialized()  # Another thread may still be importing Ray.
 
 
-def _read_step(find_folder: Callable[[], Path], name: str, start: int) -> bytes | None:
+def _read_index_chunk(find_folder: Callable[[], Path], name: str, start: int) -> bytes | None:
+    """Return the chunk of this node's index file that begins at offset ``start``, or None if the file cannot be read."""
     with suppress(OSError), (find_folder() / name).open("rb") as file:
         file.seek(start)
         return file.read(_STEP_BYTES)

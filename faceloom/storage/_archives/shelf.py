@@ -1,6 +1,7 @@
-"""Members that were fetched for their length wait here for a worker of the same node.
+"""Cache the members of remote archives that were fetched to find their duration, for a worker on the same node.
 
-Most MP4 files state their length at the end, and the end of a compressed member is only reached through all of it.
+Most MP4 files state their duration at the end, and the end of a compressed member (a file in an archive) can be reached
+only by fetching all of it. Without the cache, the worker that processes the video would fetch it again.
 """
 
 import atexit
@@ -17,51 +18,64 @@ from faceloom.storage._archives.reading import MemberFile
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.transfers import current
 
-_DISK_SHARE = 0.1
-_WORTH_KEEPING = 0.2
-"""The share of a member from which on it pays to fetch the rest."""
+_MAX_DISK_FRACTION = 0.1
+"""The fraction of the free disk space that the cache may use."""
+_MIN_FETCHED_FRACTION = 0.2
+"""If more than this fraction of a member has been unpacked, it pays to fetch the rest and cache it."""
 
 
 class MemberCache(NamedTuple):
-    """A scratch folder that takes members while its disk has more than ``free_bytes``."""
+    """A temporary folder of unpacked members. It accepts a member only if more than ``free_bytes`` then stay free."""
 
     folder: Path
     free_bytes: float
 
     def keep_if_costly(self, file: MemberFile) -> None:
-        """Keep the member if much of it had to be fetched and unpacked."""
-        if not file.index.parts.are_remote or file.count_unpacked() <= _WORTH_KEEPING * file.size:
+        """Cache an open member of a remote archive if much of it has already been fetched and unpacked."""
+        if not file.index.parts.are_remote or file.count_unpacked() <= _MIN_FETCHED_FRACTION * file.size:
             return
-        kept = self.folder / _name(file.index, file.entry)
-        draft = kept.with_suffix(".draft")
-        # A worker will meet the same fault, and record it.
+        cache_path = self.folder / _get_cache_name(file.index, file.entry)
+        temporary_path = cache_path.with_suffix(".draft")
+        # Ignore errors. If the member is faulty, a worker will meet the same fault and record it.
         with suppress(OSError):
             if shutil.disk_usage(self.folder).free - file.size > self.free_bytes:
-                with draft.open("xb") as copy:  # hard links to one member share the name
+                with temporary_path.open("xb") as copy:  # Hard links to one member share the same name.
                     file.seek(0)
                     shutil.copyfileobj(file, copy)
-                draft.replace(kept)
+                temporary_path.replace(cache_path)
 
 
 @cache
-def get_member_cache(root: str | None, most_mib: int) -> MemberCache:
-    """The shelf of this process, which ends with it. ``root`` and the errors are as for :class:`Scratch`."""
+def get_member_cache(root: str | None, max_mib: int) -> MemberCache:
+    """Return this process's cache, creating it on first use. It is removed when the process exits.
+
+    Args:
+        root: The place below which to create its folder. None means ``TMPDIR``.
+        max_mib: The cache's size limit. It also uses at most a tenth of the free disk space.
+
+    Raises:
+        UserError: If no folder can be created there.
+    """
     scratch = Scratch(root)
     atexit.register(scratch.close)
-    free = shutil.disk_usage(scratch.folder).free
-    return MemberCache(scratch.folder, free - min(most_mib << 20, _DISK_SHARE * free))
+    free_bytes = shutil.disk_usage(scratch.folder).free
+    return MemberCache(scratch.folder, free_bytes - min(max_mib << 20, _MAX_DISK_FRACTION * free_bytes))
 
 
 def move_from_member_cache(index: ArchiveIndex, entry: ArchiveEntry, local: Path) -> bool:
-    """Write the member into ``local``, in place, and free its room. False if no shelf of this node has it."""
+    """Move a member out of any cache on this node to ``local``, and return whether one had it.
+
+    The content is written into the file in place, and the cached copy is deleted.
+    """
     if index.parts.are_remote and (entry.method or index.kind == "tgz"):
-        with suppress(FileNotFoundError):  # another worker was quicker
-            for kept in temporary_folder(current().config.scratch).glob(f"*/{_name(index, entry)}"):
-                shutil.copyfile(kept, local)
-                kept.unlink(missing_ok=True)
+        with suppress(FileNotFoundError):  # Another worker took it first.
+            for cache_path in temporary_folder(current().config.scratch).glob(f"*/{_get_cache_name(index, entry)}"):
+                shutil.copyfile(cache_path, local)
+                cache_path.unlink(missing_ok=True)
                 return True
     return False
 
 
-def _name(index: ArchiveIndex, entry: ArchiveEntry) -> str:
+def _get_cache_name(index: ArchiveIndex, entry: ArchiveEntry) -> str:
+    """Return the file name of a member in the cache, which identifies the archive's version and the member's position."""
     return f"{index.key}-{entry.start}-{entry.skip}"

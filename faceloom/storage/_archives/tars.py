@@ -1,6 +1,7 @@
-"""The tar format: ustar, GNU and pax, plain or in gzip.
+"""Scan the members (files) of a tar in the ustar, GNU or pax format, either plain or compressed with gzip.
 
-``tarfile`` parses each header. Its own loop would take a damaged header for the end, and read long headers without a bound.
+``tarfile`` parses each header, but its own loop is not used. That would take a damaged header for the end of the
+archive, and read extended headers of any size.
 """
 
 import re
@@ -14,21 +15,31 @@ from faceloom.storage._archives.gzips import GzipAccessPoint, Inflater
 from faceloom.storage._archives.names import decode_name
 from faceloom.storage._archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor, ArchiveFiles
 
-_HEADER_BYTES = 1 << 20
-_PADDING_BYTES = 4 << 20
-_CONTENT_BYTES = 256 << 20
-_NEAREST_BYTES = 128 << 10
-_FARTHEST_BYTES = 4 << 20
-_MOST_POINTS = 32_768
+_MAX_HEADER_BYTES = 1 << 20
+"""The limit on the size of one member's extended headers."""
+_MAX_PADDING_BYTES = 4 << 20
+"""A longer run of zeros in place of a header is taken as a sign of an unfinished download."""
+_MAX_INLINED_BYTES = 256 << 20
+"""The total size of the small members whose content is stored in the index of a remote or compressed tar."""
+_MIN_POINT_SPACING_BYTES = 128 << 10
+"""The smallest distance in compressed bytes between two stored access points of a .tgz."""
+_MAX_POINT_SPACING_BYTES = 4 << 20
+"""The cap on the distance from the previous access point that is required of a member because of its size."""
+_MAX_POINTS = 32_768
 _LONG_NAMES = {tarfile.GNUTYPE_LONGNAME: b"path", tarfile.GNUTYPE_LONGLINK: b"linkpath"}
-_EXTENSIONS = (*_LONG_NAMES, tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
+"""Maps the types of GNU's long-name headers to the equivalent pax keys."""
+_EXTENSION_TYPES = (*_LONG_NAMES, tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
+"""The types of headers that describe other members instead of being members themselves."""
 _PAX_RECORD = re.compile(rb"(\d{1,9}) ([^=]+)=")
-_SPARSE = "is stored as a sparse file; unpack the archive first, or pack it without --sparse"
-_ZEROS = bytes(BLOCKSIZE)
+_SPARSE_MESSAGE = "is stored as a sparse file; unpack the archive first, or pack it without --sparse"
+_ZERO_BLOCK = bytes(BLOCKSIZE)
 
 
 def parse_header(block: bytes) -> tarfile.TarInfo | None:
-    """None if ``block`` is no header. In names, a character stands for a byte."""
+    """Parse a 512-byte block as a tar header, or return None if it is not one.
+
+    Names are decoded as Latin-1, so each character stands for one byte.
+    """
     try:
         return tarfile.TarInfo.frombuf(block, "latin-1", "strict")
     except tarfile.HeaderError:
@@ -38,42 +49,66 @@ def parse_header(block: bytes) -> tarfile.TarInfo | None:
 def scan_tar(
     parts: ArchiveFiles, stream: ArchiveCursor | Inflater, find: Callable[[str], ArchiveEntry | None]
 ) -> Iterator[ArchiveEntry | GzipAccessPoint]:
-    """The members, and the points from which to unpack them. ``find`` gives an earlier member, for hard links.
+    """Yield the entries of a tar's members and, for a .tgz, the access points from which to decompress them.
 
-    Raises :class:`FormatError` after the last member that can be found.
+    Folders and devices get entries without a name.
+
+    Args:
+        stream: Reads the uncompressed tar, and is positioned at a header.
+        find: Returns the entry of an earlier member by name, to resolve hard links.
+
+    Raises:
+        FormatError: If the tar is damaged or truncated, after the last member that can be found.
     """
-    room = _CONTENT_BYTES if parts.are_remote or isinstance(stream, Inflater) else 0
-    nearest = max(_NEAREST_BYTES, parts.size // _MOST_POINTS)
-    marked = GzipAccessPoint(0, 0, 0, b"")
+    inline_budget_bytes = _MAX_INLINED_BYTES if parts.are_remote or isinstance(stream, Inflater) else 0
+    min_spacing = max(_MIN_POINT_SPACING_BYTES, parts.size // _MAX_POINTS)
+    last_point = GzipAccessPoint(0, 0, 0, b"")
     while header := _read_header(parts, stream):
         info, crc = header
         if info.islnk() or info.issym():
             target = find(info.linkname) if info.islnk() else None
             yield target._replace(name=info.name) if target else ArchiveEntry(info.name, problem=LINK_MESSAGE)
             continue
+
         size = 0 if info.isdir() or info.isdev() else info.size
         entry = ArchiveEntry(info.name if info.isreg() else "", size, stream.position - BLOCKSIZE, size, crc=crc)
-        is_held = size <= min(MAX_READ_THROUGH_BYTES, room)
-        room -= size * is_held
-        # A point takes 32 KiB, so a member gets one only if the way from the last point is long for its size.
-        far = max(nearest, min(size, _FARTHEST_BYTES))
-        if isinstance(stream, Inflater) and not is_held and stream.point.packed - marked.packed > far:
-            yield (marked := stream.point)
+        is_inlined = size <= min(MAX_READ_THROUGH_BYTES, inline_budget_bytes)
+        inline_budget_bytes -= size * is_inlined
+        # An access point takes 32 KiB, so a member gets one only if the distance from the previous point is long
+        # compared with the member's size.
+        required_spacing = max(min_spacing, min(size, _MAX_POINT_SPACING_BYTES))
+        if (
+            isinstance(stream, Inflater)
+            and not is_inlined
+            and stream.point.packed - last_point.packed > required_spacing
+        ):
+            yield (last_point := stream.point)
+
         try:
-            entry = _pass_content(parts, stream, entry, is_held=is_held)
+            entry = _consume_content(parts, stream, entry, is_inlined=is_inlined)
         except FormatError as error:
             yield ArchiveEntry(entry.name, problem=f"lies where its archive {error}")
             raise
-        yield ArchiveEntry(entry.name, problem=_SPARSE) if info.type == tarfile.GNUTYPE_SPARSE else entry
+        yield ArchiveEntry(entry.name, problem=_SPARSE_MESSAGE) if info.type == tarfile.GNUTYPE_SPARSE else entry
         stream.skip(-size % BLOCKSIZE)
 
 
-def _pass_content(
-    parts: ArchiveFiles, stream: ArchiveCursor | Inflater, entry: ArchiveEntry, *, is_held: bool
+def _consume_content(
+    parts: ArchiveFiles, stream: ArchiveCursor | Inflater, entry: ArchiveEntry, *, is_inlined: bool
 ) -> ArchiveEntry:
+    """Advance the stream past a member's content, and return the completed entry.
+
+    For a .tgz, this adds the content's checksum and the compressed offset at which it ends.
+
+    Args:
+        is_inlined: Store the content in the entry.
+
+    Raises:
+        FormatError: If the content is damaged or truncated.
+    """
     start = stream.position
     stop = stream.position + entry.size
-    content = stream.read(entry.size) if is_held else None
+    content = stream.read(entry.size) if is_inlined else None
     if isinstance(stream, Inflater):
         crc = zlib.crc32(content or b"")
         while chunk := stream.read(min(CHUNK_BYTES, stop - stream.position)):
@@ -81,29 +116,39 @@ def _pass_content(
         entry = entry._replace(crc=crc, packed=stream.compressed_position)
     elif stop <= parts.size:
         stream.skip(stop - stream.position)
-        if len(spanned := list(parts.locate(start, stop))) > 1:  # only the next header shows that a part is too short
-            after = stop + -stop % BLOCKSIZE
-            if any(block := parts.read(after, after + BLOCKSIZE)) and not parse_header(block):
-                raise FormatError(f"is damaged: its part {spanned[0][0].name} may be incomplete; download that again")
+        if (
+            len(file_ranges := list(parts.locate(start, stop))) > 1
+        ):  # Only the next header shows that a part is too short.
+            next_header_offset = stop + -stop % BLOCKSIZE
+            if any(block := parts.read(next_header_offset, next_header_offset + BLOCKSIZE)) and not parse_header(block):
+                raise FormatError(
+                    f"is damaged: its part {file_ranges[0][0].name} may be incomplete; download that again"
+                )
     if stream.position < stop:
         raise parts.make_truncation_error()
     return entry._replace(content=content)
 
 
 def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple[tarfile.TarInfo, int] | None:
-    """The next header with its extensions applied, and the CRC-32 of its last block; None at the archive's end."""
-    began = stream.position
-    while (block := stream.read(BLOCKSIZE)) == _ZEROS:  # another tar may follow
-        if stream.position - began > _PADDING_BYTES:
+    """Return the next header with its extensions applied, and the CRC-32 of its last block, or None at the archive's end.
+
+    Raises:
+        FormatError: If the header is damaged, truncated or too large, or too many zeros come in its place.
+    """
+    start = stream.position
+    while (block := stream.read(BLOCKSIZE)) == _ZERO_BLOCK:  # Another tar may follow the end marker.
+        if stream.position - start > _MAX_PADDING_BYTES:
             raise FormatError("goes on with zeros, as an unfinished download does; download it again")
-    if stream.position - began >= BLOCKSIZE and not any(block):
+    if stream.position - start >= BLOCKSIZE and not any(block):
         return None
+
+    # Collect the extended headers that precede the member's own header.
     fields: dict[bytes, bytes] = {}
-    limit = stream.position + _HEADER_BYTES
-    while (info := parse_header(block)) and info.type in _EXTENSIONS:
+    limit = stream.position + _MAX_HEADER_BYTES
+    while (info := parse_header(block)) and info.type in _EXTENSION_TYPES:
         if not 0 <= info.size <= limit - stream.position:
             raise FormatError(
-                f"has a header of more than {_HEADER_BYTES >> 20} MiB; unpack it yourself if you trust it"
+                f"has a header of more than {_MAX_HEADER_BYTES >> 20} MiB; unpack it yourself if you trust it"
             )
         data = stream.read(info.size + -info.size % BLOCKSIZE)[: info.size]
         if info.type in _LONG_NAMES:
@@ -115,13 +160,18 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
         raise parts.make_truncation_error()
     if info is None or not re.fullmatch(rb"\d{1,18}", size := fields.get(b"size", b"%d" % info.size)):
         raise FormatError(
-            DAMAGED_MESSAGE if began else "holds no tar, or is damaged; unpack it first, or download it again"
+            DAMAGED_MESSAGE if start else "holds no tar, or is damaged; unpack it first, or download it again"
         )
-    if block.startswith(tarfile.GNU_MAGIC, 257):  # `tarfile` takes the times of an incremental backup for a folder
+
+    # GNU's incremental backups store times where ustar has the name's folder, and `tarfile` mistakes them for one.
+    if block.startswith(tarfile.GNU_MAGIC, 257):
         info.name = block[:100].decode("latin-1")
     name = fields.get(b"GNU.sparse.name") or fields.get(b"path") or info.name.encode("latin-1")
-    info.size, info.name = int(size), decode_name(name, "latin-1")
+    info.size = int(size)
+    info.name = decode_name(name, "latin-1")
     info.linkname = decode_name(fields.get(b"linkpath") or info.linkname.encode("latin-1"), "latin-1")
+
+    # Skip the extra blocks that list the holes of a GNU sparse file. Bytes 482 and 504 flag that another one follows.
     has_more_holes = info.type == tarfile.GNUTYPE_SPARSE and bool(block[482])
     while has_more_holes and stream.position < limit:
         has_more_holes = any(stream.read(BLOCKSIZE)[504:505])
@@ -131,9 +181,10 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
 
 
 def _parse_pax(data: bytes) -> Iterator[tuple[bytes, bytes]]:
-    at = 0
-    while at < len(data) and data[at]:
-        record = _PAX_RECORD.match(data, at)
-        if record is None or not record.end() < (at := at + int(record[1])) <= len(data):
+    """Yield the key and the value of each record in a pax header, or raise :class:`FormatError` if one is malformed."""
+    offset = 0
+    while offset < len(data) and data[offset]:
+        record = _PAX_RECORD.match(data, offset)
+        if record is None or not record.end() < (offset := offset + int(record[1])) <= len(data):
             raise FormatError(DAMAGED_MESSAGE)
-        yield record[2], data[record.end() : at - 1]
+        yield record[2], data[record.end() : offset - 1]
