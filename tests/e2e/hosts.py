@@ -57,7 +57,7 @@ _RAY = """
 from pathlib import Path
 from ray.scripts.scripts import main
 from faceloom.runtime._nodes import lean_node, slow_start
-with slow_start.patient(), lean_node.lean({}, Path.cwd()):
+with slow_start.extend_startup_timeouts(), lean_node.use_lean_startup({}, Path.cwd()):
     main()
 """
 

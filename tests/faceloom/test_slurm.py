@@ -16,7 +16,7 @@ RESOURCES = """
 import json
 from faceloom.runtime import cluster
 from faceloom.runtime._nodes import foreseen
-print(json.dumps([foreseen.resources(None), cluster.connect(None)]))
+print(json.dumps([foreseen.predict_total_resources(None), cluster.connect(None)]))
 """
 
 

@@ -21,7 +21,7 @@ import psutil, ray
 from faceloom.runtime._nodes import foreseen
 from faceloom.runtime.cluster import connect
 
-told = {"foreseen": foreseen.resources(None), "before": len(psutil.Process().children())}
+told = {"foreseen": foreseen.predict_total_resources(None), "before": len(psutil.Process().children())}
 told["resources"] = connect(None)
 busy = ray.remote(num_cpus=told["resources"]["CPU"])(type("Busy", (), {})).remote()
 ray.get(busy.__ray_ready__.remote())
