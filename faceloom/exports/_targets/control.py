@@ -1,4 +1,9 @@
-"""What ``--control`` adds to an export, and when it is refused."""
+"""Parse ``--control``, and add the videos that it requests to an export's target.
+
+``--control`` gives each clip extra videos that are drawn from its face landmarks: the landmarks themselves, a face mask
+or a lip mask. A *target* is a trainer with one of its models, and a *part* is one kind of file that the model reads for
+each clip.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -7,37 +12,71 @@ from faceloom.errors import UserError
 from faceloom.exports.targets import TARGETS, Part, Target
 
 CONTROLS: Mapping[str, Part] = {"landmarks": "control", "face-mask": "face_mask", "lip-mask": "lip_mask"}
-"""The video that each word of ``--control`` asks for."""
+"""Maps each value of ``--control`` to the part that it requests."""
 
 
-def parse_control(given: str | Sequence[str] | None) -> tuple[str, ...]:
-    """The words of ``--control``, in the order of :data:`CONTROLS`. Raises :class:`UserError` for any other."""
-    words = given.split(",") if isinstance(given, str) else given or ()
-    asked = {word.strip().lower().replace("_", "-") for word in words}
-    if not asked <= CONTROLS.keys():
-        raise UserError(f"--control {','.join(words)}: choose from {', '.join(CONTROLS)}, with commas between them")
-    return tuple(word for word in CONTROLS if word in asked)
+def parse_control(option: str | Sequence[str] | None) -> tuple[str, ...]:
+    """Return the distinct, normalised values of ``--control``, in the order of :data:`CONTROLS`.
+
+    Args:
+        option: The values as a sequence or as comma-separated text, or None if the option was not passed.
+
+    Raises:
+        UserError: If a value is unknown.
+    """
+    raw_names = option.split(",") if isinstance(option, str) else option or ()
+    requested_names = {name.strip().lower().replace("_", "-") for name in raw_names}
+    if not requested_names <= CONTROLS.keys():
+        raise UserError(f"--control {','.join(raw_names)}: choose from {', '.join(CONTROLS)}, with commas between them")
+    return tuple(name for name in CONTROLS if name in requested_names)
 
 
 def add_control_videos(trainer: str, target: Target, control: Sequence[str]) -> Target:
-    """``target`` with these videos beside each clip. Raises :class:`UserError` if the trainer does not read one."""
+    """Return the target with the requested control videos, including the changes to its arguments, caches and README.
+
+    Args:
+        trainer: The value of ``--for``, for the error message.
+        control: The values of ``--control``, from :func:`parse_control`.
+
+    Raises:
+        UserError: If the trainer cannot read one of the videos.
+    """
     target = add_control_columns(trainer, target, control)
     return target._trainer.add_control(target) if control else target
 
 
 def add_control_columns(trainer: str, target: Target, control: Sequence[str]) -> Target:
-    """The same with only the columns of these videos, which is what ``--check`` needs."""
+    """Return the target with a list column for each requested control video, and no other change.
+
+    This is all that ``--check`` needs.
+
+    Args:
+        trainer: The value of ``--for``, for the error message.
+        control: The values of ``--control``, from :func:`parse_control`.
+
+    Raises:
+        UserError: If the trainer cannot read one of the videos.
+    """
     columns = dict(target.columns)
-    for word in control:
-        if (part := _find_part(target, word)) is None:
-            others = ", ".join(name for name, each in TARGETS.items() if _find_part(each, word))
+    for control_name in control:
+        if (part := _find_part(target, control_name)) is None:
+            capable_trainers = ", ".join(
+                name for name, other_target in TARGETS.items() if _find_part(other_target, control_name)
+            )
             raise UserError(
-                f"--control {word}: {trainer} cannot train with it; leave it out, or give --for with one of {others}"
+                f"--control {control_name}: {trainer} cannot train with it; "
+                f"leave it out, or give --for with one of {capable_trainers}"
             )
         columns[target._controls[part]] = part
     return replace(target, columns=columns)
 
 
-def _find_part(target: Target, word: str) -> Part | None:
-    part: Part = "keep_mask" if word == "face-mask" and "keep_mask" in target._controls else CONTROLS[word]
+def _find_part(target: Target, control_name: str) -> Part | None:
+    """Return the part that provides one value of ``--control`` for this target, or None if the trainer cannot read it.
+
+    A trainer that expects an inverted face mask gets ``keep_mask`` for ``face-mask``.
+    """
+    part: Part = (
+        "keep_mask" if control_name == "face-mask" and "keep_mask" in target._controls else CONTROLS[control_name]
+    )
     return part if part in target._controls else None

@@ -1,4 +1,8 @@
-"""Writes ``dataset.toml``, which must follow the clips, but which users also edit."""
+"""Write an export's ``dataset.toml`` without losing the user's edits.
+
+The file must be kept in step with the clips, but users also edit it. To detect edits, the export keeps a hidden copy of
+the text that was last generated.
+"""
 
 import re
 from pathlib import Path
@@ -8,34 +12,56 @@ from faceloom.exports._storage import back_up_edited_file, get_trainer_path, rea
 from faceloom.exports._targets.contents import DATASET_TOML
 from faceloom.storage._whole_files import make_folder, write_atomic
 
-_UNEDITED, _ROOT = "outcomes/.configuration", b"$EXPORT"
-"""The file as it was last written, with a placeholder for the export's path."""
+_GENERATED_COPY = "outcomes/.configuration"
+"""The path, within the export, of the copy of the text that was last generated."""
+_ROOT_PLACEHOLDER = b"$EXPORT"
+"""Replaces the export's path in that hidden copy, so that the copy stays valid when the export is moved."""
 
 
 def is_legacy_dataset_toml(out: Path) -> bool:
-    """Whether a released version wrote the file, so that nothing tells the user's edits yet."""
-    return read_bytes_if_exists(out / _UNEDITED) is None and read_bytes_if_exists(out / DATASET_TOML) is not None
+    """Return whether the export has a ``dataset.toml`` but no hidden copy against which edits could be detected.
 
-
-def write_dataset_toml(out: Path, text: str, unchanged: bool) -> list[Path]:
-    """Write ``text``. An edited file stays unless the text has changed; then it is copied, and the copy returned.
-
-    ``unchanged`` says that the clips are the same as when the file was last written.
+    Earlier releases wrote no such copy.
     """
+    return read_bytes_if_exists(out / _GENERATED_COPY) is None and read_bytes_if_exists(out / DATASET_TOML) is not None
+
+
+def write_dataset_toml(out: Path, text: str, clips_unchanged: bool) -> list[Path]:
+    """Write ``dataset.toml``, unless the user has edited it and the generated text is the same as last time.
+
+    An edited file that has to be replaced is backed up first.
+
+    Args:
+        out: The export's folder.
+        text: The newly generated content.
+        clips_unchanged: Whether the clips are the same as when the file was last written. If so, the new text is taken
+            to be what was generated then.
+
+    Returns:
+        The path of the backup if one was made, as a list with at most one entry.
+    """
+    # A template is the generated text with a placeholder for the export's path.
     root = quote(get_trainer_path(out))[1:-1].encode()
-    found = read_bytes_if_exists(out / DATASET_TOML)
-    stored = read_bytes_if_exists(out / _UNEDITED)
-    now = text.encode().replace(root, _ROOT)
-    copies = []
-    last = now if unchanged else stored
-    # Released versions did not record the export's place, so their file may have any.
-    anywhere = re.escape(root) if stored else b".*"
-    patterns = (anywhere.join(map(re.escape, each.split(_ROOT))) for each in (now, last) if each)
-    is_edited = found is not None and not any(re.fullmatch(each, found) for each in patterns)
-    if not (found and is_edited and last == now and (stored or root in found)):
-        copies = [back_up_edited_file(out, out / DATASET_TOML)] if is_edited else []
+    file_content = read_bytes_if_exists(out / DATASET_TOML)
+    stored_template = read_bytes_if_exists(out / _GENERATED_COPY)
+    new_template = text.encode().replace(root, _ROOT_PLACEHOLDER)
+    backups = []
+    previous_template = new_template if clips_unchanged else stored_template
+    # Earlier releases did not record the export's path, so any path in their file counts as unedited.
+    root_pattern = re.escape(root) if stored_template else b".*"
+    patterns = (
+        root_pattern.join(map(re.escape, template.split(_ROOT_PLACEHOLDER)))
+        for template in (new_template, previous_template)
+        if template
+    )
+    is_edited = file_content is not None and not any(re.fullmatch(pattern, file_content) for pattern in patterns)
+
+    if not (
+        file_content and is_edited and previous_template == new_template and (stored_template or root in file_content)
+    ):
+        backups = [back_up_edited_file(out, out / DATASET_TOML)] if is_edited else []
         write_atomic(out / DATASET_TOML, text.encode())
-    if stored != now:
-        make_folder((out / _UNEDITED).parent)
-        write_atomic(out / _UNEDITED, now)
-    return copies
+    if stored_template != new_template:
+        make_folder((out / _GENERATED_COPY).parent)
+        write_atomic(out / _GENERATED_COPY, new_template)
+    return backups

@@ -1,4 +1,4 @@
-"""What ``--frames`` takes: a number of frames, several, or ``auto``."""
+"""Parse and format the option ``--frames``, which takes one frame count, several, or ``auto``."""
 
 import operator
 from collections.abc import Iterable, Sequence
@@ -6,40 +6,46 @@ from collections.abc import Iterable, Sequence
 from faceloom.errors import UserError
 
 Frames = int | str | Sequence[int]
-"""``81``, ``[49, 81]``, or as on the command line: ``"81"``, ``"49,81"``, ``"auto"``."""
+"""A value of ``--frames``: ``81``, ``[49, 81]``, or command-line text such as ``"81"``, ``"49,81"`` or ``"auto"``."""
 Lengths = tuple[int, ...]
-"""Numbers of frames: at least one, ascending."""
+"""The frame counts that exported clips may have, in ascending order. There is at least one."""
 
 AUTO = "auto"
 
 
-def is_auto(given: Frames | None) -> bool:
-    """Whether the lengths are left to Faceloom."""
-    return isinstance(given, str) and given.strip().lower() == AUTO
+def is_auto(frames: Frames | None) -> bool:
+    """Return whether the value of ``--frames`` is ``auto``, which lets Faceloom choose the clip lengths."""
+    return isinstance(frames, str) and frames.strip().lower() == AUTO
 
 
-def parse_frames(given: Frames) -> Lengths:
-    """The numbers in ``given``, each once. Raises :class:`UserError` unless it has only whole numbers above 0."""
+def parse_frames(frames: Frames) -> Lengths:
+    """Return the distinct frame counts in a value of ``--frames``, in ascending order.
+
+    Raises:
+        UserError: Unless the value consists of one or more positive integers. ``auto`` is not accepted here.
+    """
     try:
-        if isinstance(given, str):
-            numbers = {int(item) for item in given.split(",") if item.strip()}
+        if isinstance(frames, str):
+            frame_counts = {int(item) for item in frames.split(",") if item.strip()}
         else:
-            numbers = set(map(operator.index, given if isinstance(given, Iterable) else [given]))
+            frame_counts = set(map(operator.index, frames if isinstance(frames, Iterable) else [frames]))
     except (TypeError, ValueError):
-        numbers = set()
-    if min(numbers, default=0) < 1:
-        raise UserError(f"--frames {given}: give a number of frames such as 81, several such as 49,81, or {AUTO}")
-    return tuple(sorted(numbers))
+        frame_counts = set()
+    if min(frame_counts, default=0) < 1:
+        raise UserError(f"--frames {frames}: give a number of frames such as 81, several such as 49,81, or {AUTO}")
+    return tuple(sorted(frame_counts))
 
 
-def format_frames_option(given: Frames) -> str:
-    """As the command line has it."""
-    return ",".join(map(str, given)) if isinstance(given, Iterable) and not isinstance(given, str) else str(given)
+def format_frames_option(frames: Frames) -> str:
+    """Format a value of ``--frames`` as it is written on the command line."""
+    return ",".join(map(str, frames)) if isinstance(frames, Iterable) and not isinstance(frames, str) else str(frames)
 
 
 def describe_lengths(lengths: Lengths) -> str:
-    """``81``, ``49 or 81``, or for many ``41 to 81``."""
-    *shorter, longest = lengths
-    if len(shorter) > 2:
-        return f"{shorter[0]} to {longest}"
-    return f"{', '.join(map(str, shorter))} or {longest}" if shorter else str(longest)
+    """Describe clip lengths for a message: ``81``, ``49 or 81``, or a range such as ``41 to 81`` if there are more than
+    three.
+    """
+    *shorter_lengths, longest = lengths
+    if len(shorter_lengths) > 2:
+        return f"{shorter_lengths[0]} to {longest}"
+    return f"{', '.join(map(str, shorter_lengths))} or {longest}" if shorter_lengths else str(longest)

@@ -1,4 +1,10 @@
-"""Writes the files of an export that name its videos: lists, configurations and README."""
+"""Write the files that tell a trainer about an export's clips: the lists of clips, the configuration files and the
+README.
+
+A *target* is a trainer with one of its models. Depending on the trainer, it reads one list of all clips, one list per
+*bucket* (a combination of size and frame count), or no list at all. *Stills* are single training images beside the
+clips.
+"""
 
 import json
 import re
@@ -26,34 +32,51 @@ from faceloom.storage._whole_files import remove_files, write_atomic
 from faceloom.storage.transfers import current
 
 _SPOOLED_BYTES = 1 << 22
-_ANY_ID, _ANY_PROMPT = "\ud800" * 16, "\ud801"
-"""No path can have these characters."""
+"""The size up to which a bucket's list is buffered in memory. A larger one spills into the scratch folder."""
+_ID_PLACEHOLDER = "\ud800" * 16
+"""Stands for the 16-digit clip id in a row template. It consists of a lone surrogate, which no path can contain."""
+_PROMPT_PLACEHOLDER = "\ud801"
+"""Stands for the prompt in a row template. It is a lone surrogate, which no path can contain."""
 
 
 def find_lists(out: Path, target: Target) -> list[Path]:
-    """The lists from which the trainer reads the prompts of ``out``."""
-    if apart := target._trainer.bucket_lists:
-        return find_files(out, apart.pattern)
+    """Return the paths of the lists from which the trainer reads the export's prompts. It is empty if there are no lists."""
+    if bucket_lists := target._trainer.bucket_lists:
+        return find_files(out, bucket_lists.pattern)
     return [out / target.listing] if target.loader.lists else []
 
 
 def write_all_lists(
-    out: Path, target: Target, lengths: Lengths, clips: Iterable[TrainerListEntry], unchanged: bool = False
+    out: Path, target: Target, lengths: Lengths, clips: Iterable[TrainerListEntry], clips_unchanged: bool = False
 ) -> list[Path]:
-    """It does not hold the clips in memory. See :func:`write_dataset_toml` for ``unchanged`` and the result."""
-    if target._packed:  # its list and README follow the tars
+    """Write the export's lists of clips, its configuration files and its README.
+
+    The clips are streamed, and are not held in memory. Nothing is written for a target that packs its clips into tars.
+
+    Args:
+        out: The export's folder.
+        lengths: The frame counts that the export's clips may have.
+        clips_unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
+
+    Returns:
+        The path of the backup of an edited ``dataset.toml`` that had to be replaced, as a list with at most one entry.
+    """
+    if target._packed:  # Its list and README are written together with the tars.
         return []
     buckets: set[tuple[Size, int]] = set()
-    lists: dict[str, IO[bytes]] = {}
+    list_buffers: dict[str, IO[bytes]] = {}
     stills = target._list_stills(out)
+
+    # Peek at the first clip. The counter advances with each clip that is consumed, so it ends at the number of samples.
     clips = iter(clips)
-    first = list(islice(clips, 1))
-    samples = count(len(stills))
-    clips = (clip for clip, _ in zip(chain(first, clips), samples, strict=False))
-    apart = target._trainer.bucket_lists
+    first_clips = list(islice(clips, 1))
+    sample_counter = count(len(stills))
+    clips = (clip for clip, _ in zip(chain(first_clips, clips), sample_counter, strict=False))
+    bucket_lists = target._trainer.bucket_lists
     update_moved_paths(out)
 
-    def bucket_of(clip: TrainerListEntry) -> tuple[Size, int]:
+    def record_bucket(clip: TrainerListEntry) -> tuple[Size, int]:
+        """Return the clip's bucket, and add it to ``buckets`` if the export records sizes or lengths, or has subfolders."""
         bucket = clip.size or SAMPLE_SIZE, clip.frames or lengths[-1]
         if clip.size or clip.frames or target._digits:
             buckets.add(bucket)
@@ -61,72 +84,89 @@ def write_all_lists(
 
     with ExitStack() as stack:
         if target.loader.lists:
-            spell = _make_speller(partial(_make_row, target))
+            encode_row = _make_row_encoder(partial(_make_row, target))
             rows = chain(
-                (spell(clip, bucket_of(clip)[0]) for clip in clips),
+                (encode_row(clip, record_bucket(clip)[0]) for clip in clips),
                 (json_line({"video": still.file, "caption": still.prompt}).encode() for still in stills),
             )
             write_atomic(out / target.listing, partial(_write_list, target, rows))
-        elif apart and target.recipe:
-            spell, name_list = (
-                _make_speller(partial(apart.make_row, get_trainer_path(out), target)),
-                cache(apart.name_list),
-            )
+        elif bucket_lists and target.recipe:
+            encode_row = _make_row_encoder(partial(bucket_lists.make_row, get_trainer_path(out), target))
+            name_list = cache(bucket_lists.name_list)
             for clip in clips:
-                bucket = bucket_of(clip)
-                if (name := name_list(*bucket, lengths)) not in lists:
-                    spool = partial(SpooledTemporaryFile, _SPOOLED_BYTES, dir=current().config.scratch)
-                    lists[name] = stack.enter_context(spool())
-                lists[name].write(spell(clip, bucket[0]) + b"\n")
+                bucket = record_bucket(clip)
+                if (name := name_list(*bucket, lengths)) not in list_buffers:
+                    open_buffer = partial(SpooledTemporaryFile, _SPOOLED_BYTES, dir=current().config.scratch)
+                    list_buffers[name] = stack.enter_context(open_buffer())
+                list_buffers[name].write(encode_row(clip, bucket[0]) + b"\n")
         else:
             for clip in clips:
-                bucket_of(clip)
+                record_bucket(clip)
+
         sizes = {size for size, _ in buckets}
-        voice = target.file("voice", first[0].clip_id) if first and "voice" in target.parts else None
+        voice_path = target.file("voice", first_clips[0].clip_id) if first_clips and "voice" in target.parts else None
         contents = replace(
-            target._make_contents(out, lengths, sizes, stills, bool(first)), buckets=buckets, voice=voice
+            target._make_contents(out, lengths, sizes, stills, bool(first_clips)), buckets=buckets, voice=voice_path
         )
-        contents = replace(contents, samples=next(samples))
-        files = _configure(target, contents, sizes)
-        named = [name for name in lists if f'/{name}"' in files[DATASET_TOML]]
-        for name in named:
-            lists[name].seek(0)
-            write_atomic(out / name, partial(shutil.copyfileobj, lists[name]))
-    copies = []
-    for name, text in files.items():
+        contents = replace(contents, samples=next(sample_counter))
+        config_files = _render_config_files(target, contents, sizes)
+
+        # Write only the per-bucket lists that dataset.toml refers to.
+        used_list_names = [name for name in list_buffers if f'/{name}"' in config_files[DATASET_TOML]]
+        for name in used_list_names:
+            list_buffers[name].seek(0)
+            write_atomic(out / name, partial(shutil.copyfileobj, list_buffers[name]))
+
+    backups = []
+    for name, text in config_files.items():
         if name != DATASET_TOML:
             write_unless_edited(out / name, text)
         else:
-            copies = write_dataset_toml(out, text, unchanged)
-    if apart:  # the last clip of a bucket may have been taken down or dropped
-        remove_files([path for path in find_files(out, apart.pattern) if path.name not in named])
-    if files:
+            backups = write_dataset_toml(out, text, clips_unchanged)
+    if bucket_lists:  # Remove unused lists. The last clip of a bucket may have been taken down or dropped.
+        remove_files([path for path in find_files(out, bucket_lists.pattern) if path.name not in used_list_names])
+    if config_files:
         write_relocate_script(out)
+
     arguments = target._format_arguments("$EXPORT", contents, sizes)
-    readme = compose_readme(target._guide, contents, arguments, relocates=bool(files))
+    readme = compose_readme(target._guide, contents, arguments, relocates=bool(config_files))
     write_unless_edited(out / README, readme, "<!-- {} -->")
-    return copies
+    return backups
 
 
-def _make_speller(
+def _make_row_encoder(
     make_row: Callable[[TrainerListEntry], Mapping[str, object]],
 ) -> Callable[[TrainerListEntry, Size], bytes]:
-    """Gives the row of a clip in a size as JSON. Filling in a pattern is several times faster than making each row."""
+    """Return a function that encodes a clip's row as one line of JSON, given the clip and its size.
+
+    A template is built once per size and ``voiced`` flag, because filling it in is several times faster than building
+    each row.
+    """
 
     @cache
-    def make_pattern(size: Size, voiced: bool) -> str:
-        line = json_line(make_row(TrainerListEntry(_ANY_ID, _ANY_PROMPT, size, None, voiced)))
-        line = line.replace("{", "{{").replace("}", "}}").replace(_ANY_ID, "{0}").replace(f'"{_ANY_PROMPT}"', "{1}")
-        return re.sub(f"{_ANY_ID[0]}+", lambda subfolder: f"{{0:.{len(subfolder[0])}}}", line)
+    def make_template(size: Size, voiced: bool) -> str:
+        """Return a format string for a row, in which ``{0}`` is the clip id and ``{1}`` is the quoted prompt."""
+        line = json_line(make_row(TrainerListEntry(_ID_PLACEHOLDER, _PROMPT_PLACEHOLDER, size, None, voiced)))
+        line = (
+            line.replace("{", "{{")
+            .replace("}", "}}")
+            .replace(_ID_PLACEHOLDER, "{0}")
+            .replace(f'"{_PROMPT_PLACEHOLDER}"', "{1}")
+        )
 
-    def spell(clip: TrainerListEntry, size: Size) -> bytes:
-        texts = encode_basestring(clip.clip_id)[1:-1], encode_basestring(clip.prompt)
-        return escape_breaks(make_pattern(size, clip.voiced).format(*texts)).encode()
+        # What remains of the placeholder is a subfolder's name, which is a prefix of the clip id.
+        return re.sub(f"{_ID_PLACEHOLDER[0]}+", lambda subfolder: f"{{0:.{len(subfolder[0])}}}", line)
 
-    return spell
+    def encode_row(clip: TrainerListEntry, size: Size) -> bytes:
+        escaped_id = encode_basestring(clip.clip_id)[1:-1]
+        quoted_prompt = encode_basestring(clip.prompt)
+        return escape_breaks(make_template(size, clip.voiced).format(escaped_id, quoted_prompt)).encode()
+
+    return encode_row
 
 
 def _make_row(target: Target, clip: TrainerListEntry) -> dict[str, Any]:
+    """Return a clip's row in the trainer's list, with the clip's own width and height if the list has those columns."""
     row = target.row(clip.clip_id, clip.prompt)
     if "width" in target.loader.constants:
         row["width"], row["height"] = clip.size or SAMPLE_SIZE
@@ -134,30 +174,36 @@ def _make_row(target: Target, clip: TrainerListEntry) -> dict[str, Any]:
 
 
 def _write_list(target: Target, rows: Iterable[bytes], stream: IO[bytes]) -> None:
-    in_lines = target.listing.endswith(".jsonl")
-    stream.write(b"" if in_lines else b"[")
-    before = b"" if in_lines else b"\n"
+    """Write encoded rows as JSON Lines or as a JSON array, depending on the file name of the trainer's list."""
+    is_jsonl = target.listing.endswith(".jsonl")
+    stream.write(b"" if is_jsonl else b"[")
+    separator = b"" if is_jsonl else b"\n"
     for row in rows:
-        stream.write(before + row)
-        before = b"\n" if in_lines else b",\n"
-    stream.write(before if in_lines else b"\n]\n")  # an empty line would stop the trainer
+        stream.write(separator + row)
+        separator = b"\n" if is_jsonl else b",\n"
+    stream.write(separator if is_jsonl else b"\n]\n")  # An empty line would stop the trainer.
 
 
-def _configure(target: Target, contents: ExportContents, sizes: Collection[Size]) -> Mapping[str, str]:
-    """The text of each configuration file by its name."""
+def _render_config_files(target: Target, contents: ExportContents, sizes: Collection[Size]) -> Mapping[str, str]:
+    """Return the text of each of the trainer's configuration files, keyed by file name.
+
+    The fixed template ``Target.settings`` is used for a plain export of 720×480 clips, and ``Target.recipe`` otherwise.
+    """
     is_plain = contents.has_clips and len(contents.lengths) == 1 and not (contents.subfolders or contents.control)
     if target.settings is not None and target._uses_sample_size(sizes) and is_plain:
-        places = {"videos": quote(contents.videos), "cache": quote(contents.out / "cache")}
-        text = target.settings.format(**places, frames=contents.frames)
+        quoted_paths = {"videos": quote(contents.videos), "cache": quote(contents.out / "cache")}
+        text = target.settings.format(**quoted_paths, frames=contents.frames)
         return {DATASET_TOML: text + target._trainer.extend_settings(contents)}
     return {} if target.recipe is None else target.recipe(contents)
 
 
 def json_line(row: Mapping[str, object]) -> str:
-    """A row of a list. It is one line even for ``str.splitlines``, which knows more line breaks than JSON escapes."""
+    """Encode a row as JSON that is a single line even for ``str.splitlines``, which knows more line breaks than JSON
+    escapes.
+    """
     return escape_breaks(json.dumps(row, ensure_ascii=False))
 
 
 def escape_breaks(text: str) -> str:
-    """The same for a row that is JSON already."""
+    """Escape the Unicode line breaks that JSON leaves as they are, but at which ``str.splitlines`` would split the text."""
     return text.replace("\x85", "\\u0085").replace("\u2028", "\\u2028").replace("\u2029", "\\u2029")

@@ -1,4 +1,8 @@
-"""How a trainer reads its data, and what it does with a row that is not in order: mostly it goes on without a word."""
+"""Describe how a third-party trainer's data loader behaves, so that ``--check`` can predict what it does with a dataset.
+
+Most trainers carry on silently when a row is faulty. A *row* is one entry of the trainer's list of clips, or one video
+in its folder. An *effect* is a phrase that completes the sentence "the trainer ..." in the report of a fault.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -7,91 +11,110 @@ from typing import Any
 from faceloom.exports._targets.trainer import TrainerAdapter
 
 AT_START = "stops at its start"
+"""The effect of a fault that stops the trainer before it trains."""
 ON_ROW = "stops when this row comes up"
+"""The effect of a fault that stops the trainer when it reaches the faulty row."""
 NO_TEXT_EFFECT = "uses it without a text"
 REPEATED_FRAMES_EFFECT = "shows frames twice"
 NO_AUDIO_EFFECT = "trains on its frames alone"
 AS_STILL_EFFECT = "trains on it as a sample of one frame"
-# What pandas reads as a missing value, by its documentation.
 PANDAS_NA_VALUES = frozenset(
     ("", "#N/A", "#N/A N/A", "#NA", "-1.#IND", "-1.#QNAN", "-NaN", "-nan", "1.#IND", "1.#QNAN", "<NA>", "N/A", "NA")
 ) | {"NULL", "NaN", "None", "n/a", "nan", "null"}
+"""The texts that pandas reads as a missing value, according to its documentation."""
 
 
 @dataclass(frozen=True)
 class Loader:
-    """A trainer's loader. Texts about faulty rows go on after "the trainer"."""
+    """The behaviour of a trainer's data loader.
+
+    The fields that are described as an *effect* complete the sentence "the trainer ...", as in "leaves it out".
+    """
 
     broken: str
-    """For a row that lacks a field or a file, or whose file cannot be read."""
+    """The effect of a row that lacks a field or a file, or whose file cannot be read."""
     short: str
-    """For a video with too few frames."""
+    """The effect of a video with too few frames."""
     short_control: str = ""
-    """For a pose, face or control video with too few frames."""
+    """The effect of a pose, face or control video with too few frames."""
     short_sound: str = ""
+    """The effect of audio that is too short for its video."""
     no_caption: str = ""
-    """For a row without a caption, if that is not as :attr:`broken`."""
+    """The effect of a row without a caption. It is empty if that has the same effect as any other broken row."""
     empty_caption: str = NO_TEXT_EFFECT
+    """The effect of a caption that is present but empty."""
     videos: frozenset[str] = frozenset({".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".gif"})
-    """Endings of the videos that it reads; empty if it reads any."""
+    """The file extensions of the videos that the trainer reads. It is empty if the trainer accepts any extension."""
     lists: tuple[str, ...] = ()
-    """Endings of the lists that it reads. Without any, it takes every video of a folder."""
+    """The file extensions of the lists of clips that the trainer reads. If it is empty, the trainer reads every video
+    in a folder.
+    """
     beside: str = ""
-    """Ending of the caption's file beside each video, if there is no list."""
+    """The extension of the caption file next to each video. It is empty if there are no such files."""
     subfolders: bool = False
-    """Whether it also takes the videos of subfolders."""
+    """Whether the trainer also reads the videos in subfolders."""
     absent: frozenset[str] = frozenset()
-    """What it takes for an empty cell of a CSV file."""
+    """The texts that the trainer treats as a missing value in a CSV file."""
     constants: Mapping[str, Any] = field(default_factory=dict)
-    """Columns that are the same for all exported clips."""
+    """Further columns of the list, with their values. Exports replace ``width`` and ``height`` with each clip's own."""
     untyped: str = ""
-    """For a row whose ``type`` is not that of ``constants``."""
+    """The effect of a row whose ``type`` column differs from the one in ``constants``."""
     same_numbers: bool = False
-    """Whether it takes the frames of poses, face and sound by the video's numbers, and stretches poses and reference to the
-    video's shape. If not, it reads each file from its start, and cuts it to the trained shape."""
+    """Whether the trainer reads pose, face and audio at the frame indices that it drew for the video.
+
+    Such a trainer also stretches the pose video and the reference image to the video's aspect ratio. Other trainers
+    read each file from its start, and crop it to the trained aspect ratio.
+    """
     spreads: bool = False
-    """Whether it spreads the trained frames over the whole video."""
+    """Whether the trainer spreads the frames that it samples over the whole video, which speeds up a video that is too
+    long.
+    """
     repeats: str = ""
-    """For a video with too few frames per second, if it resamples videos to the model's rate."""
+    """The effect of a video whose frame rate is too low. It is empty unless the trainer resamples videos to the model's
+    rate.
+    """
     one_shape: bool = False
-    """Whether all reference pictures must have one shape, because they decide that of the training."""
+    """Whether all reference images must have the same aspect ratio, because they determine the one that is trained."""
     decord: bool = False
-    """Whether it reads videos with decord."""
+    """Whether the trainer decodes videos with the decord package."""
     own_buckets: bool = False
-    """Whether it takes any one size, but several only if they are the model's own."""
+    """Whether the trainer accepts any single size, but several sizes only if they belong to one of the model's presets."""
     any_rate: bool = False
-    """Whether it tells the model the rate of each video."""
+    """Whether the trainer passes each video's frame rate to the model, so that any rate is acceptable."""
     counts_time: bool = False
-    """Whether it resamples by the mean rate, and rounds the number of frames down."""
+    """Whether the trainer resamples a video by its mean frame rate, and rounds the resulting frame count down."""
     strides: bool = False
-    """Whether it takes every n-th frame of a faster video, with a whole n."""
+    """Whether the trainer takes every n-th frame of a video with a higher frame rate, where n is an integer."""
     sideways: bool = False
-    """Whether it ignores the tag that says how a video is turned."""
+    """Whether the trainer ignores a video's rotation tag."""
     mute: str = ""
-    """For a video without audio, if it trains on the video's own track."""
+    """The effect of a video without audio. It is empty unless the trainer trains on the video's own audio track."""
     ignores_start: bool = False
-    """Whether it reads the track from its first sample, even if the frames begin at another time."""
+    """Whether the trainer reads the audio track from its first sample, even if the frames start at a different time."""
     audio_column: str = ""
-    """Column of its list that may name an audio file, which it takes instead of the track."""
+    """The list column that may name an audio file, which the trainer then uses instead of the video's track."""
     former_columns: Mapping[str, str] = field(default_factory=dict)
-    """Other names that it accepts, by column."""
+    """Maps a column to an older name for it that the trainer also accepts."""
     sidecars: frozenset[str] = frozenset()
-    """Endings of audio files that it takes instead of the track, if they have the video's name."""
+    """The extensions of audio files that the trainer uses instead of the video's track, if they have the video's name."""
     images: str = ""
-    """For an image among the videos, if it reads those."""
+    """The effect of an image among the videos. It is empty if the trainer does not read images there."""
     skips: frozenset[str] | None = None
-    """Endings of the files that it does not take for media, if it opens all others."""
+    """For a trainer that tries to open every file as media, the extensions that it skips. It is None for other trainers."""
     hides: bool = False
-    """Whether it leaves out what is hidden, and ``_controls``."""
+    """Whether the trainer skips hidden files and folders, and those named ``_controls``."""
     all_captions: str = ""
-    """Name of a file in the folder that has the captions of all videos, and displaces their own files."""
+    """The name of a file in the video folder that holds all captions, and overrides the per-video caption files."""
     settings: str = ""
-    """Whose kind of configuration names its folders."""
+    """The name of the trainer whose configuration format lists the data folders. It is empty if there is no such
+    configuration.
+    """
     several_lengths: bool = False
-    """Whether videos of several lengths are each trained on whole."""
+    """Whether the trainer can mix videos of different lengths, and trains on each at its full length."""
     references: bool = False
-    """Whether a row of its list may have ``references``: images, videos and audio that the prompt names."""
+    """Whether a row may have a ``references`` column, with images, videos and audio that the prompt refers to."""
     _trainer: TrainerAdapter = field(default_factory=TrainerAdapter)
+    """The hooks for the behaviour that these fields cannot express."""
 
 
 ANY = Loader(
@@ -103,4 +126,4 @@ ANY = Loader(
     subfolders=True,
     several_lengths=True,
 )
-"""For programs that are not known here."""
+"""The behaviour that is assumed for a trainer that Faceloom does not know."""

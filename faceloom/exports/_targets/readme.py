@@ -1,4 +1,7 @@
-"""The README of an export: the trainer's commands, for a machine without Faceloom."""
+"""Compose an export's README, which explains how to train on the export on a machine without Faceloom.
+
+Each trainer's module writes its own instructions, using the sections that this module provides.
+"""
 
 import math
 import re
@@ -10,26 +13,45 @@ from faceloom.exports._targets.sizes import format_sizes
 from faceloom.host._plural import pluralize
 
 PROMPT = "--prompt 'A person talks to the camera.'"
+"""The example prompt in the README's inference commands."""
 
 
 def compose_readme(guide: ReadmeGuide, export: ExportContents, arguments: str, *, relocates: bool) -> str:
-    """``arguments`` name the export as ``$EXPORT``. An export that ``relocates`` has absolute paths, and the script."""
+    """Return the Markdown text of an export's README.
+
+    Args:
+        guide: The trainer's instructions.
+        arguments: The trainer's command-line arguments, with ``$EXPORT`` for the export's path. They replace
+            ``PRINTED`` in the instructions.
+        relocates: Whether the export's configuration contains absolute paths, and comes with the script that corrects
+            them after a move.
+    """
     text = "# Training data\n\nMade by Faceloom. This folder needs neither Faceloom nor the build that it came from.\n"
     if arguments:
         text += "\nName its place (in PowerShell: `$EXPORT = 'C:/path/to/this/folder'`)"
         text += ", and correct its paths after every copy or move" * relocates
         text += ":" + format_code_block("EXPORT='/path/to/this/folder'", *[f"python $EXPORT/{SCRIPT}"] * relocates)[:-1]
     text += "\n" + (guide if isinstance(guide, str) else guide(export)).replace("PRINTED", arguments)
+
+    # Quote the paths in commands, so that they may contain spaces. A path that directly follows a backtick stays as it
+    # is.
     return re.sub(r"(?<!`)\$EXPORT\S*", r'"\g<0>"', text).rstrip() + "\n"
 
 
 def format_code_block(*commands: str, language: str = "bash") -> str:
-    """A block of code. A command is one line, so that any shell takes it."""
+    """Format commands as a fenced Markdown block. Write each command as a single line, so that it works in any shell."""
     return f"\n\n```{language}\n" + "\n".join(commands) + "\n```\n\n"
 
 
 def describe_run(export: ExportContents, memory: str, options: Mapping[int, str], resume: str, length: str = "") -> str:
-    """The sections that every recipe has. ``memory`` says where its figure is from, and ``options`` are by GB of a GPU."""
+    """Return the README's sections on GPU memory, and on the length and resumption of a training run.
+
+    Args:
+        memory: A paragraph on how much GPU memory is needed, and where that figure comes from.
+        options: Maps a GPU's memory in GB to the changes that it needs. If it is empty, the table is omitted.
+        resume: A paragraph on how to resume a run.
+        length: Completes "a training takes ...". The default gives the export's suggested steps and checkpoint interval.
+    """
     rows = "".join(f"| {gb} GB | {option} |\n" for gb, option in options.items())
     length = length or f"{export.steps} steps on one GPU, and saves every {export.save_steps}"
     return (
@@ -40,23 +62,35 @@ def describe_run(export: ExportContents, memory: str, options: Mapping[int, str]
     )
 
 
-def describe_disk(export: ExportContents, each_gb: float | None, more: str = "", saves: int = 0) -> str:
-    """The section on the space for checkpoints, which are ``export.saves`` unless given. ``more`` follows the figures."""
+def describe_disk(export: ExportContents, checkpoint_gb: float | None, extra_note: str = "", saves: int = 0) -> str:
+    """Return the README's section on the disk space for checkpoints, or an empty string for an export of revision 1.
+
+    Args:
+        checkpoint_gb: The size of one checkpoint in GB, or None if it is unknown.
+        extra_note: Text that follows the figures.
+        saves: The number of checkpoints. 0 stands for ``export.num_checkpoints``.
+    """
     saves = saves or export.num_checkpoints
-    size = ". Their size is unknown; multiply that of the first."
-    if each_gb is not None:
-        size = f" of about {each_gb:g} GB, or {math.ceil(saves * each_gb)} GB in all. That is computed, not measured."
+    size_text = ". Their size is unknown; multiply that of the first."
+    if checkpoint_gb is not None:
+        size_text = (
+            f" of about {checkpoint_gb:g} GB, or {math.ceil(saves * checkpoint_gb)} GB in all. "
+            "That is computed, not measured."
+        )
     lines = (
-        f"Each training saves {pluralize(saves, 'checkpoint')}{size}",
-        more,
+        f"Each training saves {pluralize(saves, 'checkpoint')}{size_text}",
+        extra_note,
         "The weights and any cache come on top.",
     )
-    # The first recipes let trainers delete most of them.
+    # The settings of revision 1 let trainers delete most checkpoints, so these figures would be wrong for them.
     return "## Disk space\n\n" + "\n".join(filter(None, lines)) + "\n\n" if export.revision > 1 else ""
 
 
 def introduce_inference(export: ExportContents) -> str:
-    """How to get a control video. The caller ends the last sentence."""
+    """Return the start of the README's section on inference, which explains how to make a control video.
+
+    The last sentence is unfinished, and the caller must complete it.
+    """
     return (
         "## Animating\n\n"
         "To animate a portrait, run `faceloom landmarks retarget me.jpg talk.mp4 --like $EXPORT --out control.mp4`.\n"

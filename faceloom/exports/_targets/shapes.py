@@ -1,4 +1,8 @@
-"""Which sizes and how many seconds an export has, by its options, its trainer and its dataset."""
+"""Resolve the sizes, framing and lengths of an export's clips from its options, its target and its dataset.
+
+A *target* is a third-party trainer with one of its models. A *window* is the range of analysed frames from which one
+sample of the dataset was made. A sample's own crop is 720×480.
+"""
 
 from contextlib import suppress
 from typing import get_args
@@ -14,43 +18,60 @@ from faceloom.shards.schema import FRAMES
 
 
 def resolve_export_crops(
-    target: Target, size: str | None, framing: str | None, known: ExportConfig, lengths: Lengths
+    target: Target, size: str | None, framing: str | None, dataset_crops: ExportConfig, lengths: Lengths
 ) -> ExportConfig | None:
-    """The crops for ``--size`` and ``--framing``; None for those of the samples.
+    """Return the crop settings for ``--size`` and ``--framing``, or None if the clips keep their samples' crops.
 
-    What is not given is as ``known``, or else the target's default. A given ``size`` is exact, and has no small size.
-    Raises :class:`UserError` if the model cannot take it.
+    Args:
+        size: The value of ``--size``. If it is passed, it is exact, so small videos get no smaller fallback size.
+        framing: The value of ``--framing``.
+        dataset_crops: The export settings with which the dataset was built. They replace options that are None. If they
+            have no sizes that suit this model, the target's first size preset is used.
+        lengths: The frame counts of the clips.
+
+    Raises:
+        UserError: If the framing is unknown, or if the model or its trainer cannot take the sizes.
     """
     if framing is not None and framing not in get_args(Framing):
         raise UserError(f"--framing {framing}: choose one of {', '.join(get_args(Framing))}")
-    if size is None and framing is None and not known.sizes and target.takes_samples:
+    if size is None and framing is None and not dataset_crops.sizes and target.takes_samples:
         return None
     sizes = target.sizes_of(next(iter(target.sizes)) if size is None else size)
-    if size is None and known.sizes:
-        with suppress(UserError):  # they are another model's
-            sizes = target.sizes_of(format_sizes(known.sizes))
-    small = target._choose_small_size(lengths, sizes) if size is None and known.small_size else None
+    if size is None and dataset_crops.sizes:
+        with suppress(UserError):  # The dataset's sizes may have been chosen for another model.
+            sizes = target.sizes_of(format_sizes(dataset_crops.sizes))
+    small_size = target._choose_small_size(lengths, sizes) if size is None and dataset_crops.small_size else None
     return ExportConfig.model_validate(
-        {"sizes": sizes, "small_size": small, "framing": framing or known.framing, "video": known.video}
+        {
+            "sizes": sizes,
+            "small_size": small_size,
+            "framing": framing or dataset_crops.framing,
+            "video": dataset_crops.video,
+        }
     )
 
 
 def window_seconds(config: CurationConfig) -> float:
-    """The time from the first to the last frame of the longest clip that fits into the windows of a dataset."""
+    """Return the time from the first to the last frame of the longest clip that fits into a dataset's windows."""
     frames = config.window.frames
     return SAMPLE_S if frames == FRAMES else (frames - 1) / config.video.fps - WINDOW_SLACK_S + 1e-6
 
 
-def resolve_lengths(target: Target, given: Frames) -> Lengths:
-    """The lengths that ``--frames`` names.
+def resolve_lengths(target: Target, frames: Frames) -> Lengths:
+    """Return the frame counts for a value of ``--frames``, choosing them for the target if it is ``auto``.
 
-    Raises :class:`UserError` if ``given`` has no lengths, or several that the trainer cannot take together.
+    Raises:
+        UserError: If the value is malformed, or if it is ``auto`` or has several lengths and the trainer needs a single
+            one.
     """
-    lengths = target._choose_lengths() if is_auto(given) else parse_frames(given)
-    if (is_auto(given) or len(lengths) > 1) and not target.loader.several_lengths:
-        others = dict.fromkeys(name.partition(":")[0] for name, each in TARGETS.items() if each.loader.several_lengths)
+    lengths = target._choose_lengths() if is_auto(frames) else parse_frames(frames)
+    if (is_auto(frames) or len(lengths) > 1) and not target.loader.several_lengths:
+        capable_trainers = dict.fromkeys(
+            name.partition(":")[0] for name, other_target in TARGETS.items() if other_target.loader.several_lengths
+        )
         raise UserError(
-            f"--frames {format_frames_option(given)}: this trainer has no buckets of frames, and needs one length for all clips; "
-            f"give one, such as {target.usual_frames}, or take another trainer: {', '.join(others)}"
+            f"--frames {format_frames_option(frames)}: this trainer has no buckets of frames, "
+            "and needs one length for all clips; "
+            f"give one, such as {target.usual_frames}, or take another trainer: {', '.join(capable_trainers)}"
         )
     return lengths

@@ -1,4 +1,4 @@
-"""The sizes of exported clips: the models' own, and those that ``--size`` names."""
+"""The sizes of exported clips: the models' presets, and the parsing of ``--size``."""
 
 import re
 from collections.abc import Collection, Mapping
@@ -6,12 +6,14 @@ from collections.abc import Collection, Mapping
 from faceloom.errors import UserError
 
 Size = tuple[int, int]
-"""Width and height in px."""
+"""A width and a height in pixels."""
 SizePresets = Mapping[str, tuple[Size, ...]]
-"""Landscape, upright and square, by the name that ``--size`` takes."""
+"""Maps a name that ``--size`` accepts, such as ``480p``, to its sizes, in the order landscape, portrait, square."""
 
-SHORTEST, LONGEST = 64, 1920
-"""Limits of each side in px."""
+SHORTEST = 64
+"""The minimum width and height in pixels."""
+LONGEST = 1920
+"""The maximum width and height in pixels."""
 
 WAN_SIZES: SizePresets = {
     "480p": ((832, 480), (480, 832), (624, 624)),
@@ -21,66 +23,77 @@ MULTIPLE_OF_32_SIZES: SizePresets = {
     "480p": ((832, 480), (480, 832), (640, 640)),
     "720p": ((1280, 704), (704, 1280), (960, 960)),
 }
-"""For LTX-2 and MiniMax-H3."""
-SMALL_SIZE, SMALL_NON_SQUARE_SIZE = (480, 480), (448, 480)
-"""For small videos. A square leaves out captions and logos best. The second is for trainers that take a shape only once."""
+"""The presets of LTX-2 and MiniMax-H3, whose sides must be multiples of 32."""
+SMALL_SIZE = (480, 480)
+"""The fallback size for small source videos. A square is best at keeping subtitles and logos out of the crop."""
+SMALL_NON_SQUARE_SIZE = (448, 480)
+"""The fallback size for small source videos, for trainers that allow only one size per aspect ratio."""
 
-_WRITTEN = re.compile(r"([0-9]{1,9})\s*[x×]\s*([0-9]{1,9})")
+_SIZE_PATTERN = re.compile(r"([0-9]{1,9})\s*[x×]\s*([0-9]{1,9})")
 
 
-def parse_sizes(given: str, named: SizePresets, multiple: int) -> tuple[Size, ...]:
-    """The sizes of a text such as ``480p`` or ``832x480,640x640``, each once.
+def parse_sizes(option: str, presets: SizePresets, multiple: int) -> tuple[Size, ...]:
+    """Return the distinct sizes in a value of ``--size``, such as ``480p`` or ``832x480,640x640``.
 
-    Raises :class:`UserError` if a side is out of range or no ``multiple``, or if two sizes have one shape.
+    Args:
+        multiple: The number of pixels of which an explicit width and height must be multiples.
+
+    Raises:
+        UserError: If the text is malformed, if a side is out of range or not such a multiple, or if two sizes have the
+            same aspect ratio.
     """
     sizes: list[Size] = []
-    for item in filter(None, map(str.strip, given.lower().split(","))):
-        if item in named:
-            sizes += named[item]
-        elif match := _WRITTEN.fullmatch(item):
+    for item in filter(None, map(str.strip, option.lower().split(","))):
+        if item in presets:
+            sizes += presets[item]
+        elif match := _SIZE_PATTERN.fullmatch(item):
             size = int(match[1]), int(match[2])
-            if size != (nearest := _nearest(size, multiple)):
+            if size != (nearest_size := _round_to_valid_size(size, multiple)):
                 raise UserError(
-                    f"--size {given}: width and height must be multiples of {multiple}, from {SHORTEST} to {LONGEST}; "
-                    f"the nearest to {format_sizes([size])} is {format_sizes([nearest])}"
+                    f"--size {option}: width and height must be multiples of {multiple}, from {SHORTEST} to {LONGEST}; "
+                    f"the nearest to {format_sizes([size])} is {format_sizes([nearest_size])}"
                 )
             sizes.append(size)
         else:
             sizes.clear()
             break
     if not sizes:
-        first = next(iter(named.values()))[0]
+        example_size = next(iter(presets.values()))[0]
         raise UserError(
-            f"--size {given}: choose {' or '.join(named)}, or give WIDTHxHEIGHT, such as {format_sizes([first])}"
+            f"--size {option}: choose {' or '.join(presets)}, or give WIDTHxHEIGHT, such as {format_sizes([example_size])}"
         )
+
     sizes = list(dict.fromkeys(sizes))
-    for number, (width, height) in enumerate(sizes):
-        # Trainers choose a bucket by its shape alone, so they would scale one of the two.
-        if twins := [other for other in sizes[:number] if other[0] * height == other[1] * width]:
+    for index, (width, height) in enumerate(sizes):
+        # Trainers choose a size bucket by aspect ratio alone, so they would rescale one of the two sizes.
+        if same_ratio_sizes := [other for other in sizes[:index] if other[0] * height == other[1] * width]:
             raise UserError(
-                f"--size {given}: {format_sizes(twins)} and {width}x{height} have the same shape; keep one, and make a second "
-                "export for the other"
+                f"--size {option}: {format_sizes(same_ratio_sizes)} and {width}x{height} have the same shape; "
+                "keep one, and make a second export for the other"
             )
     return tuple(sizes)
 
 
-def find_size_family(sizes: Collection[Size], named: SizePresets) -> tuple[Size, ...] | None:
-    """The named sizes that all of ``sizes`` are among, if there are such."""
-    return next((own for own in named.values() if set(sizes) <= set(own)), None)
+def find_size_family(sizes: Collection[Size], presets: SizePresets) -> tuple[Size, ...] | None:
+    """Return the sizes of the first preset that contains all of ``sizes``, or None if no preset does."""
+    return next((preset_sizes for preset_sizes in presets.values() if set(sizes) <= set(preset_sizes)), None)
 
 
 def area(size: Size) -> int:
-    """In px."""
+    """Return the number of pixels in a frame of this size."""
     return size[0] * size[1]
 
 
 def format_sizes(sizes: Collection[Size]) -> str:
-    """As ``--size`` takes them."""
+    """Format sizes as ``--size`` accepts them, for example ``832x480,640x640``."""
     return ",".join(f"{width}x{height}" for width, height in sizes)
 
 
-def _nearest(size: Size, multiple: int) -> Size:
-    """The valid size that is nearest. A tie goes to the smaller, which needs no enlargement."""
+def _round_to_valid_size(size: Size, multiple: int) -> Size:
+    """Return the nearest size whose sides are within the limits and divisible by ``multiple``.
+
+    A tie is rounded down, because the smaller size needs no upscaling.
+    """
     scale = min(1.0, LONGEST / max(*size, 1))
     width, height = (max(SHORTEST, (round(side * scale) + (multiple - 1) // 2) // multiple * multiple) for side in size)
     return width, height

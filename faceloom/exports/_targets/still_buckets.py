@@ -1,4 +1,9 @@
-"""The sizes at which stills are trained."""
+"""Choose the sizes at which stills (single training images) are trained.
+
+Some trainers rescale every image to the *bucket*, one of a list of configured sizes, with the nearest aspect ratio.
+This module chooses buckets that avoid upscaling. If a small still would then force a large one with a similar aspect
+ratio to shrink, it also finds slightly trimmed sizes that put the two into different buckets.
+"""
 
 import math
 from collections.abc import Collection
@@ -10,65 +15,117 @@ import numpy as np
 from faceloom.exports._targets.sizes import Size, area
 
 STILL_SIDE_PX = 1024
-"""A still gets at most the pixels of this square. One frame is cheap, so it may be larger than the clips."""
-_ROUNDING = 0.002  # of a shape's logarithm: diffusion-pipe keeps three decimals
-_ENOUGH = 0.8  # of the pixels that a still would get alone
-_TRIMS = range(4)  # of each side, in multiples
-_CROWDING = 0.003  # the share of pixels that a new bucket must gain for each that exists, or the shapes would run out
+"""A still is trained with at most as many pixels as a square of this side. One frame is cheap, so it may be larger than
+the clips.
+"""
+_LOG_RATIO_TOLERANCE = 0.002
+"""The uncertainty of the logarithm of an aspect ratio, because diffusion-pipe rounds ratios to three decimals."""
+_MIN_AREA_FRACTION = 0.8
+"""A shared bucket is good enough if it has this fraction of the pixels that a still would get in a bucket of its own."""
+_TRIM_STEPS = range(4)
+"""How much may be trimmed from the width and from the height, in units of the model's size multiple."""
+_NEW_BUCKET_PENALTY = 0.003
+"""The fraction of pixels that a new bucket must gain, per existing bucket. Without this cost, the free aspect ratios
+would run out.
+"""
 
 
 def choose_buckets(stills: Collection[Size], multiple: int) -> list[Size]:
-    """Buckets from upright to landscape, for trainers that scale an image to the bucket of the nearest shape.
+    """Return bucket sizes for stills, ordered from portrait to landscape.
 
-    No still is enlarged, so stills of one shape all get the size of the smallest. :func:`separate_sizes` prevents that.
+    They are meant for trainers that rescale an image to the bucket with the nearest aspect ratio. A bucket is removed
+    if it would enlarge a still's area by more than 10 %, so stills with the same aspect ratio all get the size of the
+    smallest. :func:`separate_sizes` prevents that loss.
+
+    Args:
+        stills: The sizes of the stills.
+        multiple: The number of pixels of which a bucket's sides must be multiples.
     """
     if not stills:
         return []
     sizes = np.array(sorted(set(stills)))
-    shapes = np.log(sizes[:, 0] / sizes[:, 1])
+    log_ratios = np.log(sizes[:, 0] / sizes[:, 1])
     areas = np.maximum(sizes, multiple).prod(axis=1)
-    # diffusion-pipe tells shapes apart by three decimals.
-    own = sorted({_fit(size, multiple) for size in stills}, key=lambda size: (-area(size), size))
-    buckets = np.array([size for _, size in sorted({round(w / h, 3): (w, h) for w, h in own}.items())])
+
+    # diffusion-pipe compares aspect ratios to three decimals. Of the sizes that are equal in that sense, keep the
+    # smallest.
+    fitted_sizes = sorted({_fit_to_max_area(size, multiple) for size in stills}, key=lambda size: (-area(size), size))
+    buckets = np.array([size for _, size in sorted({round(w / h, 3): (w, h) for w, h in fitted_sizes}.items())])
+
+    # Removing a bucket sends its stills to the neighbouring ones, so repeat until no bucket is too large for its
+    # stills.
     while True:
-        known = np.log(buckets[:, 0] / buckets[:, 1])
-        borders = (known[1:] + known[:-1]) / 2
-        pixels = buckets.prod(axis=1)
-        nearest = np.searchsorted(borders, [shapes - _ROUNDING, shapes, shapes + _ROUNDING])
-        too_large = nearest[pixels[nearest] > 1.1 * areas]
-        if not too_large.size:
+        bucket_log_ratios = np.log(buckets[:, 0] / buckets[:, 1])
+        borders = (bucket_log_ratios[1:] + bucket_log_ratios[:-1]) / 2
+        bucket_areas = buckets.prod(axis=1)
+        nearest_buckets = np.searchsorted(
+            borders, [log_ratios - _LOG_RATIO_TOLERANCE, log_ratios, log_ratios + _LOG_RATIO_TOLERANCE]
+        )
+        oversized_buckets = nearest_buckets[bucket_areas[nearest_buckets] > 1.1 * areas]
+        if not oversized_buckets.size:
             return [(width, height) for width, height in buckets.tolist()]
-        buckets = np.delete(buckets, too_large, axis=0)
+        buckets = np.delete(buckets, oversized_buckets, axis=0)
 
 
 def separate_sizes(stills: Collection[Size], multiple: int) -> dict[Size, Size]:
-    """The size in which to write each still for such a trainer; empty if none would shrink another.
+    """Choose the size in which to write each still, so that small stills do not force large ones into a small bucket.
 
-    Each of these sizes is a bucket, and they are trimmed until their shapes differ. The smallest choose first, because a
-    trim costs them most.
+    Each resulting size is a bucket, and sizes are trimmed until their aspect ratios differ. The smallest stills choose
+    first, because trimming costs them the most.
+
+    Args:
+        stills: The sizes of the stills.
+        multiple: The number of pixels of which a bucket's sides must be multiples.
+
+    Returns:
+        A map from each still's size to the size in which to write it. It is empty if :func:`choose_buckets` already
+        gives every still enough pixels.
     """
-    alone = {size: _fit(size, multiple) for size in stills}
+    fitted_sizes = {size: _fit_to_max_area(size, multiple) for size in stills}
     buckets = choose_buckets(stills, multiple)
-    if all(area(min(buckets, key=partial(_gap, size))) >= _ENOUGH * area(own) for size, own in alone.items()):
+    if all(
+        area(min(buckets, key=partial(_log_ratio_distance, size))) >= _MIN_AREA_FRACTION * area(fitted_size)
+        for size, fitted_size in fitted_sizes.items()
+    ):
         return {}
-    chosen: dict[Size, Size] = {}
-    for own in sorted(set(alone.values()), key=lambda size: (area(size), size)):
-        taken = set(chosen.values())
-        trimmed = [(own[0] - x * multiple, own[1] - y * multiple) for x, y in product(_TRIMS, _TRIMS)]
-        ranked = sorted(
-            (size for size in (*trimmed, *sorted(taken)) if 0 < size[0] <= own[0] and 0 < size[1] <= own[1]),
-            key=lambda size: 2 * _gap(size, own) - math.log(area(size)) + _CROWDING * len(taken) * (size not in taken),
+
+    bucket_by_fitted_size: dict[Size, Size] = {}
+    for fitted_size in sorted(set(fitted_sizes.values()), key=lambda size: (area(size), size)):
+        used_buckets = set(bucket_by_fitted_size.values())
+        trimmed_sizes = [
+            (fitted_size[0] - x * multiple, fitted_size[1] - y * multiple) for x, y in product(_TRIM_STEPS, _TRIM_STEPS)
+        ]
+
+        # Prefer a similar aspect ratio, a large area, and a bucket that exists already.
+        ranked_sizes = sorted(
+            (
+                size
+                for size in (*trimmed_sizes, *sorted(used_buckets))
+                if 0 < size[0] <= fitted_size[0] and 0 < size[1] <= fitted_size[1]
+            ),
+            key=lambda size: (
+                2 * _log_ratio_distance(size, fitted_size)
+                - math.log(area(size))
+                + _NEW_BUCKET_PENALTY * len(used_buckets) * (size not in used_buckets)
+            ),
         )
-        free = (size for size in ranked if size in taken or all(_gap(size, other) > 2 * _ROUNDING for other in taken))
-        chosen[own] = next(free, own)
-    return {size: chosen[own] for size, own in alone.items()}
+        usable_sizes = (
+            size
+            for size in ranked_sizes
+            if size in used_buckets
+            or all(_log_ratio_distance(size, other) > 2 * _LOG_RATIO_TOLERANCE for other in used_buckets)
+        )
+        bucket_by_fitted_size[fitted_size] = next(usable_sizes, fitted_size)
+    return {size: bucket_by_fitted_size[fitted_size] for size, fitted_size in fitted_sizes.items()}
 
 
-def _fit(size: Size, multiple: int) -> Size:
+def _fit_to_max_area(size: Size, multiple: int) -> Size:
+    """Scale a size down to the pixel limit for stills, and round each side down to a multiple, but not to zero."""
     scale = min(1, STILL_SIDE_PX / math.sqrt(area(size)))
     width, height = (max(1, round(side * scale) // multiple) * multiple for side in size)
     return width, height
 
 
-def _gap(one: Size, other: Size) -> float:
-    return abs(math.log(one[0] * other[1] / (one[1] * other[0])))
+def _log_ratio_distance(size: Size, other_size: Size) -> float:
+    """Return the absolute difference between the logarithms of two sizes' aspect ratios."""
+    return abs(math.log(size[0] * other_size[1] / (size[1] * other_size[0])))

@@ -1,4 +1,13 @@
-"""A trainer with one of its models: rate, sizes and lengths of its videos, and the files of a clip."""
+"""Describe an export's *target*: a third-party trainer together with one of its models, as named by ``--for``.
+
+A target defines the frame rate, sizes and lengths of the videos, and the files that each clip needs. The terms are:
+
+- A *part* is one kind of data that the model reads for each clip, such as the video, the caption or a pose video.
+- The *list* is the file in which the trainer finds one row per clip.
+- A *sample* is an item of the Faceloom dataset from which a clip is cut. Its own crop is 720×480.
+- A *still* is a single training image.
+- A *bucket* is a size, or a size and a length, by which a trainer groups its data.
+"""
 
 import shlex
 from collections.abc import Collection, Mapping
@@ -36,169 +45,233 @@ Part = Literal[
     "video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice",
     "control", "face_mask", "lip_mask", "keep_mask", "landmarks",
 ]  # fmt: skip
-"""What a model reads of a clip.
+"""One kind of data that a model reads for each clip.
 
-- ``face``: a video of the face alone, 512×512
-- ``pose``: a video of the skeleton. Without :attr:`Target.skeleton` it is null, or else :data:`BLACK` for all clips
-- ``points``: the skeleton's points, as a NumPy file
-- ``reference``: a picture of the person, from another sample if there is one
-- ``sound``: mono at 16 kHz
-- ``driver``: a video of somebody else who moves in the same way at the same time
-- ``driver_caption``: what that shows. Nobody has said it, so it is :data:`CAPTION`
-- ``voice``: the person's speech in another clip, at the rate of the video's track
-- ``control``: a video of the face's landmarks, drawn as in the paper
+- ``video``, ``caption``: the clip itself and its prompt
+- ``face``: a 512×512 video of the face alone
+- ``pose``: a video of the body's skeleton. If :attr:`Target.skeleton` is False, its column is null where that is
+  allowed, and otherwise names :data:`BLACK`
+- ``points``: the skeleton's keypoints, as a NumPy file
+- ``reference``: an image of the person, from another sample if there is one
+- ``sound``: the audio, in mono at 16 kHz
+- ``driver``: a driving video, in which somebody else makes the same motion at the same time
+- ``driver_caption``: the caption of the driving video. None is known, so it is :data:`CAPTION`
+- ``voice``: the person's speech from another clip, at the sample rate of the video's audio track
+- ``control``: a video of the face landmarks, drawn as in the SkyReels-A1 paper
 - ``face_mask``, ``lip_mask``: videos that are white inside the face or the lips, and black elsewhere
-- ``keep_mask``: the negative of ``face_mask``, for a trainer that keeps what is white and learns the rest
+- ``keep_mask``: the inverse of ``face_mask``, for a trainer that keeps what is white and learns the rest
 - ``landmarks``: the landmarks, blendshapes and head pose of each frame, as a NumPy archive
 """
 TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
-"""The parts that are no files."""
-_DRAWN: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
-"""The videos of ``--control``."""
+"""The parts whose column holds a text instead of a file's path."""
+_CONTROL_PARTS: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
+"""The videos that ``--control`` can request."""
 VIDEO_CAPTION_COLUMNS: Mapping[str, Part] = {"video": "video", "caption": "caption"}
+"""The columns of a model that needs only a video and a caption."""
 
 BLACK = "black.mp4"
+"""The name of the black video that replaces every clip's pose video in an export without skeletons."""
 ASIDE = "dropped"
-"""The folder of an export for clips that are set aside. Trainers read lists, or the folder of the videos beside it."""
-_BORROWED: frozenset[Part] = frozenset({"reference", "voice", "driver"})
-"""The parts that may come from other footage than the clip's."""
+"""The subfolder of an export for clips that were set aside. Trainers do not see it, because they read lists or the
+video folder.
+"""
+_BORROWED_PARTS: frozenset[Part] = frozenset({"reference", "voice", "driver"})
+"""The parts that may come from footage other than the clip's own."""
 CAPTION = "a portrait video of a person"
+"""The default caption."""
 SAMPLE_S = 4.0
-"""Time between the first and the last frame of a whole sample."""
+"""The time in seconds from the first to the last frame of a full-length sample."""
 MOST_FRAMES = 81
-"""The most frames that Wan's models are usually trained on."""
-_LONGEST_S = 9.9
-"""Time between the first and the last frame of the longest clip that can be exported."""
-_AUTO_S = 2.6, 5.0
-"""The shortest clip of ``--frames auto``, and its longest unless the usual one is longer. Motion and sync need a window of
-2.7 s, and a shot that is too long for one clip should soon have room for two."""
+"""The maximum number of frames on which Wan models are usually trained."""
+_MAX_CLIP_S = 9.9
+"""The time in seconds from the first to the last frame of the longest clip that can be exported."""
+_AUTO_RANGE_S = 2.6, 5.0
+"""The durations of the shortest and the longest clip for ``--frames auto``. The model's usual length wins if it is
+longer.
+
+The lower limit exists because the motion and lip-sync checks need a window of 2.7 s. The upper limit is low, so that a
+shot that is too long for one clip soon has room for two.
+"""
 SAMPLE_SIZE = WIDTH, HEIGHT
+"""The width and height of a sample's own crop."""
 _FLAT_CLIPS = 5000
+"""The number of clips from which a new export uses subfolders, if its trainer can read them."""
 
 
 @dataclass(frozen=True)
 class Target:
-    """A trainer, and one of its models. Exports are written by this, and folders of others are checked by it."""
+    """A third-party trainer together with one of its models.
+
+    It determines what an export contains, and what ``--check`` expects of a folder that somebody else made.
+    """
 
     loader: Loader
+    """How the trainer reads its data."""
     fps: int
-    """Frames per second of the model's own videos, which every exported video has."""
+    """The model's native frame rate, which every exported video has."""
     folder: str
-    """Where the videos lie in the export."""
+    """The subfolder of the export that holds the videos."""
     columns: Mapping[str, Part]
-    """The columns of the trainer's list, and what each holds. Without a list, names for messages."""
+    """Maps each column of the trainer's list to the part that it holds. For a trainer without a list, messages use
+    these names.
+    """
     arguments: str = ""
-    """Arguments of the trainer for this data, with ``{out}`` and ``{frames}``; see :meth:`printed` for other sizes."""
+    """A template of the trainer's command-line arguments, with ``{out}`` and ``{frames}``. :meth:`printed` fills it in,
+    and adapts it to the sizes.
+    """
     nullable: frozenset[str] = frozenset()
-    """Columns that may be null, or whose file may be missing."""
+    """The columns that may be null, or whose file may be missing."""
     listing: str = "metadata.json"
-    """Name of the trainer's list, if it reads one."""
+    """The file name of the trainer's list, if it reads one."""
     settings: str | None = None
-    """Content of ``dataset.toml`` for clips of the samples' size, with ``{videos}``, ``{cache}`` and ``{frames}``."""
+    """A template of ``dataset.toml`` for clips of 720×480, with ``{videos}``, ``{cache}`` and ``{frames}``."""
     delay: int = 0
-    """How many frames after the video its face, pose and sound begin, because the trainer pairs them so."""
+    """The number of frames by which the face, pose and sound files start after the video, because the trainer pairs
+    them that way.
+    """
     remainder: int | None = 1
-    """Of the number of trained frames, divided by :attr:`step`. None if any number will do."""
+    """The required remainder when the number of trained frames is divided by :attr:`step`. It is None if any remainder
+    is allowed.
+    """
     trains_middle: bool = False
-    """Whether only the middle four fifths of a video are trained on."""
+    """Whether the trainer uses only the middle four fifths of a video."""
     together: bool = False
-    """Whether all files of a clip lie side by side, and the caption's file also says where the clip comes from."""
+    """Whether all files of a clip are in one folder, and the caption file also records where the clip comes from.
+
+    This is true for the generic targets, ``folder`` and ``webdataset``.
+    """
     optional: Mapping[str, Part] = field(default_factory=dict)
-    """Columns that the model can do without. Exports have them only if asked. Lists that have them are checked with them."""
+    """The columns that the model can do without. An export has them only on request, and ``--check`` checks them if a
+    list has them.
+    """
     sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: WAN_SIZES)
-    """The model's own sizes, by the name that ``--size`` takes: landscape, upright and square."""
+    """The model's size presets, keyed by the name that ``--size`` accepts. The order in a preset is landscape,
+    portrait, square.
+    """
     takes_samples: bool = True
-    """Whether an export without ``--size`` has the samples' 720×480. If not, it has the first of ``sizes``."""
+    """Whether clips have the samples' size of 720×480 by default. If not, the default is the first preset of ``sizes``."""
     track: tuple[int, int] | None = None
-    """Samples per second and channels of the audio in the video; None if the video is silent."""
+    """The sample rate and the number of channels of the video's audio track, or None if the video has no audio."""
     speech: str | None = None
-    """How the model's prompts quote what is said; None if they do not."""
+    """The name of the style in which the model's prompts quote speech, or None if they do not quote it."""
     skeleton: bool = True
-    """False for an export that a released version began: it goes on without skeletons."""
+    """Whether pose videos and keypoints are computed. An export that an earlier release began continues without them."""
     multiple: int = 16
-    """What width and height must be multiples of."""
+    """The number of pixels of which the width and height must be multiples."""
     step: int = 4
-    """Frames from one length that the model takes to the next."""
+    """The difference in frames between consecutive lengths that the model accepts."""
     fewest: int = 1
+    """The minimum number of frames that the trainer accepts."""
     most: int | None = None
-    """The fewest and the most frames that the trainer accepts."""
+    """The maximum number of frames that the trainer accepts, or None if it has no limit."""
     usual: int | None = None
-    """How many frames the model is usually trained on. None for Wan's, whose exports stop at :data:`MOST_FRAMES`."""
+    """The number of frames on which the model is usually trained.
+
+    It is None for the generic targets, and for Wan models, whose exports are limited to :data:`MOST_FRAMES`.
+    """
     size_arguments: SizeArguments | None = None
-    """Gives the arguments that name the sizes of the clips."""
+    """Returns the trainer's arguments for the sizes of the clips. It is not used if the clips have the default size of
+    720×480.
+    """
     sample_arguments: str = ""
-    """Those of :attr:`arguments` that they replace. Without any, they come last."""
+    """The text in :attr:`arguments` that the size arguments replace. If it is empty, they are appended."""
     recipe: TrainerConfigFn | None = None
-    """Gives the trainer's configuration files."""
+    """Returns the trainer's configuration files."""
     caches: tuple[str, ...] = ()
-    """Folders of the export that the trainer fills with latents, also in subfolders, in files named after the clip's id."""
+    """The folders of the export in which the trainer caches latents, in files that are named after clip ids and may be
+    in subfolders.
+    """
     packed_caches: tuple[str, ...] = ()
-    """The same where the latents of many clips share a file."""
+    """The folders of the export in which the trainer caches the latents of many clips in one file."""
     pose_on_reference: bool = False
-    """Whether the model lays the pose video over the reference image, which must therefore be of the clip's own shot."""
+    """Whether the model overlays the pose video on the reference image, which must therefore come from the clip's own
+    shot.
+    """
     _digits: int = 0
-    """So many digits at the start of a clip's id name the subfolder of its files."""
+    """The number of leading digits of a clip's id that name the subfolder of its files. 0 means that there are no
+    subfolders.
+    """
     _guide: ReadmeGuide = ""
-    """What the export's README says about training."""
+    """The training instructions for the export's README."""
     _control_columns: Mapping[Part, str] = field(default_factory=dict)
+    """Maps each control video that the trainer can read to its column in the list."""
     _packed: bool = False
-    """Whether clips go into tars. Their files lie in :attr:`folder` only until then."""
+    """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
     _thickness: int = 0
-    """See ``ExportRecord.line_thickness``."""
+    """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
     _revision: int = EXPORT_REVISION
+    """The revision with which the export was begun; see ``ExportRecord.revision``."""
 
     @property
     def _trainer(self) -> TrainerAdapter:
+        """The trainer's hooks for special behaviour."""
         return self.loader._trainer
 
     @property
     def _controls(self) -> Mapping[Part, str]:
-        """The videos of ``--control`` that the trainer can read, each with its column."""
-        return {part: part for part in _DRAWN} if self.together else self._control_columns
+        """The control videos that this target can have, each with its column. The generic targets can have all that
+        ``--control`` names.
+        """
+        return {part: part for part in _CONTROL_PARTS} if self.together else self._control_columns
 
     @property
     def _takes_stills(self) -> bool:
-        """Not with voices or control videos, which a trainer then needs for every sample."""
+        """Whether the export can include stills.
+
+        A trainer that gets voice references or control videos cannot take stills, because it then needs those for every
+        sample.
+        """
         if self.together:
             return not self._packed
         return self.recipe is not None and self.parts.isdisjoint({"voice", *self._controls})
 
     @property
     def _has_transcripts(self) -> bool:
-        """Whether prompts or samples have what is said."""
+        """Whether the spoken words appear in the prompts or in the packed samples."""
         return self.speech is not None or self._packed
 
     def _list_stills(self, out: Path) -> list[ExportedStill]:
+        """Return the stills of the export in ``out``, or an empty list if this target takes no stills."""
         return list_stills(out) if self._takes_stills else []
 
-    def _choose_subfolder_digits(self, clips: int) -> int:
-        """For a new export. Hubs and file browsers want under 10 000 entries in a folder, and most clips have two files."""
-        allowed = self.loader.lists or self.loader.subfolders or self._trainer.bucket_lists
-        return 0 if clips < _FLAT_CLIPS or not allowed else 2 if clips < 1_000_000 else 3
+    def _choose_subfolder_digits(self, num_clips: int) -> int:
+        """Return how many leading digits of a clip's id should name its subfolder in a new export, or 0 for no
+        subfolders.
+
+        Dataset hubs and file browsers need fewer than 10 000 entries per folder, and most clips have two files.
+        """
+        allows_subfolders = self.loader.lists or self.loader.subfolders or self._trainer.bucket_lists
+        return 0 if num_clips < _FLAT_CLIPS or not allows_subfolders else 2 if num_clips < 1_000_000 else 3
 
     def _list_clip_files(self, clip_id: str) -> list[str]:
-        """The paths of all files that a clip may have."""
-        absent = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
-        return [self.file(part, clip_id) for part in sorted(self.parts) if not absent.get(part)]
+        """Return the paths, relative to the export, of all files that a clip may have."""
+        has_no_file = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
+        return [self.file(part, clip_id) for part in sorted(self.parts) if not has_no_file.get(part)]
 
     def _list_own_files(self, clip_id: str) -> set[str]:
-        """The same without the files that may come from other footage."""
-        return set(self._list_clip_files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED}
+        """Return the relative paths of a clip's files, except the reference image, voice and driving video, which may
+        come from other footage.
+        """
+        return set(self._list_clip_files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED_PARTS}
 
     @property
     def names_references(self) -> bool:
-        """Whether each clip has its own list of references, which its prompt names."""
+        """Whether each clip has its own list of references, to which its prompt refers."""
         return self.loader.references and "reference" in self.parts
 
     @property
     def hears(self) -> bool:
-        """Whether the model is trained on audio."""
+        """Whether the model is trained on audio. It is False for the generic targets."""
         return not self.together and (self.track is not None or "sound" in self.parts)
 
     def sizes_of(self, given: str) -> tuple[Size, ...]:
-        """The sizes that ``--size`` names: ``480p``, ``720p``, ``WxH``, or several with commas between them.
+        """Return the sizes for a value of ``--size``.
 
-        Raises :class:`UserError` if the model cannot take one, or the trainer cannot take them together.
+        Args:
+            given: ``480p``, ``720p``, ``WxH``, or several of these separated by commas.
+
+        Raises:
+            UserError: If the model cannot take one of the sizes, or if the trainer cannot take them together.
         """
         sizes = parse_sizes(given, self.sizes, self.multiple)
         if len(sizes) > 1 and self.loader.one_shape:
@@ -206,113 +279,146 @@ class Target:
                 f"--size {given}: this trainer takes one size for all clips, such as {format_sizes(sizes[:1])}"
             )
         if len(sizes) > 1 and self.loader.own_buckets and find_size_family(sizes, self.sizes) is None:
-            nearest = min(self.sizes.values(), key=lambda own: abs(area(own[0]) - area(sizes[0])))
+            nearest_preset = min(
+                self.sizes.values(), key=lambda preset_sizes: abs(area(preset_sizes[0]) - area(sizes[0]))
+            )
             raise UserError(
                 f"--size {given}: this trainer would crop these to buckets of its own; give one size, or some of "
-                f"{format_sizes(nearest)}"
+                f"{format_sizes(nearest_preset)}"
             )
         return sizes
 
     def _choose_small_size(self, lengths: Lengths, sizes: Collection[Size]) -> Size | None:
-        """A last resort beside ``sizes``; None if the trainer would enlarge it again."""
-        small = SMALL_NON_SQUARE_SIZE if self._trainer.buckets_by_shape else SMALL_SIZE
+        """Return the fallback size for source videos that are too small for ``sizes``, or None if the trainer would
+        upscale it again.
+        """
+        small_size = SMALL_NON_SQUARE_SIZE if self._trainer.buckets_by_shape else SMALL_SIZE
         try:
-            self._trainer.validate_buckets(lengths, (*sizes, small))
+            self._trainer.validate_buckets(lengths, (*sizes, small_size))
         except UserError:
             return None
-        return None if self.loader.one_shape or self.loader.own_buckets else small
+        return None if self.loader.one_shape or self.loader.own_buckets else small_size
 
     def _choose_lengths(self) -> Lengths:
-        """For ``--frames auto``: from about 2.5 s to the usual length. Without short clips, the trainer gets longer ones."""
-        first, last = (self.frames_in(seconds) for seconds in _AUTO_S)
-        last = max(last, self.usual_frames) if first else self.frames_in(_LONGEST_S)
-        lengths = tuple(each for each in self._list_frame_counts(_LONGEST_S) if first <= each <= last)
-        return tuple(each for each in lengths if self._round_down(each) == each) or lengths
+        """Return the frame counts for ``--frames auto``.
+
+        They range from about 2.5 s to 5 s, or to the model's usual length if that is longer. A trainer that accepts no
+        clips as short as 2.5 s gets all lengths up to the export limit instead.
+        """
+        min_frames, max_frames = (self.frames_in(seconds) for seconds in _AUTO_RANGE_S)
+        max_frames = max(max_frames, self.usual_frames) if min_frames else self.frames_in(_MAX_CLIP_S)
+        lengths = tuple(frames for frames in self._list_frame_counts(_MAX_CLIP_S) if min_frames <= frames <= max_frames)
+        return tuple(frames for frames in lengths if self._round_down(frames) == frames) or lengths
 
     def refuse_length(self, frames: int) -> None:
-        """Raise :class:`UserError` if the model cannot be trained on so many frames, or if no clip can be so long."""
-        numbers = self._list_frame_counts(_LONGEST_S)
-        if frames in numbers:
+        """Raise :class:`UserError` if the model cannot be trained on this number of frames, or if no exported clip can
+        be that long.
+        """
+        frame_counts = self._list_frame_counts(_MAX_CLIP_S)
+        if frames in frame_counts:
             return
-        nearest = [number for number in numbers if number < frames][-1:] + [n for n in numbers if n > frames][:1]
-        why = f"the model takes {self.lengths}"
+        nearest_counts = [count for count in frame_counts if count < frames][-1:] + [
+            count for count in frame_counts if count > frames
+        ][:1]
+        reason = f"the model takes {self.lengths}"
         if self.takes(frames):
-            why = f"a clip lasts at most {_LONGEST_S:g} s"
+            reason = f"a clip lasts at most {_MAX_CLIP_S:g} s"
             if self.usual is None and self.remainder is not None:
-                why = f"the model is trained on at most {numbers[-1]} frames"
-        are = "are" if nearest[1:] else "is"
-        raise UserError(f"--frames {frames}: {why}; the nearest {are} {' and '.join(map(str, nearest))}")
+                reason = f"the model is trained on at most {frame_counts[-1]} frames"
+        verb = "are" if nearest_counts[1:] else "is"
+        raise UserError(f"--frames {frames}: {reason}; the nearest {verb} {' and '.join(map(str, nearest_counts))}")
 
     def printed(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
-        """The trainer's arguments for the export ``out``, whose clips have these ``sizes``."""
+        """Return the trainer's command-line arguments for an export, as they are shown to the user.
+
+        Args:
+            out: The export's folder.
+            frames: The frame count of the clips, or all frame counts if there are several.
+            sizes: The sizes of the clips.
+        """
         out = location(out)
         contents = self._make_contents(out, parse_frames(frames), sizes, self._list_stills(out), bool(sizes))
         return self._format_arguments(shlex.quote(str(contents.out)), contents, sizes)
 
     def _format_arguments(self, out: str, contents: ExportContents, sizes: Collection[Size]) -> str:
+        """Fill in the template of the trainer's arguments, and adapt it to the clips' sizes.
+
+        Args:
+            out: The text to use for the export's path, such as a quoted path or ``$EXPORT``.
+        """
         text = self.arguments + self._trainer.extend_arguments(contents)
         if self.size_arguments and not self._uses_sample_size(sizes):
-            own = self.size_arguments(contents)
-            text = text.replace(self.sample_arguments, own) if self.sample_arguments else f"{text} {own}"
+            size_text = self.size_arguments(contents)
+            text = text.replace(self.sample_arguments, size_text) if self.sample_arguments else f"{text} {size_text}"
         return text.format(out=out, frames=contents.frames)
 
     def notes(self, out: AnyPath, sizes: Collection[Size]) -> list[str]:
-        """What the user must do besides passing the :meth:`printed` arguments."""
+        """Return what the user must do to train on the export, besides passing the arguments from :meth:`printed`."""
         return list(self._trainer.advise(self, location(out), sizes))
 
     def _uses_sample_size(self, sizes: Collection[Size]) -> bool:
+        """Return whether 720×480 is this target's default size, and ``sizes`` contains no other."""
         return self.takes_samples and set(sizes) <= {SAMPLE_SIZE}
 
     def _make_contents(
         self, out: Path, lengths: Lengths, sizes: Collection[Size], stills: Collection[ExportedStill], has_clips: bool
     ) -> ExportContents:
-        # An export without clips still gets valid files.
-        present = tuple(sorted(set(sizes), key=lambda size: (-size[0], -size[1]))) or next(iter(self.sizes.values()))
-        own = find_size_family(present, self.sizes) or present
-        places = get_trainer_path(out), get_trainer_path(out) / self.folder
-        contents = ExportContents(*places, lengths, self.fps, present, own, self.multiple, "voice" in self.parts)
+        """Summarise an export for the functions that generate the trainer's arguments, configuration and README.
+
+        The fields ``buckets``, ``voice`` and ``samples`` keep their defaults.
+        """
+        # An export without clips gets the first size preset, so that its configuration is still valid.
+        clip_sizes = tuple(sorted(set(sizes), key=lambda size: (-size[0], -size[1]))) or next(iter(self.sizes.values()))
+        size_family = find_size_family(clip_sizes, self.sizes) or clip_sizes
+        root = get_trainer_path(out)
+        videos = get_trainer_path(out) / self.folder
+        contents = ExportContents(
+            root, videos, lengths, self.fps, clip_sizes, size_family, self.multiple, "voice" in self.parts
+        )
         contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
         contents = replace(contents, revision=self._revision)
-        of_stills = {(still.width, still.height) for still in stills}
-        return replace(contents, subfolders=bool(self._digits), stills=of_stills, has_clips=has_clips or not stills)
+        still_sizes = {(still.width, still.height) for still in stills}
+        return replace(contents, subfolders=bool(self._digits), stills=still_sizes, has_clips=has_clips or not stills)
 
     @property
     def parts(self) -> frozenset[Part]:
-        """What the model reads."""
+        """The kinds of data that the model reads for each clip."""
         return frozenset(part for part in self.columns.values() if self.skeleton or part != "points")
 
     @property
     def black(self) -> bool:
-        """Whether :data:`BLACK` stands for the poses of all clips."""
-        needed = any(part == "pose" and column not in self.nullable for column, part in self.columns.items())
-        return needed and not self.skeleton
+        """Whether the export has no skeletons although the model requires a pose video, so that all clips use
+        :data:`BLACK`.
+        """
+        needs_pose = any(part == "pose" and column not in self.nullable for column, part in self.columns.items())
+        return needs_pose and not self.skeleton
 
     @property
     def paired(self) -> bool:
-        """Whether the model learns from pairs of videos."""
+        """Whether the model learns from pairs of a target video and a driving video."""
         return "driver" in self.parts
 
     @property
     def folders(self) -> frozenset[str]:
-        """Where the workers write."""
-        written = self.parts - ({"driver_caption"} if self.skeleton else {"pose", "driver_caption"})
-        return frozenset(str(Path(self.file(part, "")).parent) for part in written)
+        """The folders, relative to the export, into which the workers write the clips' files."""
+        written_parts = self.parts - ({"driver_caption"} if self.skeleton else {"pose", "driver_caption"})
+        return frozenset(str(Path(self.file(part, "")).parent) for part in written_parts)
 
     def file(self, part: Part, clip_id: str) -> str:
-        """The path in the export of a clip's file."""
-        endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
-        endings |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz"}
-        if self.together and part in _DRAWN:
-            endings[part] = f".{part}.mp4"
-        beside = self.together or part in ("video", "caption")
+        """Return the path of one of a clip's files, relative to the export."""
+        extensions = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
+        extensions |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz"}
+        if self.together and part in _CONTROL_PARTS:
+            extensions[part] = f".{part}.mp4"
+        is_beside_video = self.together or part in ("video", "caption")
         subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
         if self._packed:
-            ending = ".jpg" if part == "reference" else endings.get(part, ".mp4")
-            return f"{self.folder}/{subfolder}{clip_id}.{part}{ending}"
-        return f"{self.folder if beside else part}/{subfolder}{clip_id}{endings.get(part, '.mp4')}"
+            extension = ".jpg" if part == "reference" else extensions.get(part, ".mp4")
+            return f"{self.folder}/{subfolder}{clip_id}.{part}{extension}"
+        return f"{self.folder if is_beside_video else part}/{subfolder}{clip_id}{extensions.get(part, '.mp4')}"
 
     def row(self, clip_id: str, caption: str) -> dict[str, Any]:
-        """The row of a clip in the trainer's list."""
+        """Return a clip's row in the trainer's list."""
 
         def cell(column: str, part: Part) -> str | None:
             if part == "pose" and not self.skeleton:
@@ -322,17 +428,17 @@ class Target:
         return {column: cell(column, part) for column, part in self.columns.items()} | dict(self.loader.constants)
 
     def written(self, frames: int) -> int:
-        """How many frames a video needs so that ``frames`` are trained on."""
+        """Return how many frames an exported video needs so that the trainer uses ``frames`` of them."""
         return -(-frames * 5 // 4) if self.trains_middle else frames
 
     def takes(self, frames: int) -> bool:
-        """Whether the model can be trained on so many frames."""
-        in_range = self.fewest <= frames <= (self.most or frames)
-        return in_range and (self.remainder is None or frames % self.step == self.remainder)
+        """Return whether the model can be trained on this number of frames."""
+        is_in_range = self.fewest <= frames <= (self.most or frames)
+        return is_in_range and (self.remainder is None or frames % self.step == self.remainder)
 
     @property
     def lengths(self) -> str:
-        """What :meth:`takes` allows, in words."""
+        """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames from 5"."""
         if self.remainder is None:
             return "any number of frames"
         limits = f" from {self.fewest} to {self.most}" if self.most else f" from {self.fewest}" * (self.fewest > 1)
@@ -340,24 +446,38 @@ class Target:
 
     @property
     def most_frames(self) -> int:
-        """The largest number of frames that a whole sample lets the model train on; 0 if it needs more."""
+        """The largest number of trained frames that fits into a full-length sample, or 0 if the model needs more."""
         return self.frames_in(SAMPLE_S)
 
     def frames_in(self, seconds: float) -> int:
-        """The same for a video whose last frame is shown so long after its first."""
+        """Return the largest number of trained frames that fits into a video, or 0 if the model needs more.
+
+        Args:
+            seconds: The time from the video's first frame to its last.
+        """
         return max(self._list_frame_counts(seconds), default=0)
 
     @property
     def usual_frames(self) -> int:
-        """How many frames the model is usually trained on."""
-        return self.usual or self._round_down(self.frames_in(SAMPLE_S if self.remainder is None else _LONGEST_S))
+        """The number of frames on which the model is usually trained."""
+        return self.usual or self._round_down(self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S))
 
     def _round_down(self, frames: int) -> int:
-        """Shards take any length, but get 8n + 1 frames unless the user names another. That suits Wan and LTX-2."""
+        """Round a default length down to 8n + 1 frames if the clips are packed into tars. Other targets' lengths stay
+        as they are.
+
+        Tars can hold any length that the user asks for, but 8n + 1 suits both Wan and LTX-2.
+        """
         return frames - (frames - 1) % 8 if self._packed and frames > 8 else frames
 
     def _list_frame_counts(self, seconds: float) -> list[int]:
-        """The numbers of frames that can be exported from so long a video, in order."""
-        longest = int(seconds * self.fps) + 1
-        last = MOST_FRAMES if self.usual is None and self.remainder is not None else longest
-        return [number for number in range(last + 1) if self.takes(number) and self.written(number) <= longest]
+        """Return, in ascending order, the numbers of trained frames that can be exported from a video that spans
+        ``seconds``.
+        """
+        available_frames = int(seconds * self.fps) + 1
+        max_frames = MOST_FRAMES if self.usual is None and self.remainder is not None else available_frames
+        return [
+            frames
+            for frames in range(max_frames + 1)
+            if self.takes(frames) and self.written(frames) <= available_frames
+        ]
