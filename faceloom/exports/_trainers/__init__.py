@@ -1,1 +1,1 @@
-"""One module for each trainer. CONTRIBUTING.md says how to add one."""
+"""One module for each third-party trainer that ``--for`` supports. CONTRIBUTING.md explains how to add one."""

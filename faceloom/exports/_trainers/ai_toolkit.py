@@ -1,4 +1,8 @@
-"""ai-toolkit. One ``train.yaml`` has the folders and the training."""
+"""Support for the trainer ai-toolkit, whose single ``train.yaml`` configures both the data folders and the training.
+
+This module generates that file and the README's instructions for an export, and reads existing configurations for
+``--check``. A *target* is this trainer with one of its models, and *stills* are single training images.
+"""
 
 import math
 import os
@@ -28,14 +32,18 @@ from faceloom.exports._trainers import models
 from faceloom.exports.rows import Fault
 
 
-class _AiToolkit(TrainerAdapter):
+class _AiToolkitAdapter(TrainerAdapter):
+    """The hooks for ai-toolkit."""
+
     configuration = TRAIN_YAML
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
+        """Yield a note if the export has stills, but its edited ``train.yaml`` does not mention their folder."""
         if target._list_stills(out) and f"/{IMAGES}".encode() not in (read_bytes_if_exists(out / TRAIN_YAML) or b""):
             yield f"you have edited {out / TRAIN_YAML}, so it lacks the stills; add {IMAGES}/ to its datasets"
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
+        """Return the rows that ai-toolkit would read with a ``train.yaml``, and the faults of that file."""
         return list_folders(path, _read_folders(path, target), target, asked, move)
 
 
@@ -52,16 +60,25 @@ AI_TOOLKIT = Loader(
     hides=True,
     settings="ai-toolkit",
     several_lengths=True,
-    _trainer=_AiToolkit(),
+    _trainer=_AiToolkitAdapter(),
 )
+"""How ai-toolkit reads data for a model without audio."""
 AI_TOOLKIT_AUDIO = replace(
     AI_TOOLKIT, mute=NO_AUDIO_EFFECT, short_sound="stretches it, out of sync and at a lower pitch", ignores_start=True
 )
+"""How ai-toolkit reads data for a model that is trained on audio."""
 
 
 @dataclass(frozen=True)
-class _Recipe:
-    """A recipe for ai-toolkit. ``model``, ``train`` and ``network`` are lines of YAML for these sections."""
+class _TrainingRecipe:
+    """The model-specific settings of ai-toolkit. Calling it generates ``train.yaml``.
+
+    Attributes:
+        model: Lines of YAML for the section ``model``.
+        train: Lines of YAML for the section ``train``.
+        network: Lines of YAML for the section ``network``, which configures the LoRA.
+        audio: Whether the model is trained on audio.
+    """
 
     model: tuple[str, ...]
     train: tuple[str, ...]
@@ -69,20 +86,23 @@ class _Recipe:
     audio: bool = True
 
     def __call__(self, export: ExportContents) -> Mapping[str, str]:
-        """It never enlarges, so each video that has at most ``resolution`` squared pixels is its own bucket."""
+        """Return the text of ``train.yaml``, keyed by its file name.
+
+        ai-toolkit never upscales, so a video with at most ``resolution`` squared pixels is trained at its own size.
+        """
         network, train, model = ("\n        ".join(lines) for lines in (self.network, self.train, self.model))
-        # Without it, short clips are stretched to num_frames.
-        own_lengths = "\n          auto_frame_count: true" * (len(export.lengths) > 1)
-        keep = f"\n        max_step_saves_to_keep: {export.num_checkpoints}" * (export.revision > 1)
-        clips = f"""
+        # Without this setting, the trainer stretches short clips to num_frames.
+        auto_frame_count_line = "\n          auto_frame_count: true" * (len(export.lengths) > 1)
+        keep_saves_line = f"\n        max_step_saves_to_keep: {export.num_checkpoints}" * (export.revision > 1)
+        clips_dataset = f"""
         - folder_path: {quote(export.videos)}
           caption_ext: txt
           resolution: {math.isqrt(max(map(area, export.sizes)) - 1) + 1}
-          num_frames: {export.frames}{own_lengths}
+          num_frames: {export.frames}{auto_frame_count_line}
           fps: {export.fps}
           do_audio: {str(self.audio).lower()}
           cache_latents_to_disk: true"""
-        stills = f"""
+        stills_dataset = f"""
         - folder_path: {quote(export.out / IMAGES)}
           caption_ext: txt
           resolution: {STILL_SIDE_PX}
@@ -97,13 +117,13 @@ config:
     - type: sd_trainer
       training_folder: output
       device: cuda:0
-      datasets:{clips * export.has_clips}{stills * bool(export.stills)}
+      datasets:{clips_dataset * export.has_clips}{stills_dataset * bool(export.stills)}
       network:
         type: lora
         {network}
       save:
         dtype: bf16
-        save_every: {export.save_steps}{keep}
+        save_every: {export.save_steps}{keep_saves_line}
       train:
         batch_size: 1
         steps: {export.steps}
@@ -124,7 +144,7 @@ config:
         }
 
 
-_WAN = _Recipe(
+_WAN = _TrainingRecipe(
     model=(
         "arch: wan22_14b",
         "name_or_path: ai-toolkit/Wan2.2-T2V-A14B-Diffusers-bf16",
@@ -133,12 +153,13 @@ _WAN = _Recipe(
     train=("timestep_type: linear", "switch_boundary_every: 10"),
     audio=False,
 )
-_LTX2 = _Recipe(
+_LTX2 = _TrainingRecipe(
     model=("arch: ltx2.3", "name_or_path: Lightricks/LTX-2.3/ltx-2.3-22b-dev.safetensors"),
     train=("timestep_type: weighted",),
 )
-_LTX2_GB = models.LTX2_LORA_GB + 0.19  # it also adapts the feed-forward layers
-_H3 = _Recipe(
+_LTX2_LORA_GB = models.LTX2_LORA_GB + 0.19
+"""The size of an LTX-2 LoRA in GB. It is larger than elsewhere, because ai-toolkit also adapts the feed-forward layers."""
+_H3 = _TrainingRecipe(
     model=(
         "arch: minimax_h3",
         "name_or_path: Comfy-Org/MiniMax-H3",
@@ -152,13 +173,20 @@ _H3 = _Recipe(
 
 
 def _read_folders(path: Path, target: Target) -> Iterator[TrainerVideoFolder | Fault]:
-    text = re.sub(r"\$\{([^}]+)\}", lambda named: os.environ.get(named[1], named[0]), path.read_text("utf-8"))
+    """Yield the data folders and the faults of all datasets in a ``train.yaml``.
+
+    ``${NAME}`` is first replaced with the environment variable of that name, as the trainer does.
+    """
+    text = re.sub(r"\$\{([^}]+)\}", lambda match: os.environ.get(match[1], match[0]), path.read_text("utf-8"))
     for process in yaml.safe_load(text)["config"]["process"]:
         for dataset in process["datasets"]:
             yield from _read_dataset(dataset, target)
 
 
 def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[TrainerVideoFolder | Fault]:
+    """Yield the faults of one entry of ``datasets``, and then its folder with the loader behaviour that the entry
+    selects.
+    """
     frames = int(dataset.get("num_frames", 1))
     fps = dataset.get("fps", 24)
     loader = replace(target.loader, beside="." + dataset.get("caption_ext", "txt").removeprefix("."))
@@ -173,6 +201,7 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
         return
     elif not target.takes(frames):
         yield Fault(f"num_frames is {frames}", "trains on fewer, or stops", f"take {target.lengths}")
+
     if loader.spreads and not dataset.get("shrink_video_to_frames", True):
         loader = replace(loader, spreads=False, repeats="", strides=True)
     if fps != target.fps and (loader.mute or not loader.spreads):
@@ -185,12 +214,17 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     yield TrainerVideoFolder(folder, loader, lengths)
 
 
-def _guide(lora_gb: float | None, export: ExportContents) -> str:
-    memory = (
+def _compose_guide(lora_gb: float | None, export: ExportContents) -> str:
+    """Return the README's training instructions.
+
+    Args:
+        lora_gb: The size of one checkpoint in GB, or None if it is unknown.
+    """
+    memory_note = (
         f"It is unknown: the trainer gives no figure for video. `{TRAIN_YAML}` already quantises the weights.\n"
         "If they do not fit, these settings under `model` keep a share of them in main memory."
     )
-    options = {
+    changes_by_gpu_gb = {
         80: "nothing",
         48: "`layer_offloading: true` and `layer_offloading_transformer_percent: 0.5`",
         24: "`layer_offloading: true`; long clips may still not fit",
@@ -198,21 +232,32 @@ def _guide(lora_gb: float | None, export: ExportContents) -> str:
     return (
         "In a checkout of https://github.com/ostris/ai-toolkit (tried at commit 27a03a9):"
         + format_code_block("python run.py PRINTED")
-        + describe_run(export, memory, options, "To resume, run the same command again.")
+        + describe_run(export, memory_note, changes_by_gpu_gb, "To resume, run the same command again.")
         + describe_disk(export, lora_gb, "If you raise `steps`, raise `max_step_saves_to_keep` too.")
     )
 
 
-_SHARED: Mapping[str, Any] = {
+_SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "arguments": "{out}/train.yaml",
     "caches": tuple(f"{folder}/{kind}" for folder in ("videos", IMAGES) for kind in ("_latent_cache", "_t_e_cache")),
 }
 TARGETS = {
     "ai-toolkit": replace(
-        models.WAN, loader=AI_TOOLKIT, recipe=_WAN, _guide=partial(_guide, 2 * models.WAN_LORA_GB), **_SHARED
+        models.WAN,
+        loader=AI_TOOLKIT,
+        recipe=_WAN,
+        _guide=partial(_compose_guide, 2 * models.WAN_LORA_GB),
+        **_SHARED_TARGET_FIELDS,
     ),
     "ai-toolkit:ltx2": replace(
-        models.LTX2, loader=AI_TOOLKIT_AUDIO, recipe=_LTX2, _guide=partial(_guide, _LTX2_GB), **_SHARED
+        models.LTX2,
+        loader=AI_TOOLKIT_AUDIO,
+        recipe=_LTX2,
+        _guide=partial(_compose_guide, _LTX2_LORA_GB),
+        **_SHARED_TARGET_FIELDS,
     ),
-    "ai-toolkit:h3": replace(models.H3, loader=AI_TOOLKIT_AUDIO, recipe=_H3, _guide=partial(_guide, None), **_SHARED),
+    "ai-toolkit:h3": replace(
+        models.H3, loader=AI_TOOLKIT_AUDIO, recipe=_H3, _guide=partial(_compose_guide, None), **_SHARED_TARGET_FIELDS
+    ),
 }
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

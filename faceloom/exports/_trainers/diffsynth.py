@@ -1,4 +1,8 @@
-"""DiffSynth-Studio. Its ``UnifiedDataset`` reads a list, and all else is an argument."""
+"""Support for the trainer DiffSynth-Studio.
+
+Its ``UnifiedDataset`` reads a list of clips, and everything else is set on the command line. A *target* is this trainer
+with one of its models. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+"""
 
 import math
 from collections.abc import Collection, Iterator, Mapping
@@ -21,17 +25,24 @@ _ARGUMENTS = (
     "--dataset_base_path {{out}} --dataset_metadata_path {{out}}/metadata.json --data_file_keys {files} "
     f"--extra_inputs {{inputs}} --width {WIDTH} --height {HEIGHT} --num_frames {{{{frames}}}}"
 )
+"""A template of the trainer's arguments. Filling in ``{files}`` and ``{inputs}`` leaves a template with ``{out}`` and
+``{frames}``.
+"""
 
 
-class _DiffSynth(TrainerAdapter):
+class _DiffSynthAdapter(TrainerAdapter):
+    """The hooks for DiffSynth-Studio."""
+
     def add_control(self, target: Target) -> Target:
-        # It takes the first frame of a video as the image. Wan 2.2's Fun-Control would ignore an input_image.
+        """Return the target for Wan 2.2 Fun-Control, with the clip itself in the column ``reference_image``."""
+        # The trainer takes a video's first frame as the image. Wan 2.2 Fun-Control would ignore an input_image.
         inputs = "control_video,reference_image"
         arguments = _ARGUMENTS.format(files=f"video,{inputs}", inputs=inputs)
         columns: Mapping[str, Part] = {**target.columns, "reference_image": "video"}
-        return replace(target, columns=columns, arguments=arguments, _guide=_guide_control)
+        return replace(target, columns=columns, arguments=arguments, _guide=_compose_control_guide)
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
+        """Yield the notes for an export with several sizes or with control videos."""
         if len(set(sizes)) > 1:
             yield "delete --height and --width from the trainer's script, or it crops all clips to that size"
         yield from models.advise_on_fun_control(target, out)
@@ -44,61 +55,80 @@ DIFFSYNTH = Loader(
     short_sound="adds silence",
     lists=(".json", ".jsonl", ".csv"),
     absent=PANDAS_NA_VALUES,
-    several_lengths=True,  # a step takes one video, at its own length
-    _trainer=_DiffSynth(),
+    several_lengths=True,  # Each step trains on one video, at its own length.
+    _trainer=_DiffSynthAdapter(),
 )
+"""How DiffSynth-Studio reads its data."""
 
 
-def _spell_sizes(export: ExportContents) -> str:
-    """Without a fixed size, DiffSynth-Studio keeps that of each video, up to ``max_pixels``."""
-    (width, height), *others = export.sizes
-    return f"--max_pixels {max(map(area, export.sizes))}" if others else f"--width {width} --height {height}"
+def _format_size_arguments(export: ExportContents) -> str:
+    """Return the arguments for the clips' sizes: a fixed size if there is only one, and otherwise ``--max_pixels``.
+
+    Without a fixed size, DiffSynth-Studio keeps each video's size, up to ``max_pixels``.
+    """
+    (width, height), *other_sizes = export.sizes
+    return f"--max_pixels {max(map(area, export.sizes))}" if other_sizes else f"--width {width} --height {height}"
 
 
-def _guide(model: str, export: ExportContents, *, experts: bool = False, cached: bool = False, claim: str = "") -> str:
-    """For the example script of ``model``. It has a launch for each of its ``experts``, or one to get its data ``cached``."""
-    run = f"--dataset_repeat 1 --num_epochs {export.epochs} --save_steps {export.save_steps}"
+def _compose_guide(
+    model: str, export: ExportContents, *, experts: bool = False, cached: bool = False, claim: str = ""
+) -> str:
+    """Return the README's training instructions, which adapt one of the trainer's example scripts.
+
+    Args:
+        model: The name of the example script, without ``.sh``.
+        experts: Whether the script has one launch for each of Wan 2.2's two experts (high and low noise).
+        cached: Whether the script has a first launch that caches the data, and a second that trains.
+        claim: What the trainer's authors say about GPU memory, if anything.
+    """
+    run_arguments = f"--dataset_repeat 1 --num_epochs {export.epochs} --save_steps {export.save_steps}"
     if cached:
-        edits = f"Append this to its first `accelerate launch`:{format_code_block('PRINTED')}Append this to the second"
+        edit_instructions = (
+            f"Append this to its first `accelerate launch`:{format_code_block('PRINTED')}Append this to the second"
+        )
     else:
-        edits = "Append this to each `accelerate launch`"
-        run = f"PRINTED {run}"
-    # The other scripts use DeepSpeed, which rules out the offloading of weights.
-    options = {
+        edit_instructions = "Append this to each `accelerate launch`"
+        run_arguments = f"PRINTED {run_arguments}"
+
+    # These apply only to the scripts with experts. The others use DeepSpeed, which rules out offloading the weights.
+    changes_by_gpu_gb = {
         80: "nothing, or else the next row",
         48: "append `--use_gradient_checkpointing_offload --enable_model_cpu_offload`, on one GPU only",
         24: "the same; long clips may still not fit",
     }
-    memory = claim or "It is unknown: the trainer gives no figure." + " The script is for 8 GPUs." * (not experts)
-    resume = (
+    memory_note = claim or "It is unknown: the trainer gives no figure." + " The script is for 8 GPUs." * (not experts)
+    resume_note = (
         "To resume, append `--lora_checkpoint` with the last `step-N.safetensors`, the remaining `--num_epochs`, and a new "
         "`--output_path`.\nThe optimizer, the epoch and the count of steps start anew."
     )
-    length = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps} steps"
+    length_text = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps} steps"
     return (
         "In a checkout of https://github.com/modelscope/DiffSynth-Studio (tried at commit fed7b18f), edit "
         f"`examples/wanvideo/model_training/lora/{model}.sh`.\nSet `EXPORT` there, and delete its `modelscope download`, "
-        f"`--height` and `--width`.\n{edits}, and run the script:{format_code_block(run)}"
+        f"`--height` and `--width`.\n{edit_instructions}, and run the script:{format_code_block(run_arguments)}"
         + f"{models.BOTH_EXPERTS_NOTE}\n\n" * experts
-        + describe_run(export, memory, options if experts else {}, resume, length)
+        + describe_run(export, memory_note, changes_by_gpu_gb if experts else {}, resume_note, length_text)
         + describe_disk(export, models.WAN_LORA_GB, saves=math.ceil(export.epochs * export.samples / export.save_steps))
     )
 
 
-def _guide_control(export: ExportContents) -> str:
-    """Its inference is a script without arguments."""
+def _compose_control_guide(export: ExportContents) -> str:
+    """Return the README's instructions for training and inference with control videos.
+
+    The trainer's inference script takes no arguments, so the user has to edit it.
+    """
     (width, height) = export.sizes[0]
     model = "Wan2.2-Fun-A14B-Control"
     script = f"examples/wanvideo/model_training/validate_lora/{model}.py"
-    size = f"height={height}, width={width}"
-    return _guide(model, export, experts=True) + (
+    size_keywords = f"height={height}, width={width}"
+    return _compose_guide(model, export, experts=True) + (
         f"{introduce_inference(export)}, edit the following script.\nName the last `step-N.safetensors` in each `load_lora`, "
         "end it with these lines after them, and run it:"
         + format_code_block(
-            f'control = VideoData("control.mp4", {size})',
+            f'control = VideoData("control.mp4", {size_keywords})',
             'video = pipe(prompt="A person talks to the camera.",',
             '    reference_image=Image.open("control_portrait.png").convert("RGB"),',
-            f"    control_video=[control[i] for i in range({export.frames})], {size}, num_frames={export.frames})",
+            f"    control_video=[control[i] for i in range({export.frames})], {size_keywords}, num_frames={export.frames})",
             f'save_video(video, "result.mp4", fps={export.fps})',
             language="python",
         ).rstrip()
@@ -106,8 +136,8 @@ def _guide_control(export: ExportContents) -> str:
     )
 
 
-_SHARED: Mapping[str, Any] = {
-    "size_arguments": _spell_sizes,
+_SHARED_TARGET_FIELDS: Mapping[str, Any] = {
+    "size_arguments": _format_size_arguments,
     "sample_arguments": f"--width {WIDTH} --height {HEIGHT}",
 }
 TARGETS = {
@@ -117,8 +147,8 @@ TARGETS = {
         folder="video",
         columns={"video": "video", "prompt": "caption"},
         arguments=_ARGUMENTS.format(files="video", inputs="input_image"),
-        **_SHARED,
-        _guide=partial(_guide, "Wan2.2-I2V-A14B", experts=True),
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "Wan2.2-I2V-A14B", experts=True),
         _control_columns={"control": "control_video"},
     ),
     "diffsynth:animate1": Target(
@@ -136,20 +166,23 @@ TARGETS = {
             files="video,animate_pose_video,animate_face_video",
             inputs="input_image,animate_pose_video,animate_face_video",
         ),
-        **_SHARED,
-        _guide=partial(_guide, "Wan2.2-Animate-14B", claim="The trainer claims 8 GPUs of 80 GB; one is not enough."),
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(
+            _compose_guide, "Wan2.2-Animate-14B", claim="The trainer claims 8 GPUs of 80 GB; one is not enough."
+        ),
     ),
     "diffsynth:s2v": Target(
         loader=DIFFSYNTH,
         fps=16,
         folder="video",
         columns={"video": "video", "input_audio": "sound", "prompt": "caption"},
-        # For this model, no pose means latents of zero. A black video would go through the VAE, and give others.
+        # Without a pose video, this model uses latents of zero. A black video would go through the VAE and give other
+        # latents.
         optional={"s2v_pose_video": "pose"},
         delay=1,
         arguments=_ARGUMENTS.format(files="video,input_audio", inputs="input_image,input_audio"),
-        **_SHARED,
-        _guide=partial(_guide, "Wan2.2-S2V-14B"),
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "Wan2.2-S2V-14B"),
     ),
     "diffsynth:animate2": Target(
         loader=DIFFSYNTH,
@@ -166,7 +199,8 @@ TARGETS = {
             files="video,animate2_reference_image,animate2_reference_video",
             inputs="animate2_reference_image,animate2_reference_video,animate2_prompt_ref",
         ),
-        **_SHARED,
-        _guide=partial(_guide, "Wan2.2-Animate-2-14B", cached=True),
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "Wan2.2-Animate-2-14B", cached=True),
     ),
 }
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -1,4 +1,10 @@
-"""diffusion-pipe. ``dataset.toml`` has folders and buckets, and ``train.toml`` names it."""
+"""Support for the trainer diffusion-pipe, whose ``dataset.toml`` lists folders and buckets, and whose ``train.toml``
+refers to that file.
+
+A *bucket* is a width, a height and a frame count to which the trainer fits videos. This module generates both files and
+the README's instructions for an export, and reads existing configurations for ``--check``. A *target* is this trainer
+with one of its models, and *stills* are single training images.
+"""
 
 import math
 import tomllib
@@ -36,10 +42,15 @@ from faceloom.exports.rows import Fault
 from faceloom.storage.location import is_remote
 
 
-class _DiffusionPipe(TrainerAdapter):
+class _DiffusionPipeAdapter(TrainerAdapter):
+    """The hooks for diffusion-pipe."""
+
     buckets_by_shape = True
 
     def validate_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
+        """Raise :class:`UserError` if there are several lengths, and no single ``resolutions`` value reproduces all
+        sizes.
+        """
         if len(lengths) > 1 and not _find_resolution(sizes):
             raise UserError(
                 f"--size {format_sizes(sizes)}: with several lengths, diffusion-pipe gives all sizes one area, and would "
@@ -47,9 +58,13 @@ class _DiffusionPipe(TrainerAdapter):
             )
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
+        """Yield a reminder to set the paths of the weights in ``train.toml``."""
         yield f"set the paths of the weights in {(get_trainer_path(out) if is_remote(out) else out) / TRAIN_TOML}"
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
+        """Return the rows that diffusion-pipe would read with a dataset or training configuration, and the faults of
+        that file.
+        """
         return list_folders(path, _read_folders(path, target, move), target, asked, move)
 
 
@@ -65,25 +80,40 @@ DIFFUSION_PIPE = Loader(
     all_captions="captions.json",
     settings="diffusion-pipe",
     several_lengths=True,
-    _trainer=_DiffusionPipe(),
+    _trainer=_DiffusionPipeAdapter(),
 )
+"""How diffusion-pipe reads data for a model without audio."""
 DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=NO_AUDIO_EFFECT, short_sound="adds silence")
+"""How diffusion-pipe reads data for a model that is trained on audio."""
 
 
 def _find_resolution(sizes: Collection[Size]) -> int | None:
-    """A resolution from which diffusion-pipe computes exactly these ``sizes``, given their shapes; None if there is none."""
+    """Return a resolution from which diffusion-pipe derives exactly these sizes, given their aspect ratios, or None if
+    none is found.
 
-    def bucket(side: int, ratio: float) -> Size:
+    A resolution is the side of a square with the buckets' area.
+    """
+
+    def compute_bucket_size(side: int, ratio: float) -> Size:
         width = math.sqrt(side**2 * ratio)
         return round(width / 16) * 16, round(side**2 / width / 16) * 16
 
-    middle = round(math.sqrt(sum(map(area, sizes)) / len(sizes)))
-    near = sorted(range(middle - 16, middle + 17), key=lambda side: abs(side - middle))
-    return next((side for side in near if all(bucket(side, round(w / h, 3)) == (w, h) for w, h in sizes)), None)
+    mean_side = round(math.sqrt(sum(map(area, sizes)) / len(sizes)))
+    candidate_sides = sorted(range(mean_side - 16, mean_side + 17), key=lambda side: abs(side - mean_side))
+    return next(
+        (
+            side
+            for side in candidate_sides
+            if all(compute_bucket_size(side, round(w / h, 3)) == (w, h) for w, h in sizes)
+        ),
+        None,
+    )
 
 
-def _spell_buckets(export: ExportContents) -> str:
-    # It sorts the shapes of size_buckets, but not the buckets, and then picks one by the position of its shape.
+def _format_bucket_settings(export: ExportContents) -> str:
+    """Return the lines of ``dataset.toml`` that give the clips a bucket for each size and length."""
+    # The trainer sorts the aspect ratios of size_buckets, but not the buckets, and then picks a bucket by the index of
+    # its ratio. So the buckets must already be in that order.
     sizes = sorted(export.sizes, key=lambda size: size[0] / size[1])
     if len(export.lengths) == 1:
         return (
@@ -98,10 +128,14 @@ def _spell_buckets(export: ExportContents) -> str:
 
 
 @dataclass(frozen=True)
-class _Recipe:
-    """A recipe for diffusion-pipe. ``trainings`` has the section ``model`` of each, by the name of its file.
+class _TrainingRecipe:
+    """The model-specific settings of diffusion-pipe. Calling it generates the configuration files.
 
-    With so many ``swapped`` blocks, the trainer claims 24 GB for ``claim``.
+    Attributes:
+        trainings: Maps the file name of each training configuration to the text of its section ``[model]``.
+        swapped: The value of ``blocks_to_swap`` with which the trainer's authors claim that 24 GB of GPU memory suffice.
+        claim: The setup for which they claim that.
+        lora_gb: The size of one LoRA in GB, or None if it is unknown.
     """
 
     trainings: Mapping[str, str]
@@ -110,27 +144,34 @@ class _Recipe:
     lora_gb: float | None = None
 
     def __call__(self, export: ExportContents) -> Mapping[str, str]:
-        """The dataset's file, and a file for each training, which names it."""
-        directory = "[[directory]]\npath = {}\nnum_repeats = 1\n"
-        parts = []
+        """Return the text of ``dataset.toml`` and of each training configuration, keyed by file name."""
+        directory_template = "[[directory]]\npath = {}\nnum_repeats = 1\n"
+        sections = []
         if export.has_clips:
-            parts += [_spell_buckets(export) + "\n", directory.format(quote(export.videos))]
+            sections += [_format_bucket_settings(export) + "\n", directory_template.format(quote(export.videos))]
         if buckets := [[*size, 1] for size in choose_buckets(export.stills, export.multiple)]:
-            parts.append(directory.format(quote(export.out / IMAGES)) + f"size_buckets = {buckets}\n")
-        return {DATASET_TOML: "\n".join(parts)} | {name: self._configure(export, name) for name in self.trainings}
+            sections.append(directory_template.format(quote(export.out / IMAGES)) + f"size_buckets = {buckets}\n")
+        return {DATASET_TOML: "\n".join(sections)} | {
+            name: self._render_training_config(export, name) for name in self.trainings
+        }
 
     def guide(self, export: ExportContents) -> str:
-        """A command for each training."""
-        memory = f"For these clips it is unknown. With the last row, the trainer claims 24 GB for {self.claim}."
-        options = {
+        """Return the README's instructions, with one command for each training configuration."""
+        memory_note = f"For these clips it is unknown. With the last row, the trainer claims 24 GB for {self.claim}."
+        changes_by_gpu_gb = {
             80: "nothing",
             48: 'set `activation_checkpointing = "unsloth"`',
             24: f"the same, with `blocks_to_swap = {self.swapped}` beside it",
         }
-        resume = "Its state is saved every 30 minutes. To resume, append `--resume_from_checkpoint` to the command."
-        # A state has the LoRA, and three buffers of the optimizer.
-        daily = f", which add {48 * 4 * self.lora_gb:.0f} GB a day" if self.lora_gb else ""
-        states = f"**The trainer never deletes its states{daily}.** Delete all folders `global_step*` but the last two."
+        resume_note = (
+            "Its state is saved every 30 minutes. To resume, append `--resume_from_checkpoint` to the command."
+        )
+        # A state is saved 48 times a day. It holds the LoRA and three optimiser buffers of the same size.
+        daily_growth_text = f", which add {48 * 4 * self.lora_gb:.0f} GB a day" if self.lora_gb else ""
+        states_warning = (
+            f"**The trainer never deletes its states{daily_growth_text}.** "
+            "Delete all folders `global_step*` but the last two."
+        )
         return (
             f"Set the paths of the weights in `{'` and `'.join(self.trainings)}`. "
             "Then, in a checkout of https://github.com/tdrussell/diffusion-pipe (tried at commit 8f83dbf):"
@@ -138,14 +179,17 @@ class _Recipe:
                 *(f"deepspeed --num_gpus=1 train.py --deepspeed --config $EXPORT/{name}" for name in self.trainings)
             )
             + f"{models.BOTH_EXPERTS_NOTE}\n\n" * (len(self.trainings) > 1)
-            + describe_run(export, memory, options, resume)
-            + describe_disk(export, self.lora_gb, states)
+            + describe_run(export, memory_note, changes_by_gpu_gb, resume_note)
+            + describe_disk(export, self.lora_gb, states_warning)
         )
 
-    def _configure(self, export: ExportContents, name: str) -> str:
-        """Each training has its own output, because the trainer resumes the latest run there."""
-        # Unshifted, its times end at 0.976, below the first steps of Wan's inference.
-        shift = "shift = 12\n" * (name == _HIGH and export.revision > 1)
+    def _render_training_config(self, export: ExportContents, name: str) -> str:
+        """Return the text of the training configuration with this file name.
+
+        Each one has its own output folder, because the trainer resumes the latest run in that folder.
+        """
+        # Without a shift, the high-noise expert's timesteps end at 0.976, below the first steps of Wan's inference.
+        shift_line = "shift = 12\n" * (name == _HIGH_NOISE_TOML and export.revision > 1)
         return f"""\
 dataset = {quote(export.out / DATASET_TOML)}
 output_dir = "{Path(name).stem.replace("train", "output")}"
@@ -163,7 +207,7 @@ activation_checkpointing = true
 # Set the paths to your weights.
 [model]
 dtype = "bfloat16"
-{self.trainings[name]}{shift}
+{self.trainings[name]}{shift_line}
 [adapter]
 type = "lora"
 rank = 32
@@ -175,8 +219,9 @@ lr = 0.0001
 """
 
 
-_HIGH = "train_high.toml"
-_EXPERT = """\
+_HIGH_NOISE_TOML = "train_high.toml"
+"""The file name of the training configuration for Wan 2.2's high-noise expert."""
+_WAN_EXPERT_MODEL = """\
 type = "wan"
 ckpt_path = "models/Wan2.2-T2V-A14B"
 transformer_path = "models/Wan2.2-T2V-A14B/{}_noise_model"
@@ -184,6 +229,7 @@ transformer_dtype = "float8"
 min_t = {}
 max_t = {}
 """
+"""A template of the section ``[model]``, to be filled with the expert's name and its lowest and highest timestep."""
 _H3_MODEL = """\
 type = "minimax_h3"
 diffusion_model = "models/minimax_h3_fl2va_pruned_int8_convrot.safetensors"
@@ -194,61 +240,81 @@ timestep_sample_method = "uniform"
 shift = 8
 cfg = 4
 """
-_WAN = _Recipe(
-    {TRAIN_TOML: _EXPERT.format("low", 0.0, 0.875), _HIGH: _EXPERT.format("high", 0.875, 1.0)},
+_WAN = _TrainingRecipe(
+    {
+        TRAIN_TOML: _WAN_EXPERT_MODEL.format("low", 0.0, 0.875),
+        _HIGH_NOISE_TOML: _WAN_EXPERT_MODEL.format("high", 0.875, 1.0),
+    },
     32,
     "512×512×81, with the optimizer `AdamW8bitKahan`",
     models.WAN_LORA_GB,
 )
-_H3 = _Recipe({TRAIN_TOML: _H3_MODEL}, 48, "its own example")
+_H3 = _TrainingRecipe({TRAIN_TOML: _H3_MODEL}, 48, "its own example")
 
 
 def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVideoFolder | Fault]:
+    """Yield the data folders and the faults of a dataset configuration, or of the one that a training configuration
+    refers to.
+    """
     settings = tomllib.loads(path.read_text("utf-8"))
-    if "dataset" in settings:  # the training's file
-        named = Path(move.follow(settings["dataset"]))
-        if not named.is_file():
-            yield Fault(f"{named} does not exist, seen from {Path.cwd()}", AT_START, "write the absolute path")
+    if "dataset" in settings:  # This is a training configuration.
+        dataset_path = Path(move.follow(settings["dataset"]))
+        if not dataset_path.is_file():
+            yield Fault(f"{dataset_path} does not exist, seen from {Path.cwd()}", AT_START, "write the absolute path")
             return
-        settings = tomllib.loads(named.read_text("utf-8"))
-    for own in settings["directory"]:
-        directory = settings | own
+        settings = tomllib.loads(dataset_path.read_text("utf-8"))
+
+    for directory_settings in settings["directory"]:
+        directory = settings | directory_settings
         buckets = _read_buckets(directory, target.multiple)
-        if "size_buckets" in directory and _confuses(buckets):
+        if "size_buckets" in directory and _picks_wrong_buckets(buckets):
             remedy = (
                 "list each shape once, from upright to landscape, all with one length; for several, use frame_buckets"
             )
             yield Fault("size_buckets are not in the order of their shapes", "crops videos to the wrong ones", remedy)
-        elif "size_buckets" in directory and _overlooks(buckets):
+        elif "size_buckets" in directory and _ignores_some_buckets(buckets):
             remedy = "for several lengths, write resolutions, ar_buckets and frame_buckets instead"
             yield Fault("size_buckets have a shape more than once", "never uses the last, or the shorter", remedy)
+
         if all(frames == 1 for *_, frames in buckets):
             remedy = f"add a bucket of {target.usual_frames} frames"
             fault = Fault("has no bucket of more than one frame", "leaves out every video", remedy)
             yield TrainerVideoFolder(Path(directory["path"]), target.loader, (1,), no_videos=fault)
             continue
+
         buckets = [bucket for bucket in buckets if bucket[2] > 1]
-        if odd := sorted({frames for _, _, frames in buckets if not target.takes(frames)}):
+        if invalid_lengths := sorted({frames for _, _, frames in buckets if not target.takes(frames)}):
             yield Fault(
-                f"has buckets of {', '.join(map(str, odd))} frames", "rounds them down", f"take {target.lengths}"
+                f"has buckets of {', '.join(map(str, invalid_lengths))} frames",
+                "rounds them down",
+                f"take {target.lengths}",
             )
         loader = target.loader
         if not directory.get("skip_empty_caption", True):
             loader = replace(loader, no_caption=loader.empty_caption)
         lengths = tuple(sorted({frames for *_, frames in buckets}))
-        yield TrainerVideoFolder(Path(directory["path"]), loader, lengths, partial(_nearest, buckets))
+        yield TrainerVideoFolder(Path(directory["path"]), loader, lengths, partial(_find_nearest_bucket_size, buckets))
 
 
 def _read_buckets(directory: Mapping[str, Any], multiple: int) -> list[tuple[int, int, int]]:
-    """Width, height and frames. Of several resolutions, each of which takes every video, only the largest."""
+    """Return the width, height and frame count of each bucket that a directory's settings define.
+
+    Of several resolutions only the largest is used, because the trainer uses every video at each of them.
+
+    Raises:
+        ValueError: If a bucket's width, height or frame count is less than 1.
+    """
     if "size_buckets" in directory:
         buckets = [(int(width), int(height), int(frames)) for width, height, frames in directory["size_buckets"]]
     else:
-        side = max(math.sqrt(math.prod(each)) if isinstance(each, list) else each for each in directory["resolutions"])
+        side = max(
+            math.sqrt(math.prod(resolution)) if isinstance(resolution, list) else resolution
+            for resolution in directory["resolutions"]
+        )
         if not directory.get("enable_ar_bucket"):
             ratios = [1.0]
-        elif given := directory.get("ar_buckets"):
-            ratios = [each[0] / each[1] if isinstance(each, list) else each for each in given]
+        elif ar_buckets := directory.get("ar_buckets"):
+            ratios = [aspect[0] / aspect[1] if isinstance(aspect, list) else aspect for aspect in ar_buckets]
         else:
             ratios = np.geomspace(directory["min_ar"], directory["max_ar"], directory["num_ar_buckets"]).tolist()
         buckets = [
@@ -265,27 +331,37 @@ def _read_buckets(directory: Mapping[str, Any], multiple: int) -> list[tuple[int
     return buckets
 
 
-def _confuses(buckets: Sequence[tuple[int, int, int]]) -> bool:
-    """Whether diffusion-pipe picks wrong buckets: it sorts them by length and their shapes by ratio, and pairs the two."""
-    by_length = sorted(buckets, key=lambda bucket: -bucket[2])
-    shapes = [round(width / height, 3) for width, height, _ in by_length]
-    pairs = zip(by_length, shapes, sorted(set(shapes)), strict=False)
-    return any(frames > 1 and own != paired for (_, _, frames), own, paired in pairs)
+def _picks_wrong_buckets(buckets: Sequence[tuple[int, int, int]]) -> bool:
+    """Return whether diffusion-pipe would put videos into the wrong ``size_buckets``.
+
+    It sorts the buckets by length and their distinct aspect ratios by value, and then pairs the two lists by index.
+    """
+    longest_first = sorted(buckets, key=lambda bucket: -bucket[2])
+    ratios = [round(width / height, 3) for width, height, _ in longest_first]
+    pairs = zip(longest_first, ratios, sorted(set(ratios)), strict=False)
+    return any(frames > 1 and ratio != paired_ratio for (_, _, frames), ratio, paired_ratio in pairs)
 
 
-def _overlooks(buckets: Sequence[tuple[int, int, int]]) -> bool:
-    """Whether diffusion-pipe never picks some bucket for videos: it looks only at as many as there are shapes."""
+def _ignores_some_buckets(buckets: Sequence[tuple[int, int, int]]) -> bool:
+    """Return whether diffusion-pipe would never use some video bucket, since it considers only as many as there are
+    aspect ratios.
+    """
     return sum(frames > 1 for *_, frames in buckets) > len({round(width / height, 3) for width, height, _ in buckets})
 
 
-def _nearest(buckets: Sequence[tuple[int, int, int]], size: Size, frames: int) -> Size:
-    """Of the buckets that the video is long enough for, that of the nearest shape."""
-    fitting = [bucket for bucket in buckets if bucket[2] <= frames] or buckets
-    width, height, _ = min(fitting, key=lambda each: (abs(math.log(each[0] * size[1] / (each[1] * size[0]))), -each[2]))
+def _find_nearest_bucket_size(buckets: Sequence[tuple[int, int, int]], size: Size, frames: int) -> Size:
+    """Return the size of the bucket with the nearest aspect ratio, among those for which the video has enough frames.
+
+    If the video is too short for all buckets, all are considered. A tie goes to the longer bucket.
+    """
+    candidates = [bucket for bucket in buckets if bucket[2] <= frames] or buckets
+    width, height, _ = min(
+        candidates, key=lambda bucket: (abs(math.log(bucket[0] * size[1] / (bucket[1] * size[0]))), -bucket[2])
+    )
     return width, height
 
 
-_SHARED: Mapping[str, Any] = {
+_SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "arguments": "--config {out}/train.toml",
     "packed_caches": ("videos/cache", f"{IMAGES}/cache"),
 }
@@ -295,17 +371,19 @@ TARGETS = {
         loader=DIFFUSION_PIPE,
         recipe=_WAN,
         _guide=_WAN.guide,
-        **_SHARED,
+        **_SHARED_TARGET_FIELDS,
     ),
     "diffusion-pipe:h3": replace(
         models.H3,
         loader=DIFFUSION_PIPE_AUDIO,
-        # It rounds down to whole chunks of the VAE, and would cut off the last words of the model's own 17n + 5.
+        # The trainer rounds down to whole VAE chunks, so it would cut the last words off the model's native 17n + 5
+        # frames.
         remainder=0,
         fewest=17,
         usual=136,
         recipe=_H3,
         _guide=_H3.guide,
-        **_SHARED,
+        **_SHARED_TARGET_FIELDS,
     ),
 }
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -1,4 +1,4 @@
-"""For any other trainer: all files of a clip lie side by side."""
+"""The generic export format ``--for folder``, for any other trainer. All files of a clip are side by side in one folder."""
 
 from faceloom.exports._targets.loader import ANY
 from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target
@@ -20,3 +20,4 @@ TARGETS = {
         _guide=_GUIDE,
     ),
 }
+"""The description of this format, keyed by the name that ``--for`` accepts."""

@@ -1,4 +1,11 @@
-"""LTX-2's own trainer. ``process_dataset.py`` caches what a list names, and ``train.yaml`` names that cache."""
+"""Support for LTX-2's own trainer.
+
+Its ``process_dataset.py`` caches the latents of the clips in a list, and ``train.yaml`` refers to that cache. This
+module generates the arguments, the configuration and the README's instructions for an export.
+
+A *target* is a trainer with one of its models, a *bucket* is a size and frame count to which the trainer fits videos,
+and *stills* are single training images. In the instructions, ``PRINTED`` is a placeholder for the export's arguments.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
@@ -18,35 +25,39 @@ from faceloom.exports._trainers import models
 from faceloom.exports.rows import _IMAGE_SUFFIXES
 from faceloom.storage.location import is_remote
 
-_STILLS = "train_stills.yaml"
-_CACHE = ".precomputed"
-_VOICES = "reference_audio_latents"
-_CONTROLS = "reference_latents"
-_MASKS = "video_masks"
-_ON_VOICES = (
+_STILLS_YAML = "train_stills.yaml"
+"""The file name of the second training configuration, which includes the stills and has no audio."""
+_CACHE_FOLDER = ".precomputed"
+"""The folder of the export in which the trainer caches its latents."""
+_VOICE_CACHE = "reference_audio_latents"
+_CONTROL_CACHE = "reference_latents"
+_MASK_CACHE = "video_masks"
+_VOICES_NOTE = (
     "LTX-2's pipelines and ComfyUI place a reference voice before the clip, but its trainer places it on the clip; to run "
     f"this LoRA with a voice, use the validation samples in {TRAIN_YAML}"
 )
-_ON_STILLS = (
-    f"LTX-2 leaves stills out of a training with audio, such as {TRAIN_YAML}; {_STILLS} trains on stills and clips, "
+_STILLS_NOTE = (
+    f"LTX-2 leaves stills out of a training with audio, such as {TRAIN_YAML}; {_STILLS_YAML} trains on stills and clips, "
     "without audio"
 )
-_ON_MASKS = (
+_MASKS_NOTE = (
     "In half of the steps, the model is given all but the face, and learns to fill that in.\n"
     "The face is black in `keep_mask/`, because LTX-2 keeps what is white.\n\n"
 )
-_VAES = "--video-vae-path models/ltx-2.5-video-vae.safetensors --audio-vae-path models/ltx-2.5-audio-vae.safetensors"
-_ON_SPLIT = (
+_VAE_ARGUMENTS = (
+    "--video-vae-path models/ltx-2.5-video-vae.safetensors --audio-vae-path models/ltx-2.5-audio-vae.safetensors"
+)
+_SPLIT_WEIGHTS_NOTE = (
     "LTX-2.5 has a file for each part. With these, give the transformer as the model, and the text encoder's file for "
-    f"`models/gemma`.\nAppend `{_VAES}` to the first command, "
+    f"`models/gemma`.\nAppend `{_VAE_ARGUMENTS}` to the first command, "
     "and set `video_vae_path` and `audio_vae_path` under `model`.\n\n"
 )
-_ON_SPLIT_INFERENCE = (
+_SPLIT_WEIGHTS_INFERENCE_NOTE = (
     "With LTX-2.5, write `--transformer-path` for `--distilled-checkpoint-path` and `--text-encoder-path` for "
     "`--gemma-root`, and append the two VAEs as above."
 )
-_MEMORY = "The trainer claims 80 GB for these settings, and 32 GB for the leaner ones below."
-_OPTIONS = {
+_MEMORY_NOTE = "The trainer claims 80 GB for these settings, and 32 GB for the leaner ones below."
+_CHANGES_BY_GPU_GB = {
     80: "nothing",
     48: "set `acceleration.quantization: int8-quanto`, `acceleration.load_text_encoder_in_8bit: true`, "
     "`optimization.optimizer_type: adamw8bit`, `lora.rank: 16` and `lora.alpha: 16`",
@@ -54,29 +65,38 @@ _OPTIONS = {
 }
 
 
-class _Ltx2(TrainerAdapter):
+class _Ltx2Adapter(TrainerAdapter):
+    """The hooks for LTX-2's trainer."""
+
     buckets_by_shape = True
 
     def add_control(self, target: Target) -> Target:
-        kinds = _CONTROLS, _MASKS, "decoded_reference_videos"
-        return replace(target, caches=(*target.caches, *(f"{_CACHE}/{kind}/{target.folder}" for kind in kinds)))
+        """Return the target with the cache folders of control videos and masks added."""
+        cache_names = _CONTROL_CACHE, _MASK_CACHE, "decoded_reference_videos"
+        return replace(
+            target, caches=(*target.caches, *(f"{_CACHE_FOLDER}/{name}/{target.folder}" for name in cache_names))
+        )
 
     def add_voices(self, target: Target) -> Target:
-        cache = f"{_CACHE}/{_VOICES}/{target.folder}"
+        """Return the target with the column and the cache folder of voice references added."""
+        cache = f"{_CACHE_FOLDER}/{_VOICE_CACHE}/{target.folder}"
         return replace(target, columns={**target.columns, **target.optional}, caches=(*target.caches, cache))
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
-        file = (get_trainer_path(out) if is_remote(out) else out) / TRAIN_YAML
-        yield f"the arguments are for process_dataset.py; then set the weights in {file}, and train"
+        """Yield the steps to start training, and the caveats for voice references and stills."""
+        config_path = (get_trainer_path(out) if is_remote(out) else out) / TRAIN_YAML
+        yield f"the arguments are for process_dataset.py; then set the weights in {config_path}, and train"
         if "voice" in target.parts:
-            yield _ON_VOICES
+            yield _VOICES_NOTE
         if sizes and target._list_stills(out):
-            yield _ON_STILLS
+            yield _STILLS_NOTE
 
     def advise_on_cache(self, new_prompts: bool) -> str:
+        """Return how to refresh the cache. Changed prompts need ``--overwrite``."""
         return "run process_dataset.py again" + ", with --overwrite" * new_prompts
 
     def is_control_substitute(self, path: Path) -> bool:
+        """Return whether the path names an image, which the trainer accepts in place of a control video or mask."""
         return path.suffix.lower() in _IMAGE_SUFFIXES
 
 
@@ -87,7 +107,7 @@ LTX2 = Loader(
     short_sound="adds silence",
     videos=frozenset(),
     lists=(".json", ".jsonl", ".csv"),
-    beside=".txt",  # not read; with it, the export's videos/ also serves the trainers that have no list
+    beside=".txt",  # This trainer ignores these files, but they let trainers without a list use videos/ too.
     absent=PANDAS_NA_VALUES,
     any_rate=True,
     sideways=True,
@@ -96,12 +116,17 @@ LTX2 = Loader(
     mute="leaves it out of a training with audio",
     ignores_start=True,
     several_lengths=True,
-    _trainer=_Ltx2(),
+    _trainer=_Ltx2Adapter(),
 )
+"""How LTX-2's trainer reads its data."""
 
 
-def _spell_buckets(export: ExportContents) -> str:
-    """A bucket for each size in each length. If a clip's own were missing, it could land in one of another shape."""
+def _format_bucket_arguments(export: ExportContents) -> str:
+    """Return ``--resolution-buckets`` with every combination of size and length, and with the stills' sizes.
+
+    If a clip's own bucket were missing, it could land in one with another aspect ratio. An export that has only stills
+    also gets ``--skip-audio``.
+    """
     buckets = [
         f"{format_sizes([size])}x{frames}" for size in export.sizes for frames in export.lengths if export.has_clips
     ]
@@ -109,28 +134,41 @@ def _spell_buckets(export: ExportContents) -> str:
     return f"--resolution-buckets '{';'.join(buckets)}'" + " --skip-audio" * (not export.has_clips)
 
 
-def _configure(export: ExportContents) -> Mapping[str, str]:
-    """Video and audio from a text, and half of the time from the first frame. A voice is nearly always given.
+def _render_config_files(export: ExportContents) -> Mapping[str, str]:
+    """Return the text of ``train.yaml``, and of ``train_stills.yaml`` if there are stills, keyed by file name.
 
-    Stills need a configuration with neither: the trainer skips samples without audio, and does not learn a given frame.
+    For clips, the model generates video and audio from the prompt, and is given the first frame in half of the steps. A
+    voice reference, if the export has them, is given in 90 % of the steps.
+
+    Stills need a configuration without audio and without the first frame, because the trainer skips samples that have
+    no audio, and does not learn a frame that it is given.
     """
-    voice = f"\n    conditions:\n      - {{type: reference, latents_dir: {_VOICES}, probability: 0.9}}"
-    control = f"\n      - {{type: reference, latents_dir: {_CONTROLS}, probability: 1.0}}" * export.control
-    mask = f"\n      - {{type: mask, mask_dir: {_MASKS}, probability: 0.5}}" * export.masks
-    of_clips = f"""
-    conditions:{control}{mask}
+    voice_condition = f"\n    conditions:\n      - {{type: reference, latents_dir: {_VOICE_CACHE}, probability: 0.9}}"
+    control_condition = (
+        f"\n      - {{type: reference, latents_dir: {_CONTROL_CACHE}, probability: 1.0}}" * export.control
+    )
+    mask_condition = f"\n      - {{type: mask, mask_dir: {_MASK_CACHE}, probability: 0.5}}" * export.masks
+    clip_strategy = f"""
+    conditions:{control_condition}{mask_condition}
       - {{type: first_frame, probability: 0.5}}
   audio:
     is_generated: true
-    latents_dir: audio_latents{voice * export.voices}"""
-    files = {TRAIN_YAML: _configure_training(export, of_clips * export.has_clips, "faces")}
-    return files | ({_STILLS: _configure_training(export, "", "stills")} if export.stills else {})
+    latents_dir: audio_latents{voice_condition * export.voices}"""
+    files = {TRAIN_YAML: _render_training_config(export, clip_strategy * export.has_clips, "faces")}
+    return files | ({_STILLS_YAML: _render_training_config(export, "", "stills")} if export.stills else {})
 
 
-def _configure_training(export: ExportContents, strategy: str, name: str) -> str:
+def _render_training_config(export: ExportContents, strategy: str, output_name: str) -> str:
+    """Return the text of one training configuration.
+
+    Args:
+        strategy: Lines of YAML that are appended to the section ``training_strategy``.
+        output_name: The name of the run's folder in ``outputs/``.
+    """
     validation = "interval: null  # add samples to turn it on"
     if export.voice:
-        # No clip's prompt: in an edited file, its words would outlast a takedown.
+        # Do not use a clip's prompt here. An edited file is never rewritten, so the words would survive a takedown of
+        # that clip.
         validation = f"""\
 # Only these samples place a voice as the training does. Add your trigger word, and any voice.
   interval: 250
@@ -163,7 +201,7 @@ optimization:
 acceleration:
   mixed_precision_mode: bf16
 data:
-  preprocessed_data_root: {quote(export.out / _CACHE)}
+  preprocessed_data_root: {quote(export.out / _CACHE_FOLDER)}
 validation:
   {validation}
   video_dims: {[*export.sizes[0], export.frames]}
@@ -171,36 +209,38 @@ validation:
 checkpoints:
   interval: {export.save_steps}
   keep_last_n: {"-1  # all" if export.revision > 1 else 10}
-output_dir: outputs/{name}
+output_dir: outputs/{output_name}
 """
 
 
-def _guide(export: ExportContents) -> str:
-    """Its command names the configuration that trains on everything."""
-    name = _STILLS if export.stills else TRAIN_YAML
-    folder = f"outputs/{'stills' if export.stills else 'faces'}/checkpoints"
-    resume = (
-        f"To resume, set `model.load_checkpoint: {folder}`, and run `train.py` again. Only the optimizer starts anew."
+def _compose_guide(export: ExportContents) -> str:
+    """Return the README's instructions. If there are stills, the command uses the configuration that includes them."""
+    config_name = _STILLS_YAML if export.stills else TRAIN_YAML
+    checkpoint_folder = f"outputs/{'stills' if export.stills else 'faces'}/checkpoints"
+    resume_note = (
+        f"To resume, set `model.load_checkpoint: {checkpoint_folder}`, and run `train.py` again. "
+        "Only the optimizer starts anew."
     )
     return (
-        f"Set the paths of the weights in `{name}`. Then, in `packages/ltx-trainer` of https://github.com/Lightricks/LTX-2 "
-        "(tried at commit 400fd31):"
+        f"Set the paths of the weights in `{config_name}`. "
+        "Then, in `packages/ltx-trainer` of https://github.com/Lightricks/LTX-2 (tried at commit 400fd31):"
         + format_code_block(
             "python scripts/process_dataset.py PRINTED --model-path models/ltx-2.safetensors "
             "--text-encoder-path models/gemma",
-            f"python scripts/train.py $EXPORT/{name}",
+            f"python scripts/train.py $EXPORT/{config_name}",
         )
-        + _ON_SPLIT
-        + f"{_ON_STILLS}.\n\n" * bool(export.stills and export.has_clips)
-        + _ON_MASKS * export.masks
-        + f"{_ON_VOICES}.\n\n" * export.voices
-        + describe_run(export, _MEMORY, _OPTIONS, resume)
+        + _SPLIT_WEIGHTS_NOTE
+        + f"{_STILLS_NOTE}.\n\n" * bool(export.stills and export.has_clips)
+        + _MASKS_NOTE * export.masks
+        + f"{_VOICES_NOTE}.\n\n" * export.voices
+        + describe_run(export, _MEMORY_NOTE, _CHANGES_BY_GPU_GB, resume_note)
         + describe_disk(export, models.LTX2_LORA_GB)
-        + (_guide_inference(export) + _ON_SPLIT_INFERENCE) * export.control
+        + (_compose_inference_guide(export) + _SPLIT_WEIGHTS_INFERENCE_NOTE) * export.control
     )
 
 
-def _guide_inference(export: ExportContents) -> str:
+def _compose_inference_guide(export: ExportContents) -> str:
+    """Return the README's section on animating a portrait with a control video."""
     width, height = export.sizes[0]
     return f"{introduce_inference(export)}, which the pipeline's second stage doubles in size:" + format_code_block(
         "python -m ltx_pipelines.ic_lora --distilled-checkpoint-path models/ltx-2-distilled.safetensors "
@@ -219,15 +259,17 @@ TARGETS = {
         listing="dataset.json",
         optional={"reference_audio": "voice"},
         arguments="{out}/dataset.json",
-        size_arguments=_spell_buckets,
-        recipe=_configure,
+        size_arguments=_format_bucket_arguments,
+        recipe=_render_config_files,
         caches=tuple(
-            f"{_CACHE}/{kind}/{folder}"
+            f"{_CACHE_FOLDER}/{kind}/{folder}"
             for folder in ("videos", IMAGES)
             for kind in ("latents", "audio_latents", "conditions", "decoded_videos")
         ),
-        _guide=_guide,
-        # It thresholds a mask in cells of 32 px, and most lips are too small for that.
+        _guide=_compose_guide,
+        # There is no lip mask, because the trainer thresholds masks in cells of 32 px, and most lips are too small for
+        # that.
         _control_columns={"control": "reference_video", "keep_mask": "video_mask"},
     ),
 }
+"""This trainer's target, keyed by the name that ``--for`` accepts."""

@@ -1,4 +1,12 @@
-"""musubi-tuner. Its ``dataset.toml`` names folders or lists, and two scripts cache them before the training."""
+"""Support for the trainer musubi-tuner.
+
+Its ``dataset.toml`` names folders of videos or lists of clips, which two scripts cache before training starts. This
+module generates that file, the lists and the README's instructions for an export, and reads existing configurations for
+``--check``.
+
+A *target* is this trainer with one of its models, a *bucket* is a combination of size and frame count, and *stills* are
+single training images. In the instructions, ``PRINTED`` is a placeholder for the export's arguments.
+"""
 
 import itertools
 import json
@@ -35,8 +43,9 @@ from faceloom.exports._trainers import models
 from faceloom.exports.rows import Fault, Row, listed
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-_MAX_FRAMES = 129
-_SETTINGS = f"""\
+_DEFAULT_MAX_FRAMES = 129
+"""The limit for ``frame_extraction = "full"`` if a dataset does not set ``max_frames``."""
+_SAMPLE_SIZE_TOML = f"""\
 [general]
 resolution = [{WIDTH}, {HEIGHT}]
 caption_extension = ".txt"
@@ -48,37 +57,50 @@ cache_directory = {{cache}}
 target_frames = [{{frames}}]
 frame_extraction = "head"
 """
+"""A template of ``dataset.toml`` for 720×480 clips of one length."""
 
 
 def _name_bucket(size: Size, frames: int, lengths: Lengths) -> str:
+    """Return a bucket's name, such as ``832x480``, or ``832x480x81`` if the export has several lengths."""
     return format_sizes([size]) + f"x{frames}" * (len(lengths) > 1)
 
 
 def _name_list(size: Size, frames: int, lengths: Lengths) -> str:
+    """Return the file name of the list of a bucket's clips."""
     return f"musubi_{_name_bucket(size, frames, lengths)}.jsonl"
 
 
 def _make_row(root: Path, target: Target, clip: TrainerListEntry) -> dict[str, object]:
+    """Return a clip's row in its bucket's list. ``root`` is the export's path as the trainer sees it."""
     row: dict[str, object] = {"video_path": f"{root}/{target.file('video', clip.clip_id)}", "caption": clip.prompt}
     if "control" in target.parts:
         row["control_path"] = f"{root}/{target.file('control', clip.clip_id)}"
     if target.names_references:
-        before = f"{root}/" if root.is_absolute() else ""  # a relative reference counts from the list
-        voice = [{"type": "audio", "path": before + target.file("voice", clip.clip_id)}] * clip.voiced
-        row["references"] = [{"type": "image", "path": before + target.file("reference", clip.clip_id)}, *voice]
+        # A relative reference is resolved from the list's folder.
+        path_prefix = f"{root}/" if root.is_absolute() else ""
+        voice_references = [{"type": "audio", "path": path_prefix + target.file("voice", clip.clip_id)}] * clip.voiced
+        row["references"] = [
+            {"type": "image", "path": path_prefix + target.file("reference", clip.clip_id)},
+            *voice_references,
+        ]
     return row
 
 
-class _Musubi(TrainerAdapter):
+class _MusubiAdapter(TrainerAdapter):
+    """The hooks for musubi-tuner."""
+
     bucket_lists = BucketLists(LISTS, ("video_path", "caption"), _name_list, _make_row)
 
     def add_control(self, target: Target) -> Target:
-        return replace(target, _guide=_guide_control)
+        """Return the target with the README's instructions for Wan Fun-Control."""
+        return replace(target, _guide=_compose_control_guide)
 
     def extend_settings(self, export: ExportContents) -> str:
-        return _configure_stills(export)
+        """Return the dataset of the stills for ``dataset.toml``, or an empty string if there are none."""
+        return _format_stills_dataset(export)
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
+        """Yield the notes for an export with references, with square brackets in its path, or with control videos."""
         if target.names_references:
             yield "pass the arguments to both caching scripts and to the training, with the Ref2VA weights as --dit"
         if re.search(r"\[[^/]+\]", str(get_trainer_path(out))):
@@ -86,22 +108,29 @@ class _Musubi(TrainerAdapter):
         yield from models.advise_on_fun_control(target, out)
 
     def advise_on_cache(self, new_prompts: bool) -> str:
+        """Return how to refresh the cache. Changed prompts must be cached without ``--skip_existing``."""
         return "run both caching scripts again" + ", the one for prompts without --skip_existing" * new_prompts
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
+        """Return the rows that musubi-tuner would read with a ``dataset.toml``, and the faults of that file."""
         return _read_datasets(path, target, asked, move)
 
     def is_control_substitute(self, path: Path) -> bool:
-        return path.is_dir()  # of frames
+        """Return whether the path is a folder, which the trainer reads as the frames of a control video."""
+        return path.is_dir()
 
 
-class _MusubiH3(_Musubi):
+class _MusubiH3Adapter(_MusubiAdapter):
+    """The hooks for musubi-tuner with MiniMax-H3."""
+
     def add_voices(self, target: Target) -> Target:
-        # It takes no voice without a picture.
+        """Return the target for the task ``ref2va``, in which clips have a reference image and a voice reference."""
+        # The trainer accepts a voice only together with an image.
         columns: Mapping[str, Part] = {**target.columns, "image": "reference", "audio": "voice"}
         return replace(target, columns=columns, arguments=f"{target.arguments} --task ref2va")
 
     def extend_arguments(self, export: ExportContents) -> str:
+        """Return the argument ``--one_frame`` if the export has stills, and otherwise an empty string."""
         return " --one_frame" * bool(export.stills)
 
 
@@ -113,8 +142,9 @@ MUSUBI = Loader(
     beside=".txt",
     settings="musubi",
     several_lengths=True,
-    _trainer=_Musubi(),
+    _trainer=_MusubiAdapter(),
 )
+"""How musubi-tuner reads data for Wan."""
 MUSUBI_H3 = replace(
     MUSUBI,
     repeats=REPEATED_FRAMES_EFFECT,
@@ -123,155 +153,214 @@ MUSUBI_H3 = replace(
     audio_column="audio_path",
     references=True,
     sidecars=frozenset({".aac", ".flac", ".m4a", ".mp3", ".ogg", ".opus", ".wav"}),
-    _trainer=_MusubiH3(),
+    _trainer=_MusubiH3Adapter(),
 )
+"""How musubi-tuner reads data for MiniMax-H3."""
 
 
-def _configure(export: ExportContents) -> Mapping[str, str]:
-    """One dataset if the clips have one length, and the buckets of one resolution include all sizes.
+def _render_config_files(export: ExportContents) -> Mapping[str, str]:
+    """Return the text of ``dataset.toml``, keyed by its file name.
 
-    Otherwise each size in each length is a dataset with a list: several ``target_frames`` in one would train on the beginning
-    of a long clip once for each. Videos always go to buckets of the resolution's area, whatever ``enable_bucket`` and
-    ``bucket_no_upscale`` say. Only lists can name references, or videos in subfolders.
+    The clips form a single dataset if they have one length, and the buckets of one resolution include all their sizes.
+    Otherwise each combination of size and length is a dataset with its own list, for these reasons:
+
+    - With several ``target_frames`` in one dataset, the trainer would use the beginning of a long clip once for each.
+    - Videos are always scaled to the resolution's area, whatever ``enable_bucket`` and ``bucket_no_upscale`` say.
+
+    Lists are also used if there are voice references or subfolders, because only lists can name those.
     """
 
-    def dataset(resolution: Size, frames: int, source: str, cache: Path) -> str:
+    def format_dataset(resolution: Size, frames: int, source: str, cache: Path) -> str:
         return (
             f"\n[[datasets]]\nresolution = {list(resolution)}\n{source}\ncache_directory = {quote(cache)}\n"
             f'target_frames = [{frames}]\nframe_extraction = "head"\n'
         )
 
     text = '[general]\ncaption_extension = ".txt"\nbatch_size = 1\nenable_bucket = true\n'
-    step = export.multiple
+    multiple = export.multiple
     cache = export.out / "cache"
-    several = len(export.lengths) > 1
+    has_several_lengths = len(export.lengths) > 1
+
     for resolution in export.sizes if export.has_clips else ():
-        has_all = all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes)
-        if not export.buckets or (has_all and not (several or export.voices or export.subfolders)):
+        covers_all_sizes = all(
+            area(resolution) // min(size) // multiple * multiple == max(size) for size in export.sizes
+        )
+        if not export.buckets or (covers_all_sizes and not (has_several_lengths or export.voices or export.subfolders)):
             source = f"video_directory = {quote(export.videos)}"
             source += f"\ncontrol_directory = {quote(export.out / 'control')}" * export.control
-            return {DATASET_TOML: text + dataset(resolution, export.frames, source, cache) + _configure_stills(export)}
+            return {
+                DATASET_TOML: text
+                + format_dataset(resolution, export.frames, source, cache)
+                + _format_stills_dataset(export)
+            }
+
     for size, frames in filter(export.buckets.__contains__, itertools.product(export.sizes, export.lengths)):
         bucket = _name_bucket(size, frames, export.lengths)
-        name = _name_list(size, frames, export.lengths)
-        text += dataset(size, frames, f"video_jsonl_file = {quote(export.out / name)}", cache / bucket)
-    return {DATASET_TOML: text + _configure_stills(export)}
+        list_name = _name_list(size, frames, export.lengths)
+        text += format_dataset(size, frames, f"video_jsonl_file = {quote(export.out / list_name)}", cache / bucket)
+    return {DATASET_TOML: text + _format_stills_dataset(export)}
 
 
-def _configure_stills(export: ExportContents) -> str:
-    """The dataset of the stills, if there are any."""
+def _format_stills_dataset(export: ExportContents) -> str:
+    """Return the ``[[datasets]]`` entry for the stills, or an empty string if there are none."""
     return bool(export.stills) * (
         f"\n[[datasets]]\nresolution = {[STILL_SIDE_PX] * 2}\nimage_directory = {quote(export.out / IMAGES)}\n"
         f"cache_directory = {quote(export.out / 'cache' / IMAGES)}\nbucket_no_upscale = true\n"
     )
 
 
-def _read_datasets(path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
-    """The datasets of musubi-tuner's settings. Relative paths in them count from where the trainer is started."""
+def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None, move: Move) -> Iterator[Listing]:
+    """Yield the rows of each dataset in a musubi-tuner configuration, and the faults of the configuration itself.
 
-    def faulty(what: str, effect: str, remedy: str) -> Listing:
-        return make_fault_listing(path, target, Fault(what, effect, remedy))
+    Relative paths in it are resolved from the current directory, as the trainer resolves them from where it is started.
+
+    Args:
+        requested_lengths: The length from ``--frames``, which overrides the configuration, or None.
+        move: Translates the configuration's paths if the export has been moved.
+    """
+
+    def report_fault(problem: str, effect: str, remedy: str) -> Listing:
+        return make_fault_listing(path, target, Fault(problem, effect, remedy))
 
     try:
         settings = tomllib.loads(path.read_text("utf-8"))
         general = dict(settings.get("general", {}))
-        datasets = [dict(each) for each in settings["datasets"]]
+        datasets = [dict(dataset) for dataset in settings["datasets"]]
     except (ValueError, KeyError, TypeError) as error:
-        yield faulty(f"is not a settings file with [[datasets]] ({error})", AT_START, "correct it")
+        yield report_fault(f"is not a settings file with [[datasets]] ({error})", AT_START, "correct it")
         return
-    has_videos = any("video_directory" in each or "video_jsonl_file" in each for each in datasets)
+
+    has_videos = any("video_directory" in dataset or "video_jsonl_file" in dataset for dataset in datasets)
     if not has_videos and not target._list_stills(path.parent):
-        yield faulty("names no videos", "trains on images only", "add video_directory to a dataset")
-    caches = set()
+        yield report_fault("names no videos", "trains on images only", "add video_directory to a dataset")
+
+    seen_caches = set()
     example = f"target_frames = [{target.usual_frames}]"
-    for own in datasets:
-        dataset = general | own
+    for dataset_settings in datasets:
+        dataset = general | dataset_settings
         folder = dataset.get("video_directory")
-        table = dataset.get("video_jsonl_file")
-        if folder is None and table is None:
+        list_file = dataset.get("video_jsonl_file")
+        if folder is None and list_file is None:
             if "image_directory" in dataset:
                 loader = replace(target.loader, beside="." + str(dataset.get("caption_extension") or "txt").lstrip("."))
                 yield list_images(Path(move.follow(str(dataset["image_directory"]))), replace(target, loader=loader))
             continue
+
         cache = dataset.get("cache_directory", folder)
         if cache is None:
-            yield faulty("cache_directory is missing", AT_START, "add it")
-        elif cache in caches:
-            yield faulty(f"cache_directory is {cache} twice", AT_START, "give each dataset its own")
-        caches.add(cache)
-        trained, rate = dataset.get("target_frames", [1]), dataset.get("source_fps", float(target.fps))
+            yield report_fault("cache_directory is missing", AT_START, "add it")
+        elif cache in seen_caches:
+            yield report_fault(f"cache_directory is {cache} twice", AT_START, "give each dataset its own")
+        seen_caches.add(cache)
+
+        # Check the lengths and the frame rate.
+        target_frames = dataset.get("target_frames", [1])
+        source_fps = dataset.get("source_fps", float(target.fps))
         if target.loader.repeats:
-            rate = float(target.fps)  # it goes by the times of the frames
-        if not (isinstance(trained, list) and trained and all(type(number) is int for number in trained)):
-            yield faulty(f"target_frames is {trained}", AT_START, f"write {example}")
+            source_fps = float(target.fps)  # This loader resamples by the frames' timestamps.
+        if not (
+            isinstance(target_frames, list) and target_frames and all(type(length) is int for length in target_frames)
+        ):
+            yield report_fault(f"target_frames is {target_frames}", AT_START, f"write {example}")
             continue
-        if not isinstance(rate, float):
-            yield faulty(f"source_fps is {rate}", AT_START, "write it with a decimal point, such as 24.0")
+        if not isinstance(source_fps, float):
+            yield report_fault(f"source_fps is {source_fps}", AT_START, "write it with a decimal point, such as 24.0")
             continue
         if dataset.get("frame_extraction") == "full":
-            most = dataset.get("max_frames")
-            trained = list(list_valid_lengths(target, most if type(most) is int else _MAX_FRAMES))
-        elif max(trained) == 1:
-            yield faulty("target_frames is missing", "trains one frame of each video", f"add {example}")
-        elif not all(target.takes(number) for number in trained):
-            yield faulty(
-                f"target_frames is {trained}",
+            max_frames = dataset.get("max_frames")
+            target_frames = list(
+                list_valid_lengths(target, max_frames if type(max_frames) is int else _DEFAULT_MAX_FRAMES)
+            )
+        elif max(target_frames) == 1:
+            yield report_fault("target_frames is missing", "trains one frame of each video", f"add {example}")
+        elif not all(target.takes(length) for length in target_frames):
+            yield report_fault(
+                f"target_frames is {target_frames}",
                 "rounds it down" if target.most is None else "rounds it down, or stops",
                 f"take {target.lengths}",
             )
         else:
-            trained = [number for number in trained if number > 1]  # one frame of a video is no use
-        if rate < target.fps:
-            what = f"source_fps is {rate:g}, less than the model's {target.fps}"
-            yield faulty(what, "leaves out every video", f"convert the videos to {target.fps} and delete source_fps")
-            rate = float(target.fps)
-        source = Path(move.follow(str(folder or table)))
+            # A single frame of a video is of no use.
+            target_frames = [length for length in target_frames if length > 1]
+        if source_fps < target.fps:
+            problem = f"source_fps is {source_fps:g}, less than the model's {target.fps}"
+            yield report_fault(
+                problem, "leaves out every video", f"convert the videos to {target.fps} and delete source_fps"
+            )
+            source_fps = float(target.fps)
+
+        # Find the videos and their control videos.
+        source = Path(move.follow(str(folder or list_file)))
         if not source.exists():
             yield make_fault_listing(path, target, make_missing_folder_fault(source))
             continue
-        lines = replace(target.loader, beside="", lists=(".jsonl",))
-        reader = replace(target, columns={"video" if folder else "video_path": "video", "caption": "caption"})
-        reader = reader if folder else add_optional_columns(source, replace(reader, loader=lines), ".jsonl")
-        rows = find_videos(source, target) if folder else _follow_rows(listed(source, reader, ".jsonl"), move)
-        if folder and target._controls and (controls := dataset.get("control_directory")):
-            reader = replace(reader, columns={**reader.columns, "control_path": "control"})
-            rows = _pair_controls(rows, Path(move.follow(str(controls))), target)
-        if "control" in target.parts - reader.parts:
-            remedy = "add control_directory" if folder else "add control_path to its rows"
-            yield faulty(f"names no control videos for {source.name}", "stops", remedy)
-        # From a higher rate, the trainer drops frames.
-        needed = tuple(math.ceil((frames - 1) * rate / target.fps) + 1 for frames in asked or sorted(trained))
-        root = Path()
-        if table and not folder and not target.takes_samples:
-            # The versions that have MiniMax-H3 also look beside the list.
-            first = next((row.cells for row in listed(source, reader, ".jsonl") if row.cells), {})
-            root = root if Path(move.follow(str(first.get("video_path")))).exists() else source.parent
-        yield replace(Listing._from_lengths(rows, reader, needed, rate, root), _folder=source.parent)
-
-
-def _pair_controls(rows: Iterator[Row], folder: Path, target: Target) -> Iterator[Row]:
-    """The rows with what musubi-tuner finds in its ``control_directory``: the video's name with any ending, or none."""
-    endings = ["", *sorted(target.loader.videos), *sorted(map(str.upper, target.loader.videos))]
-    for row in rows:
-        same = folder / row.name
-        found = (
-            next(filter(os.path.exists, map(same.with_suffix, (same.suffix, *endings))), same) if row.cells else None
+        jsonl_loader = replace(target.loader, beside="", lists=(".jsonl",))
+        reading_target = replace(target, columns={"video" if folder else "video_path": "video", "caption": "caption"})
+        reading_target = (
+            reading_target
+            if folder
+            else add_optional_columns(source, replace(reading_target, loader=jsonl_loader), ".jsonl")
         )
-        yield replace(row, cells=row.cells and {**row.cells, "control_path": str(found)})
+        rows = find_videos(source, target) if folder else _relocate_rows(listed(source, reading_target, ".jsonl"), move)
+        if folder and target._controls and (control_folder := dataset.get("control_directory")):
+            reading_target = replace(reading_target, columns={**reading_target.columns, "control_path": "control"})
+            rows = _add_control_paths(rows, Path(move.follow(str(control_folder))), target)
+        if "control" in target.parts - reading_target.parts:
+            remedy = "add control_directory" if folder else "add control_path to its rows"
+            yield report_fault(f"names no control videos for {source.name}", "stops", remedy)
+
+        # The trainer drops frames from a video with a higher frame rate, so such a video needs more of them.
+        source_lengths = tuple(
+            math.ceil((frames - 1) * source_fps / target.fps) + 1
+            for frames in requested_lengths or sorted(target_frames)
+        )
+        root = Path()
+        if list_file and not folder and not target.takes_samples:
+            # The trainer's versions that support MiniMax-H3 also resolve paths from the list's folder.
+            first_cells = next((row.cells for row in listed(source, reading_target, ".jsonl") if row.cells), {})
+            root = root if Path(move.follow(str(first_cells.get("video_path")))).exists() else source.parent
+        yield replace(
+            Listing._from_lengths(rows, reading_target, source_lengths, source_fps, root), _folder=source.parent
+        )
 
 
-def _follow_rows(rows: Iterator[Row], move: Move) -> Iterator[Row]:
+def _add_control_paths(rows: Iterator[Row], folder: Path, target: Target) -> Iterator[Row]:
+    """Yield the rows with the ``control_path`` that musubi-tuner would find in its ``control_directory``.
+
+    The trainer looks for the video's name with any video extension, or with none. If nothing exists, the row gets the
+    video's exact name, so that the file is reported as missing.
+    """
+    extensions = ["", *sorted(target.loader.videos), *sorted(map(str.upper, target.loader.videos))]
+    for row in rows:
+        same_name_path = folder / row.name
+        control_path = (
+            next(
+                filter(os.path.exists, map(same_name_path.with_suffix, (same_name_path.suffix, *extensions))),
+                same_name_path,
+            )
+            if row.cells
+            else None
+        )
+        yield replace(row, cells=row.cells and {**row.cells, "control_path": str(control_path)})
+
+
+def _relocate_rows(rows: Iterator[Row], move: Move) -> Iterator[Row]:
+    """Return the rows with their paths translated to the export's current location, if it has been moved."""
     if not move.has_moved:
         return rows
     return (replace(row, cells=json.loads(move.follow_row(json.dumps(row.cells)))) for row in rows)
 
 
 @dataclass(frozen=True)
-class _Memory:
-    """The GiB of a Wan model in training, counted with the trainer's own model and LoRA on tensors without data.
+class _WanMemoryModel:
+    """An estimate of the GPU memory that training a Wan LoRA needs.
 
-    ``block`` has 16 bits. ``fixed`` is the other weights, and a LoRA of rank 32 with gradients and AdamW. ``work`` is the
-    peak of one block's backward pass, for 832×480×81.
+    The figures were counted with the trainer's own model and LoRA, on tensors without data.
+
+    Attributes:
+        block: The GiB of one transformer block's weights, in 16 bits.
+        fixed: The GiB of all other weights, and of a LoRA of rank 32 with its gradients and AdamW state.
+        work: The peak GiB of one block's backward pass, for a clip of 832×480×81.
     """
 
     block: float
@@ -279,166 +368,215 @@ class _Memory:
     work: float
 
     def list_options(self, export: ExportContents) -> Iterator[tuple[str, float]]:
-        """Options and their GiB for the largest sample, from the fastest to the leanest."""
+        """Yield sets of memory-saving arguments, from the fastest to the leanest, each with the GiB that the largest
+        sample needs.
+        """
         buckets = export.buckets or [(size, export.frames) for size in export.sizes if export.has_clips]
-        tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE_PX**2]) / 256
-        least = self.fixed + self.work * tokens / 32_760
-        inputs = _BLOCKS * tokens * _WIDTH * 2 / 2**30
-        yield "", least + inputs + _BLOCKS * self.block
-        options, least = "--fp8_base --fp8_scaled", least + self.block  # one block is widened for its turn
-        yield options, least + inputs + _BLOCKS * self.block / 2
-        options = f"{options} --gradient_checkpointing_cpu_offload"
-        least = least + inputs / _BLOCKS
-        yield options, least + _BLOCKS * self.block / 2
-        for swapped in range(4, _BLOCKS, 4):
-            yield f"{options} --blocks_to_swap {swapped}", least + (_BLOCKS + 1 - swapped) * self.block / 2
+        num_tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE_PX**2]) / 256
 
-    def describe(self, export: ExportContents, name: str) -> str:
-        """The README's sections for the training whose output has this ``name``."""
-        options = dict(self.list_options(export))
-        rows = {}
+        # A clip of 832×480×81 has 32 760 tokens. Gradient checkpointing keeps the input of each block, in 16 bits.
+        base_gib = self.fixed + self.work * num_tokens / 32_760
+        block_inputs_gib = _NUM_BLOCKS * num_tokens * _HIDDEN_SIZE * 2 / 2**30
+        yield "", base_gib + block_inputs_gib + _NUM_BLOCKS * self.block
+
+        options = "--fp8_base --fp8_scaled"
+        base_gib = base_gib + self.block  # The block that is running is converted back to 16 bits.
+        yield options, base_gib + block_inputs_gib + _NUM_BLOCKS * self.block / 2
+
+        options = f"{options} --gradient_checkpointing_cpu_offload"
+        base_gib = base_gib + block_inputs_gib / _NUM_BLOCKS
+        yield options, base_gib + _NUM_BLOCKS * self.block / 2
+
+        for num_swapped in range(4, _NUM_BLOCKS, 4):
+            yield (
+                f"{options} --blocks_to_swap {num_swapped}",
+                base_gib + (_NUM_BLOCKS + 1 - num_swapped) * self.block / 2,
+            )
+
+    def describe(self, export: ExportContents, output_name: str) -> str:
+        """Return the README's sections on GPU memory, length, resuming and disk space, for the run with this
+        ``--output_name``.
+        """
+        gib_by_options = dict(self.list_options(export))
+        changes_by_gpu_gb = {}
         for gb in (80, 48, 24):
-            if (fit := next((each for each, gib in options.items() if gib <= _USABLE * gb), None)) is None:
-                rows[gb] = "it does not fit; export with fewer `--frames` or a smaller `--size`"
+            if (
+                fitting_options := next(
+                    (options for options, gib in gib_by_options.items() if gib <= _USABLE_GIB_PER_GB * gb), None
+                )
+            ) is None:
+                changes_by_gpu_gb[gb] = "it does not fit; export with fewer `--frames` or a smaller `--size`"
             else:
-                rows[gb] = f"append `{fit}` to the training ({options[fit]:.0f} GiB)" if fit else "nothing"
-        memory = (
-            f"As written, a training needs {options['']:.0f} GiB for the largest sample. That is computed, not measured.\n"
+                changes_by_gpu_gb[gb] = (
+                    f"append `{fitting_options}` to the training ({gib_by_options[fitting_options]:.0f} GiB)"
+                    if fitting_options
+                    else "nothing"
+                )
+        memory_note = (
+            f"As written, a training needs {gib_by_options['']:.0f} GiB for the largest sample. "
+            "That is computed, not measured.\n"
             "The trainer recommends 64 GB of main memory."
         )
-        disk = describe_disk(export, 2 * models.WAN_LORA_GB, f"That is for 32 bits. {_ON_STATES}")
-        return describe_run(export, memory, rows, _explain_resuming(export, name)) + disk
+        disk_section = describe_disk(export, 2 * models.WAN_LORA_GB, f"That is for 32 bits. {_STATES_NOTE}")
+        return (
+            describe_run(export, memory_note, changes_by_gpu_gb, _explain_resuming(export, output_name)) + disk_section
+        )
 
 
-_BLOCKS = 40
-_WIDTH = 5120
-_USABLE = 0.87  # GiB for each GB in a GPU's name; the rest is for CUDA and fragmentation
-_T2V = _Memory(0.655, 2.72, 11.0)
-_CONTROL = _Memory(0.752, 3.13, 11.7)
-_WHERE = "In a checkout of https://github.com/kohya-ss/musubi-tuner ({}), with the weights that its `docs/{}.md` names:"
-_FOR_WAN = _WHERE.format("tried at commit 30c658c", "wan")
-_ON_STATES = "The last states stay too, each as large as up to three checkpoints."
-_VAE = "--vae Wan2.1_VAE.pth"
-_T5 = "--t5 models_t5_umt5-xxl-enc-bf16.pth"
-_CACHE_PROMPTS = f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5}"
-_EXPERT = "wan2.2_t2v_{}_noise_14B_fp16.safetensors"
+_NUM_BLOCKS = 40
+"""The number of transformer blocks in Wan 14B."""
+_HIDDEN_SIZE = 5120
+_USABLE_GIB_PER_GB = 0.87
+"""The usable GiB for each GB in a GPU's name. The rest is lost to CUDA and fragmentation."""
+_T2V_MEMORY = _WanMemoryModel(0.655, 2.72, 11.0)
+_CONTROL_MEMORY = _WanMemoryModel(0.752, 3.13, 11.7)
+_INTRO_TEMPLATE = (
+    "In a checkout of https://github.com/kohya-ss/musubi-tuner ({}), with the weights that its `docs/{}.md` names:"
+)
+_WAN_INTRO = _INTRO_TEMPLATE.format("tried at commit 30c658c", "wan")
+_STATES_NOTE = "The last states stay too, each as large as up to three checkpoints."
+_VAE_ARGUMENT = "--vae Wan2.1_VAE.pth"
+_T5_ARGUMENT = "--t5 models_t5_umt5-xxl-enc-bf16.pth"
+_CACHE_PROMPTS_COMMAND = f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5_ARGUMENT}"
+_EXPERT_WEIGHTS = "wan2.2_t2v_{}_noise_14B_fp16.safetensors"
+"""A template of the file name of a Wan 2.2 expert's weights, to be filled with ``low`` or ``high``."""
 
 
-def _spell_run(export: ExportContents, name: str) -> str:
+def _format_run_arguments(export: ExportContents, output_name: str) -> str:
+    """Return the training arguments that all models share, such as the number of steps, the checkpoint interval and the
+    output.
+    """
     return (
         f"--sdpa --gradient_checkpointing --max_train_steps {export.steps} --save_every_n_steps {export.save_steps} "
-        f"--save_state --save_last_n_steps_state {export.save_steps} --output_dir lora --output_name {name}"
+        f"--save_state --save_last_n_steps_state {export.save_steps} --output_dir lora --output_name {output_name}"
     )
 
 
-def _spell_training(export: ExportContents, model: str, precision: str, name: str) -> str:
+def _format_wan_training_command(export: ExportContents, model_arguments: str, precision: str, output_name: str) -> str:
+    """Return the command that trains a Wan LoRA."""
     return (
-        f"accelerate launch --mixed_precision {precision} src/musubi_tuner/wan_train_network.py PRINTED {model} "
+        f"accelerate launch --mixed_precision {precision} src/musubi_tuner/wan_train_network.py PRINTED {model_arguments} "
         "--network_module networks.lora_wan --network_dim 32 --optimizer_type adamw --learning_rate 2e-4 "
-        f"--timestep_sampling shift --mixed_precision {precision} {_spell_run(export, name)}"
+        f"--timestep_sampling shift --mixed_precision {precision} {_format_run_arguments(export, output_name)}"
     )
 
 
-def _explain_resuming(export: ExportContents, name: str) -> str:
-    done = export.save_steps
+def _explain_resuming(export: ExportContents, output_name: str) -> str:
+    """Return the README's paragraph on resuming, with the first checkpoint as an example."""
+    steps_done = export.save_steps
     return (
         "To resume, name the last saved state. The trainer counts from 0 again, so give it the remaining steps and a new "
-        f"folder, where the LoRA will then be.\nAfter {done} steps, append "
-        f"`--resume lora/{name}-step{done:08}-state --max_train_steps {export.steps - done} --output_dir lora2`."
+        f"folder, where the LoRA will then be.\nAfter {steps_done} steps, append "
+        f"`--resume lora/{output_name}-step{steps_done:08}-state "
+        f"--max_train_steps {export.steps - steps_done} --output_dir lora2`."
     )
 
 
-def _guide(export: ExportContents) -> str:
-    """One run can train both experts, but it holds both, or copies them to and fro."""
+def _compose_guide(export: ExportContents) -> str:
+    """Return the README's instructions for Wan 2.2, with a separate training run for each of its two experts.
+
+    One run could train both, but it would have to hold both in GPU memory, or copy them back and forth.
+    """
     width, height = export.sizes[0]
-    trainings = (
-        _spell_training(
+    training_commands = (
+        _format_wan_training_command(
             export,
-            f"--task t2v-A14B --dit {_EXPERT.format(expert)} --force_v2_1_time_embedding --discrete_flow_shift 12.0 "
-            f"--min_timestep {first} --max_timestep {last} --preserve_distribution_shape",
+            f"--task t2v-A14B --dit {_EXPERT_WEIGHTS.format(expert)} --force_v2_1_time_embedding --discrete_flow_shift 12.0 "
+            f"--min_timestep {min_timestep} --max_timestep {max_timestep} --preserve_distribution_shape",
             "fp16",
             f"faces_{expert}",
         )
-        for expert, first, last in (("low", 0, 875), ("high", 875, 1000))
+        for expert, min_timestep, max_timestep in (("low", 0, 875), ("high", 875, 1000))
     )
     return (
-        _FOR_WAN
-        + format_code_block(f"python src/musubi_tuner/wan_cache_latents.py PRINTED {_VAE}", _CACHE_PROMPTS, *trainings)
+        _WAN_INTRO
+        + format_code_block(
+            f"python src/musubi_tuner/wan_cache_latents.py PRINTED {_VAE_ARGUMENT}",
+            _CACHE_PROMPTS_COMMAND,
+            *training_commands,
+        )
         + f"This trains text to video. {models.BOTH_EXPERTS_NOTE}\n"
         "For image to video, add `--i2v` to the first command, and train its weights with "
         "`--task i2v-A14B --discrete_flow_shift 5.0`, and with 900 in place of 875.\n"
         "Stills do not suit image to video, because the model is given the only frame.\n\n"
-        + _T2V.describe(export, "faces_low")
+        + _T2V_MEMORY.describe(export, "faces_low")
         + "## Generating\n\nOn a small GPU, append `--fp8 --fp8_scaled --blocks_to_swap 20`."
         + format_code_block(
-            f"python src/musubi_tuner/wan_generate_video.py --task t2v-A14B --dit {_EXPERT.format('low')} "
-            f"--dit_high_noise {_EXPERT.format('high')} --lazy_loading --force_v2_1_time_embedding {_VAE} {_T5} "
+            f"python src/musubi_tuner/wan_generate_video.py --task t2v-A14B --dit {_EXPERT_WEIGHTS.format('low')} "
+            f"--dit_high_noise {_EXPERT_WEIGHTS.format('high')} --lazy_loading --force_v2_1_time_embedding "
+            f"{_VAE_ARGUMENT} {_T5_ARGUMENT} "
             "--lora_weight lora/faces_low.safetensors --lora_weight_high_noise lora/faces_high.safetensors "
             f"--video_size {height} {width} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
         )
     )
 
 
-def _guide_control(export: ExportContents) -> str:
-    """Image to video. Of Fun-Control, it has only Wan 2.1's first version."""
+def _compose_control_guide(export: ExportContents) -> str:
+    """Return the README's instructions for image-to-video training and inference with control videos.
+
+    They use the first version of Wan 2.1 Fun-Control, because musubi-tuner supports no other.
+    """
     width, height = export.sizes[0]
-    size = f"{height + 8} {width}" if height > width else f"{height} {width + 8}"
-    encoders = f"{_VAE} --clip models_clip_open-clip-xlm-roberta-large-vit-huge-14.pth"
-    model = "--task i2v-14B-FC --dit Wan2.1-Fun-14B-Control/diffusion_pytorch_model.safetensors"
+    size_arguments = f"{height + 8} {width}" if height > width else f"{height} {width + 8}"
+    encoder_arguments = f"{_VAE_ARGUMENT} --clip models_clip_open-clip-xlm-roberta-large-vit-huge-14.pth"
+    model_arguments = "--task i2v-14B-FC --dit Wan2.1-Fun-14B-Control/diffusion_pytorch_model.safetensors"
     return (
-        _FOR_WAN
+        _WAN_INTRO
         + format_code_block(
-            f"python src/musubi_tuner/wan_cache_latents.py PRINTED --i2v {encoders}",
-            _CACHE_PROMPTS,
-            _spell_training(export, f"{model} --discrete_flow_shift 3.0", "bf16", "faces"),
+            f"python src/musubi_tuner/wan_cache_latents.py PRINTED --i2v {encoder_arguments}",
+            _CACHE_PROMPTS_COMMAND,
+            _format_wan_training_command(export, f"{model_arguments} --discrete_flow_shift 3.0", "bf16", "faces"),
         )
         + "This trains Wan 2.1 Fun-Control. A task without `-FC` ignores the control videos.\n\n"
-        + _CONTROL.describe(export, "faces")
+        + _CONTROL_MEMORY.describe(export, "faces")
         + f"{introduce_inference(export)}, with 8 added to the longer side, because the script rounds down:"
         + format_code_block(
-            f"python src/musubi_tuner/wan_generate_video.py {model} {encoders} {_T5} "
+            f"python src/musubi_tuner/wan_generate_video.py {model_arguments} {encoder_arguments} {_T5_ARGUMENT} "
             "--lora_weight lora/faces.safetensors --image_path control_portrait.png --control_path control.mp4 "
-            f"--video_size {size} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
+            f"--video_size {size_arguments} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
         )
     )
 
 
-def _guide_h3(export: ExportContents) -> str:
-    """With voices, the arguments name the task, which has weights of its own.
+def _compose_h3_guide(export: ExportContents) -> str:
+    """Return the README's instructions for MiniMax-H3.
 
-    Without the guidance loss, training undoes the model's distillation: videos wash out, and stills lose their proportions.
+    With voice references, the export's arguments already name the task, and that task has its own weights.
+
+    The command turns on the guidance loss. Without it, training undoes the model's distillation: videos wash out, and
+    stills lose their proportions.
     """
-    given, weights = ("PRINTED", "ref2va") if export.voices else ("--task t2va PRINTED", "fl2va")
-    memory = (
+    data_arguments, weights_name = ("PRINTED", "ref2va") if export.voices else ("--task t2va PRINTED", "fl2va")
+    memory_note = (
         "The peak is unknown. The trainer's docs give 48 GB for the text encoder, and 66 GB for the transformer.\n"
         "As in their example, 48 of its 50 blocks wait in main memory."
     )
-    options = {
+    changes_by_gpu_gb = {
         80: "nothing; fewer `--blocks_to_swap` are faster",
         48: "append `--text_encoder_blocks_to_swap 50` to the second command",
-        24: f"the same, and train with `--dit minimax_h3_{weights}_pruned_int8_convrot.safetensors`",
+        24: f"the same, and train with `--dit minimax_h3_{weights_name}_pruned_int8_convrot.safetensors`",
     }
     return (
-        _WHERE.format("later than commit 4d3ddce, at which the loader was tried", "minimax_h3")
+        _INTRO_TEMPLATE.format("later than commit 4d3ddce, at which the loader was tried", "minimax_h3")
         + format_code_block(
-            f"python minimax_h3_cache_latents.py {given} --video_vae minimax_h3_video_vae_fp16.safetensors "
+            f"python minimax_h3_cache_latents.py {data_arguments} --video_vae minimax_h3_video_vae_fp16.safetensors "
             "--audio_vae minimax_h3_audio_vae_fp32.safetensors",
-            f"python minimax_h3_cache_text_encoder_outputs.py {given} --text_encoder qwen3vl_32b_minimax_h3_bf16.safetensors "
-            "--uncond_output ./uncond.safetensors",
-            f"accelerate launch --mixed_precision bf16 minimax_h3_train_network.py {given} "
-            f"--dit minimax_h3_{weights}_bf16.safetensors --network_module networks.lora_minimax_h3 --network_dim 16 "
+            f"python minimax_h3_cache_text_encoder_outputs.py {data_arguments} "
+            "--text_encoder qwen3vl_32b_minimax_h3_bf16.safetensors --uncond_output ./uncond.safetensors",
+            f"accelerate launch --mixed_precision bf16 minimax_h3_train_network.py {data_arguments} "
+            f"--dit minimax_h3_{weights_name}_bf16.safetensors --network_module networks.lora_minimax_h3 --network_dim 16 "
             "--network_alpha 16 --optimizer_type adamw8bit --learning_rate 1e-4 --blocks_to_swap 48 "
             "--h3_guidance_loss_scale 4.0 --h3_guidance_loss_sigma_min 0.15 "
             "--h3_guidance_loss_uncond_cache ./uncond.safetensors "
-            f"--mixed_precision bf16 {_spell_run(export, 'faces')}",
+            f"--mixed_precision bf16 {_format_run_arguments(export, 'faces')}",
         )
-        + describe_run(export, memory, options, _explain_resuming(export, "faces"))
-        + describe_disk(export, None, _ON_STATES)
+        + describe_run(export, memory_note, changes_by_gpu_gb, _explain_resuming(export, "faces"))
+        + describe_disk(export, None, _STATES_NOTE)
     )
 
 
-_SHARED: Mapping[str, Any] = {
-    "recipe": _configure,
+_SHARED_TARGET_FIELDS: Mapping[str, Any] = {
+    "recipe": _render_config_files,
     "arguments": "--dataset_config {out}/dataset.toml",
     "caches": ("cache",),
 }
@@ -448,10 +586,13 @@ TARGETS = {
         fps=16,
         folder="videos",
         columns=VIDEO_CAPTION_COLUMNS,
-        settings=_SETTINGS,
-        **_SHARED,
-        _guide=_guide,
+        settings=_SAMPLE_SIZE_TOML,
+        **_SHARED_TARGET_FIELDS,
+        _guide=_compose_guide,
         _control_columns={"control": "control_path"},
     ),
-    "musubi:h3": replace(models.H3, loader=MUSUBI_H3, fewest=124, most=345, **_SHARED, _guide=_guide_h3),
+    "musubi:h3": replace(
+        models.H3, loader=MUSUBI_H3, fewest=124, most=345, **_SHARED_TARGET_FIELDS, _guide=_compose_h3_guide
+    ),
 }
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

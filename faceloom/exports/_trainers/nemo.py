@@ -1,4 +1,9 @@
-"""NeMo Automodel. Its preprocessing reads the export, and its training reads only that cache."""
+"""Support for the trainer NeMo Automodel. Its preprocessing turns the export into a cache, and training reads only that
+cache.
+
+A *target* is this trainer with one of its models. A *triplet* is a target video, a driving video and a reference image,
+from which Wan-Animate-2 learns. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+"""
 
 import math
 from collections.abc import Collection, Iterator
@@ -13,28 +18,33 @@ from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.host._plural import pluralize
 
 
-class _NeMo(TrainerAdapter):
+class _NeMoAdapter(TrainerAdapter):
+    """The hooks for NeMo Automodel."""
+
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
+        """Yield a note that ``--resolution_preset`` must be left out, if a text-to-video export has several sizes."""
         if not target.paired and len(set(sizes)) > 1:
             yield "leave out --resolution_preset, which the trainer refuses together with --max_pixels"
 
     def advise_on_cache(self, new_prompts: bool) -> str:
+        """Return how to refresh the cache, which has to be rebuilt after any change."""
         return "delete it and run the preprocessing again"
 
 
-_NAMED = "uses it with the file's name as its text"
+_FILE_NAME_CAPTION_EFFECT = "uses it with the file's name as its text"
 NEMO = Loader(
     broken="leaves it out",
     short="uses fewer frames of it",
-    no_caption=_NAMED,
-    empty_caption=_NAMED,
+    no_caption=_FILE_NAME_CAPTION_EFFECT,
+    empty_caption=_FILE_NAME_CAPTION_EFFECT,
     videos=frozenset({".mp4", ".avi", ".mov", ".mkv", ".webm"}),
     beside=".json",
     subfolders=True,
     spreads=True,
     own_buckets=True,
-    _trainer=_NeMo(),
+    _trainer=_NeMoAdapter(),
 )
+"""How NeMo reads a folder of videos with captions."""
 NEMO_TRIPLETS = Loader(
     broken="stops",
     short="repeats its last frame",
@@ -42,49 +52,70 @@ NEMO_TRIPLETS = Loader(
     lists=(".jsonl",),
     repeats="shows frames twice",
     one_shape=True,
-    _trainer=_NeMo(),
+    _trainer=_NeMoAdapter(),
 )
+"""How NeMo reads a list of triplets."""
 
 
-def _spell_sizes(export: ExportContents) -> str:
-    """With the area of Wan's landscape size, NeMo's buckets include Wan's three."""
-    (width, height), *others = export.sizes
-    return f"--max_pixels {area(export.family[0])}" if others else f"--width {width} --height {height}"
+def _format_size_arguments(export: ExportContents) -> str:
+    """Return the arguments for the clips' sizes: a fixed size if there is only one, and otherwise ``--max_pixels``.
+
+    Given the area of Wan's landscape size, NeMo's size buckets include all three sizes of that preset.
+    """
+    (width, height), *other_sizes = export.sizes
+    return f"--max_pixels {area(export.family[0])}" if other_sizes else f"--width {width} --height {height}"
 
 
-def _spell_triplet_size(export: ExportContents) -> str:
-    """It scales the one shape to this area and rounds down. One more pixel keeps a float's error from costing 16."""
+def _format_triplet_size_argument(export: ExportContents) -> str:
+    """Return the ``--max_pixels`` argument at which triplets keep their size.
+
+    The trainer scales them to this area and rounds down. One extra pixel prevents a floating-point error from costing
+    16 px of a side.
+    """
     return f"--max_pixels {area(export.sizes[0]) + 1}"
 
 
-def _spell_commands(export: ExportContents, version: str, preprocessing: str, recipe: str) -> str:
+def _format_commands(export: ExportContents, version: str, preprocessing_arguments: str, recipe_file: str) -> str:
+    """Return the README's commands for preprocessing and training.
+
+    Args:
+        version: The text that follows the repository's URL, and says which version was tried.
+        recipe_file: The name of the trainer's example configuration.
+    """
     return f"In a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:" + format_code_block(
-        f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing} --output_dir cache PRINTED",
-        f"torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py -c examples/diffusion/finetune/{recipe} "
+        f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing_arguments} --output_dir cache PRINTED",
+        f"torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py -c examples/diffusion/finetune/{recipe_file} "
         "--data.dataloader.cache_dir cache --checkpoint.checkpoint_dir checkpoints "
         f"--step_scheduler.num_epochs {export.epochs} --step_scheduler.ckpt_every_steps {export.save_steps // 2}",
     )
 
 
-def _describe_run(export: ExportContents, memory: str) -> str:
-    length = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
-    memory = f"This recipe trains the whole model, on 8 GPUs. {memory}"
-    saves = math.ceil(export.epochs * export.samples / 8 / (export.save_steps // 2))
-    disk = describe_disk(export, 14 * 4 * 3, "Each has 14 billion weights and AdamW's state, in 32 bits.", saves)
-    return describe_run(export, memory, {}, "To resume, run the second command again.", length) + disk
+def _describe_run(export: ExportContents, memory_note: str) -> str:
+    """Return the README's sections on GPU memory, length, resuming and disk space, for full fine-tuning on 8 GPUs."""
+    length_text = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
+    memory_note = f"This recipe trains the whole model, on 8 GPUs. {memory_note}"
+    num_checkpoints = math.ceil(export.epochs * export.samples / 8 / (export.save_steps // 2))
+    disk_section = describe_disk(
+        export, 14 * 4 * 3, "Each has 14 billion weights and AdamW's state, in 32 bits.", num_checkpoints
+    )
+    return describe_run(export, memory_note, {}, "To resume, run the second command again.", length_text) + disk_section
 
 
-def _guide(export: ExportContents) -> str:
+def _compose_guide(export: ExportContents) -> str:
+    """Return the README's instructions for text-to-video training of Wan 2.1."""
     return (
-        _spell_commands(export, " (tried at commit 36044ad3)", "video --processor wan", "wan2_1_t2v_flow.yaml")
+        _format_commands(export, " (tried at commit 36044ad3)", "video --processor wan", "wan2_1_t2v_flow.yaml")
         + "For clips of 720×480, append `--width 720 --height 480` to the first command.\n\n"
         + _describe_run(export, "The trainer recommends 80 GB for each; its minimum of 40 GB is for Wan 1.3B.")
     )
 
 
-def _guide_triplets(export: ExportContents) -> str:
+def _compose_triplet_guide(export: ExportContents) -> str:
+    """Return the README's instructions for training Wan-Animate-2 on triplets."""
     preprocessing = "wan-animate --model_name Wan-AI/Wan2.2-Animate-2-14B-Diffusers"
-    commands = _spell_commands(export, "/pull/3496 (tried at commit dcc956a0)", preprocessing, "wan_animate2_flow.yaml")
+    commands = _format_commands(
+        export, "/pull/3496 (tried at commit dcc956a0)", preprocessing, "wan_animate2_flow.yaml"
+    )
     return commands + _describe_run(export, "Its memory is unknown.")
 
 
@@ -95,8 +126,8 @@ TARGETS = {
         folder="videos",
         columns=VIDEO_CAPTION_COLUMNS,
         arguments="--video_dir {out}/videos --caption_format sidecar --target_frames {frames}",
-        size_arguments=_spell_sizes,
-        _guide=_guide,
+        size_arguments=_format_size_arguments,
+        _guide=_compose_guide,
     ),
     "nemo:wan-animate2": Target(
         loader=NEMO_TRIPLETS,
@@ -111,8 +142,9 @@ TARGETS = {
         listing="triplets.jsonl",
         arguments="--manifest {out}/triplets.jsonl --num_frames {frames} --fps 24 --resolution_preset 512p",
         sizes={name: sizes[:1] for name, sizes in WAN_SIZES.items()},
-        size_arguments=_spell_triplet_size,
+        size_arguments=_format_triplet_size_argument,
         sample_arguments="--resolution_preset 512p",
-        _guide=_guide_triplets,
+        _guide=_compose_triplet_guide,
     ),
 }
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

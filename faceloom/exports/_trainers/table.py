@@ -1,4 +1,7 @@
-"""The trainers. The help of every command reads this, so it imports none of them."""
+"""The names of the supported trainers and their models.
+
+Every command's help reads this module, so it does not import the trainers' modules.
+"""
 
 TRAINERS = {
     "diffsynth": ("animate1", "s2v", "animate2"),
@@ -11,9 +14,13 @@ TRAINERS = {
     "folder": (),
     "webdataset": (),
 }
-"""Each has a module of its name in this folder, and these models besides its usual one."""
+"""Maps each trainer to the models that it supports besides its default one. Each trainer has a module of its name in
+this folder.
+"""
 
 
 def list_target_names() -> list[str]:
-    """All that ``--for`` takes."""
-    return [name for each, models in TRAINERS.items() for name in (each, *(f"{each}:{model}" for model in models))]
+    """Return all values that ``--for`` accepts, in the forms ``trainer`` and ``trainer:model``."""
+    return [
+        name for trainer, models in TRAINERS.items() for name in (trainer, *(f"{trainer}:{model}" for model in models))
+    ]

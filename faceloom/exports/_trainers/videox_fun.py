@@ -1,4 +1,8 @@
-"""VideoX-Fun. Its dataset classes read a list, and its batch sampler has buckets of its own."""
+"""Support for the trainer VideoX-Fun.
+
+Its dataset classes read a list of clips, and its batch sampler has its own size buckets. A *target* is this trainer
+with one of its models. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+"""
 
 import math
 from collections.abc import Collection, Iterator, Mapping
@@ -20,7 +24,9 @@ _SIZES: SizePresets = {
     "480p": ((832, 480), (480, 832), (640, 640)),
     "720p": ((1280, 720), (720, 1280), (976, 976)),
 }
-"""VideoX-Fun scales all its buckets with the square one. With these squares, the other two are Wan's."""
+"""The size presets. VideoX-Fun scales all its buckets with the square one, and these squares make the other two equal
+Wan's sizes.
+"""
 _ARGUMENTS = (
     "--train_data_dir={out} --train_data_meta={out}/metadata.json --video_sample_stride=1 "
     "--video_sample_n_frames={frames} --enable_bucket"
@@ -28,30 +34,39 @@ _ARGUMENTS = (
 _COLUMNS: Mapping[str, Part] = {"file_path": "video", "text": "caption"}
 
 
-class _VideoXFun(TrainerAdapter):
+class _VideoXFunAdapter(TrainerAdapter):
+    """The hooks that all of VideoX-Fun's models share."""
+
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
-        if target.size_arguments is _spell_sizes and len(set(sizes)) > 1:
+        """Yield the notes for an Animate or speech-to-video export with several sizes, and for an export with control
+        videos.
+        """
+        if target.size_arguments is _format_size_arguments and len(set(sizes)) > 1:
             yield "delete --random_hw_adapt from the trainer's script, or it scales the clips down at random"
         yield from models.advise_on_fun_control(target, out)
 
 
-class _WithControl(_VideoXFun):
-    takes_null = True  # for a black video
+class _OptionalControlAdapter(_VideoXFunAdapter):
+    """The hooks for VideoX-Fun's default model, for which control videos are optional."""
+
+    takes_null = True  # The trainer replaces a null control video with a black one.
 
     def add_control(self, target: Target) -> Target:
-        return replace(target, _guide=_guide_control)
+        """Return the target with the README's instructions for Wan Fun-Control."""
+        return replace(target, _guide=_compose_control_guide)
 
     def is_control_substitute(self, path: Path) -> bool:
-        return path.suffix.lower() == ".txt"  # the path of a camera
+        """Return whether the path names a text file, which the trainer reads as a camera trajectory."""
+        return path.suffix.lower() == ".txt"
 
 
-_REPLACES = "puts another row in its place, and hangs if no row is valid"
-_LATER = "puts another row in its place when it draws later frames"
+_REPLACES_ROW_EFFECT = "puts another row in its place, and hangs if no row is valid"
+_REPLACES_ROW_LATER_EFFECT = "puts another row in its place when it draws later frames"
 VIDEOX = Loader(
-    broken=_REPLACES,
+    broken=_REPLACES_ROW_EFFECT,
     short="uses fewer frames of it, and of those in the same batch",
-    short_control=_LATER,
-    short_sound=_LATER,
+    short_control=_REPLACES_ROW_LATER_EFFECT,
+    short_sound=_REPLACES_ROW_LATER_EFFECT,
     videos=frozenset(),
     lists=(".json", ".csv"),
     constants={"type": "video", "width": WIDTH, "height": HEIGHT},
@@ -59,74 +74,104 @@ VIDEOX = Loader(
     same_numbers=True,
     decord=True,
     own_buckets=True,
-    _trainer=_WithControl(),
+    _trainer=_OptionalControlAdapter(),
 )
+"""How VideoX-Fun reads data for its default model."""
 VIDEOX_CONTROLLED = replace(
-    VIDEOX, untyped="treats it as an image, and drops it if width or height is missing", _trainer=_VideoXFun()
+    VIDEOX, untyped="treats it as an image, and drops it if width or height is missing", _trainer=_VideoXFunAdapter()
 )
+"""How VideoX-Fun reads data for Wan-Animate."""
 VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
+"""How VideoX-Fun reads data for Wan's speech-to-video model."""
 
 
-def _spell_sizes(export: ExportContents) -> str:
-    """Its buckets scale with ``video_sample_size``, and it takes fewer frames if ``token_sample_size`` is smaller."""
-    (width, height), *others = export.sizes
-    if not others:
-        return f"--fix_sample_size {height} {width}"
-    side = export.family[-1][0]
-    return f"--video_sample_size={side} --token_sample_size={side}"
+def _format_size_arguments(export: ExportContents) -> str:
+    """Return the arguments for the clips' sizes: a fixed size if there is only one, and otherwise the side of the
+    square bucket.
 
-
-def _spell_image_sizes(export: ExportContents) -> str:
-    """For the script that also trains on images: it draws each video's size from up to that of images."""
-    return _spell_sizes(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
-
-
-def _guide(script: str, export: ExportContents, *, experts: bool = False, repair: str = "") -> str:
-    """For the model whose example is ``script``.
-
-    The scripts with two ``experts`` load a state only into their own kind of LoRA, not into PEFT's. The others load the
-    model's weights too, which a state has only under FSDP or DeepSpeed.
+    The trainer's buckets scale with ``video_sample_size``, and it takes fewer frames if ``token_sample_size`` is smaller.
     """
-    # A LoRA of an expert lies within its state, which is too large to keep forty of.
-    every = min(1000, export.steps // 10) if experts and export.revision > 1 else export.save_steps
-    # The rank is 64. A state adds two buffers of the optimizer; without one, the LoRA is saved in two formats.
-    disk = describe_disk(export, 2 * models.WAN_LORA_GB * (3 if experts else 2), saves=math.ceil(export.steps / every))
-    length = f"{export.steps} steps on one GPU, and saves every {every}"
-    run = f"PRINTED --max_train_steps={export.steps} --checkpointing_steps={every}"
+    (width, height), *other_sizes = export.sizes
+    if not other_sizes:
+        return f"--fix_sample_size {height} {width}"
+    square_side = export.family[-1][0]
+    return f"--video_sample_size={square_side} --token_sample_size={square_side}"
+
+
+def _format_size_arguments_with_images(export: ExportContents) -> str:
+    """Return the size arguments for the script that also trains on images.
+
+    That script draws each video's size at random, up to the size of images. So if the clips have several sizes, the
+    image size is set too.
+    """
+    return _format_size_arguments(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
+
+
+def _compose_guide(script: str, export: ExportContents, *, experts: bool = False, repair: str = "") -> str:
+    """Return the README's training instructions, which adapt one of the trainer's example scripts.
+
+    Resuming differs between the scripts. Those with two experts load a saved state only into their own kind of LoRA,
+    not into PEFT's. The others also load the model's weights, which a state contains only under FSDP or DeepSpeed.
+
+    Args:
+        script: The path of the example script, within ``scripts/``.
+        experts: Whether the script is run once for each of Wan 2.2's two experts (high and low noise).
+        repair: Instructions for fixing a bug in the trainer. They are used only if ``experts`` is False.
+    """
+    # An expert's LoRA is saved inside the training state, which is too large to keep forty of, so save less often.
+    save_steps = min(1000, export.steps // 10) if experts and export.revision > 1 else export.save_steps
+    # Rank 64 doubles the LoRA's size. A state adds two optimiser buffers. Without a state, the LoRA is saved in two
+    # formats.
+    disk_section = describe_disk(
+        export, 2 * models.WAN_LORA_GB * (3 if experts else 2), saves=math.ceil(export.steps / save_steps)
+    )
+
+    length_text = f"{export.steps} steps on one GPU, and saves every {save_steps}"
+    run_arguments = f"PRINTED --max_train_steps={export.steps} --checkpointing_steps={save_steps}"
     if experts:
-        run += f" --save_state{' --checkpoints_total_limit=5' * (export.revision == 1)} --resume_from_checkpoint=latest"
-        edits = (
+        run_arguments += (
+            f" --save_state{' --checkpoints_total_limit=5' * (export.revision == 1)} --resume_from_checkpoint=latest"
+        )
+        edit_instructions = (
             f" and `--use_peft_lora`. With the latter, it cannot resume.\n{models.BOTH_EXPERTS_NOTE}\n"
             "Run the script twice, each time with one of these lines appended to its `accelerate launch`:"
-        ) + format_code_block(*(f"{run} --boundary_type={each} --output_dir=lora_{each}" for each in ("low", "high")))
-        resume = "To resume, run the script again."
+        ) + format_code_block(
+            *(f"{run_arguments} --boundary_type={expert} --output_dir=lora_{expert}" for expert in ("low", "high"))
+        )
+        resume_note = "To resume, run the script again."
     else:
-        edits = f".{repair}\nAppend this to its `accelerate launch`, and run the script:" + format_code_block(run)
-        resume = (
+        edit_instructions = (
+            f".{repair}\nAppend this to its `accelerate launch`, and run the script:" + format_code_block(run_arguments)
+        )
+        resume_note = (
             "As written, the script saves only the LoRA, and cannot resume.\nTo be able to, launch it with FSDP from the "
             "start, as the README beside it shows, and append `--resume_from_checkpoint=latest`."
         )
-    memory = (
+
+    memory_note = (
         "It is unknown: the trainer gives no figure. The script has `--low_vram` already, and keeps the whole transformer "
         "on the GPU, so 24 GB are not enough.\nThe README beside it shows how FSDP shares it among several GPUs."
     )
     return (
         f"In a checkout of https://github.com/aigc-apps/VideoX-Fun (tried at commit 804a425), edit `scripts/{script}`.\n"
-        f"Set `EXPORT` there, and delete its `--random_hw_adapt`{edits}"
+        f"Set `EXPORT` there, and delete its `--random_hw_adapt`{edit_instructions}"
         "For clips of 720×480, also append `--fix_sample_size 480 720`.\n\n"
-        + describe_run(export, memory, {}, resume, length)
-        + disk
+        + describe_run(export, memory_note, {}, resume_note, length_text)
+        + disk_section
     )
 
 
-def _guide_control(export: ExportContents) -> str:
-    """The trainer draws its reference image from the clip."""
+def _compose_control_guide(export: ExportContents) -> str:
+    """Return the README's instructions for training and inference with control videos.
+
+    The export needs no reference images, because the trainer draws one from each clip.
+    """
     width, height = export.sizes[0]
-    lora = f"checkpoint-{export.steps}/lora_diffusion_pytorch_model.safetensors"
-    return _guide("wan2.2_fun/train_control_lora.sh", export, experts=True) + (
+    lora_path = f"checkpoint-{export.steps}/lora_diffusion_pytorch_model.safetensors"
+    return _compose_guide("wan2.2_fun/train_control_lora.sh", export, experts=True) + (
         f"{introduce_inference(export)}, set `prompt` and these in the following script, and run it:"
         + format_code_block(
-            f'lora_path = "lora_low/{lora}"\nlora_high_path = "lora_high/{lora}"',
+            f'lora_path = "lora_low/{lora_path}"\nlora_high_path = "lora_high/{lora_path}"',
             "lora_weight = 1.0\nlora_high_weight = 1.0",
             'control_video = "control.mp4"\nref_image = "control_portrait.png"',
             f"sample_size = {[height, width]}\nvideo_length = {export.frames}",
@@ -140,10 +185,10 @@ _S2V_REPAIR = (
     "\nIn `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, "
     "or it stops when it first saves."
 )
-_SHARED: Mapping[str, Any] = {
+_SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "sizes": _SIZES,
     "arguments": _ARGUMENTS,
-    "size_arguments": _spell_sizes,
+    "size_arguments": _format_size_arguments,
 }
 TARGETS = {
     "videox-fun": Target(
@@ -153,8 +198,8 @@ TARGETS = {
         columns=_COLUMNS,
         sizes=_SIZES,
         arguments=_ARGUMENTS,
-        size_arguments=_spell_image_sizes,
-        _guide=partial(_guide, "wan2.2/train_lora.sh", experts=True),
+        size_arguments=_format_size_arguments_with_images,
+        _guide=partial(_compose_guide, "wan2.2/train_lora.sh", experts=True),
         _control_columns={"control": "control_file_path"},
     ),
     "videox-fun:animate": Target(
@@ -170,8 +215,8 @@ TARGETS = {
         nullable=frozenset({"control_file_path", "face_file_path"}),
         trains_middle=True,
         pose_on_reference=True,
-        **_SHARED,
-        _guide=partial(_guide, "wan2.2/train_animate_lora.sh"),
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "wan2.2/train_animate_lora.sh"),
     ),
     "videox-fun:s2v": Target(
         loader=VIDEOX_SPEECH,
@@ -179,7 +224,8 @@ TARGETS = {
         folder="train",
         columns={**_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
         remainder=0,
-        **_SHARED,
-        _guide=partial(_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
     ),
 }
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

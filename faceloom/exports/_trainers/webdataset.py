@@ -1,4 +1,4 @@
-"""For the user's own code: ``_packing/`` puts the clips into tars."""
+"""The generic export format ``--for webdataset``, for users' own training code. ``_packing/`` puts the clips into tars."""
 
 from faceloom.exports._targets.loader import ANY
 from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target
@@ -17,3 +17,4 @@ TARGETS = {
         _packed=True,
     ),
 }
+"""The description of this format, keyed by the name that ``--for`` accepts."""
