@@ -1,1 +1,3 @@
-"""Makes the files of a clip, or brings them from where they were made."""
+"""The steps that produce an exported clip's files: cutting them from the source video, or reusing files that were cut
+earlier.
+"""

@@ -1,4 +1,8 @@
-"""Commits a part of an export, on any node."""
+"""Commit one part of an export, on any node of the cluster.
+
+A *part* is the files of one block of consecutive clips in the dataset. Writing its *fragment*, the table with the
+export's outcome for each of those clips, commits it.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,14 +18,23 @@ from faceloom.storage.transfers import StorageConfig, attempts
 
 @dataclass(frozen=True)
 class PartCommitResult:
-    """So many clips of the part were ``copied`` from an earlier build."""
+    """The result of committing a part.
+
+    Attributes:
+        copied: The number of clips whose files were copied from an earlier build's export.
+    """
 
     copied: int
 
 
 @dataclass(frozen=True)
 class ExportPartCommitter:
-    """For the export ``out``. The checksums of its videos go into ``dataset``, if that is given."""
+    """Commits the parts of one export.
+
+    Attributes:
+        out: The export's folder.
+        dataset: The dataset in which to store the checksums of the exported files, or None to store none.
+    """
 
     out: Path
     record: ExportRecord
@@ -29,7 +42,9 @@ class ExportPartCommitter:
     storage: StorageConfig
 
     def commit(self, part: int, cuts: Sequence[Cut]) -> PartCommitResult:
-        """Write the part's checksums, and then its fragment. This may be repeated."""
+        """Write a part's checksums and then its fragment, and delete its clips' outdated files. It is safe to repeat
+        this.
+        """
         record = self.record
         target = self.record.target
         with attempts(self.storage):
@@ -38,7 +53,15 @@ class ExportPartCommitter:
                     part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist()
                 )
             remove_stale_attempt_files(self.out, target, cuts)
-            columns = record.crops is not None, bool(record.shorter), record.references, target.speech is not None
-            write_fragment(self.out, part, cuts, *columns, silence=record.silent_share is not None)
+            write_fragment(
+                self.out,
+                part,
+                cuts,
+                sized=record.crops is not None,
+                several=bool(record.shorter),
+                traced=record.references,
+                spoken=target.speech is not None,
+                silence=record.silent_share is not None,
+            )
             remove_superseded_files(self.out, target, cuts)
         return PartCommitResult(sum(cut._written.copied for cut in cuts if cut._written))

@@ -1,4 +1,9 @@
-"""Plans a part, puts the clips in place that face workers have cut, and commits it. That is one task, without any source."""
+"""Move the clips that were already cut during a build into its export.
+
+A *precut* is a clip that a build's face worker cut while it had the frames in memory. A *part* is the files of one
+block of consecutive clips in the dataset. One task plans a part, moves its precuts into place and commits it, without
+opening any source video.
+"""
 
 from collections import Counter
 from dataclasses import dataclass, replace
@@ -16,12 +21,18 @@ from faceloom.exports.plan import _ExportPartPlanner, _ExportPartRequest
 from faceloom.shards.index import DamageError
 from faceloom.storage._whole_files import map_parts
 
-_WAITS = "waits to be cut from its source"
+_WAITING_MESSAGE = "waits to be cut from its source"
 
 
 @dataclass(frozen=True)
 class PrecutPlacement:
-    """A committed ``part``, with the ``outcomes`` of its decided clips. Unless it ``is_whole``, others need their source."""
+    """The result of placing one part's precuts.
+
+    Attributes:
+        part: The number of the part, which has been committed.
+        outcomes: The numbers of clips that were ``exported`` and ``left out``.
+        is_whole: Whether the part is finished. If not, its other clips must still be cut from their sources.
+    """
 
     part: int
     outcomes: Counter[str]
@@ -30,61 +41,101 @@ class PrecutPlacement:
 
 @dataclass(frozen=True)
 class PrecutPlacer:
-    """Holds what is the same for all parts."""
+    """Places the precuts of an export, one part at a time. It holds the settings that all parts share.
+
+    Attributes:
+        shapes: The export's crop settings.
+        max_repeated_share: The maximum fraction of repeated frames in a clip, or None if there is no limit.
+    """
 
     planner: _ExportPartPlanner
     committer: ExportPartCommitter
     shapes: ExportCrops | None
     max_repeated_share: float | None
 
-    def place(self, asked: _ExportPartRequest) -> PrecutPlacement | None:
-        """None if all of the part is left to the workers. This may be repeated. Raises ``OSError`` and :class:`UserError`."""
-        clips = self.planner.plan(asked)
+    def place(self, request: _ExportPartRequest) -> PrecutPlacement | None:
+        """Move a part's precuts into the export, and commit the part. It is safe to repeat this.
+
+        Returns:
+            The result, or None if some clips need their source and none had a precut. The whole part is then left to
+            the export's workers.
+
+        Raises:
+            OSError: If a file cannot be read or written.
+            UserError: If the dataset or the export is damaged.
+        """
+        clips = self.planner.plan(request)
         taker = _PrecutTaker(self)
-        cuts = map_parts(self.committer.out, lambda at: taker.take(clips[at]), range(len(clips)))
-        decided = [cut for cut in cuts if cut.clip._state is not ClipExportState.WAITING]
-        if len(decided) < len(cuts) and not taker.taken:
+        cuts = map_parts(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
+        finished_cuts = [cut for cut in cuts if cut.clip._state is not ClipExportState.WAITING]
+        if len(finished_cuts) < len(cuts) and not taker.taken:
             return None
-        self.committer.commit(asked.part, cuts)
-        remove_precuts(taker.taken, taker._measured)  # only now, so that a repetition finds them
-        outcomes = Counter("left out" if cut.unfit else "exported" for cut in decided)
-        return PrecutPlacement(asked.part, outcomes, len(decided) == len(cuts))
+        self.committer.commit(request.part, cuts)
+        remove_precuts(taker.taken, taker._measured)  # Do this after the commit, so that a retry still finds them.
+        outcomes = Counter("left out" if cut.unfit else "exported" for cut in finished_cuts)
+        return PrecutPlacement(request.part, outcomes, len(finished_cuts) == len(cuts))
 
 
 class _PrecutTaker(ClipCutter):
-    """Takes the export's own steps, so that the bytes are the same. It encodes nothing, so it needs no local files."""
+    """A cutter that takes precuts instead of encoding videos.
+
+    It reuses the steps of :class:`ClipCutter`, so that the files have the same bytes. Since it encodes nothing, it
+    needs no local files and writes directly into the export.
+
+    Attributes:
+        taken: The paths of the precuts that have been placed.
+    """
 
     def __init__(self, placer: PrecutPlacer) -> None:
         committer = placer.committer
-        threads = cv2.getNumThreads()
-        how = committer.record.target, committer.record.lengths, committer.storage, placer.shapes
-        super().__init__(".", ".", *how, None, placer.max_repeated_share)
-        cv2.setNumThreads(threads)  # a cutter sets them, but this process may be the user's
+        num_threads = cv2.getNumThreads()
+        super().__init__(
+            ".",
+            ".",
+            committer.record.target,
+            committer.record.lengths,
+            committer.storage,
+            placer.shapes,
+            None,
+            placer.max_repeated_share,
+        )
+        cv2.setNumThreads(num_threads)  # Undo the base class's setting, because this may be the user's process.
         self._root = placer.planner.reader.dataset
         self._out = committer.out
         self.taken: list[Path] = []
 
     def take(self, kept: KeptClip) -> Cut:
-        """A clip without an intact video waits."""
+        """Place a clip's precut, and return the outcome. A clip without an intact precut is marked as waiting to be cut."""
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit)
         try:
-            return self._put_in_place(kept) or Cut(replace(kept, _state=ClipExportState.WAITING), unfit=_WAITS)
+            return self._put_in_place(kept) or Cut(
+                replace(kept, _state=ClipExportState.WAITING), unfit=_WAITING_MESSAGE
+            )
         except UnfitError as error:
             return Cut(kept, unfit=str(error))
 
-    def _put_in_place(self, kept: KeptClip) -> Cut | None:
+    def _put_in_place(self, kept_clip: KeptClip) -> Cut | None:
+        """Move a clip's precut into the export, and write its caption. Return None if it has no intact precut.
+
+        Raises:
+            UnfitError: If the clip contains another person's voice, and the export does not allow that.
+        """
         try:
-            sample = self._load_field(kept, "meta.json")
+            sample_meta = self._load_field(kept_clip, "meta.json")
         except (DamageError, OSError):
-            return None  # a worker meets the same, and gives it a row
-        path = self._precut_path(sample, kept._judged.checksum if kept._judged else None)
+            return None  # A worker will hit the same error, and record it as the clip's outcome.
+        path = self._precut_path(sample_meta, kept_clip._judged.checksum if kept_clip._judged else None)
         if (precut := StoredPrecut.find(path)) is None:
             return None
-        meta = long_enough(sample, self._target.fps, self._lengths[-1])
-        prompted = self._with_prompt(_judge_voices(kept, meta), get_sound_start_s(meta), precut.frames, has_voice=False)
-        if (written := precut.place_all_files(lambda part: self._output_path(part, kept))) is None:
+        meta = long_enough(sample_meta, self._target.fps, self._lengths[-1])
+        prompted_clip = self._with_prompt(
+            _judge_voices(kept_clip, meta), get_sound_start_s(meta), precut.frames, has_voice=False
+        )
+        if (checksums := precut.place_all_files(lambda part: self._output_path(part, kept_clip))) is None:
             return None
-        self._write_caption(prompted, {})
+        self._write_caption(prompted_clip, {})
         self.taken.append(path)
-        return Cut(prompted, None, None, get_stored_crop(meta).size, written, precut.frames, {}, kept.caption)
+        return Cut(
+            prompted_clip, None, None, get_stored_crop(meta).size, checksums, precut.frames, {}, kept_clip.caption
+        )

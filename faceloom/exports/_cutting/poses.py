@@ -1,4 +1,6 @@
-"""The skeleton of an exported clip's own person: its points in each frame, its pictures and its file."""
+"""Track the body skeleton of an exported clip's person, and convert its keypoints for the pose video and the keypoint
+file.
+"""
 
 import io
 from collections.abc import Sequence
@@ -17,36 +19,54 @@ __all__ = ["POSE_MODELS", "Follower", "PoseModels", "draw_skeleton", "encode_poi
 POSE_MODELS: dict[str, str] = dict.fromkeys(
     ("face_landmarker", "pose_landmark", "palm_detection", "hand_landmark"), "the skeleton of exported clips"
 )
+"""The models that are needed, each with its purpose, as :func:`bring_to_node` takes them."""
 
-_MIN_LOOKS_PER_S = 11.9  # every second frame at 23.976 fps
+_MIN_TRACKED_FPS = 11.9
+"""The minimum rate at which the models run. It is just below 12, so that every second frame is enough at 23.976 fps."""
 
 
 class PoseModels:
-    """The networks of one worker, on one thread. Raises :class:`faceloom.errors.UserError` if a model cannot be fetched."""
+    """The face, body and hand models of one worker, which run on one thread.
+
+    Raises:
+        faceloom.errors.UserError: If a model cannot be fetched.
+    """
 
     def __init__(self) -> None:
         files = bring_to_node(POSE_MODELS)
         self._faces = Landmarker(files["face_landmarker"])
-        self._networks = BodyModels(files["pose_landmark"], files["palm_detection"], files["hand_landmark"])
+        self._body_models = BodyModels(files["pose_landmark"], files["palm_detection"], files["hand_landmark"])
 
     def start_tracking(self, fps: float) -> "Follower":
-        """Begin a clip with ``fps`` frames per second. Clips do not affect each other."""
-        return Follower(SkeletonTracker(self._networks, self._faces), float(fps))
+        """Return a new tracker for one clip with this frame rate. Clips do not affect each other."""
+        return Follower(SkeletonTracker(self._body_models, self._faces), float(fps))
 
 
 class Follower:
-    """Collects the skeleton of one clip. The networks see at least 12 frames per second; the others are interpolated."""
+    """Tracks the skeleton through one clip.
+
+    The models see every n-th frame, but at least about 12 per second if the clip has that many. The other frames are
+    interpolated.
+    """
 
     def __init__(self, tracker: SkeletonTracker, fps: float) -> None:
         self._tracker = tracker
         self._fps = fps
-        self._every = max(int(fps / _MIN_LOOKS_PER_S), 1)
+        self._every = max(int(fps / _MIN_TRACKED_FPS), 1)
+        """The models run on every n-th frame, and this is n."""
         self._frames = 0
+        """The number of frames that have been added."""
         self._size = (0, 0)
         self._faces_px: list[float] = []
+        """The longer side of the face's box in each frame that the models saw."""
 
     def add(self, frame: np.ndarray, face_box: Sequence[float] | np.ndarray) -> None:
-        """Take the next source frame, uint8 RGB ``[H, W, 3]``, with the box x0, y0, x1, y1 in px of the person's face."""
+        """Add the next source frame.
+
+        Args:
+            frame: The whole frame, as uint8 RGB ``[H, W, 3]``.
+            face_box: The box of the person's face: x0, y0, x1, y1 in pixels.
+        """
         if self._frames % self._every == 0:
             face = Box(*map(float, face_box))
             self._tracker.track_frame(frame, face)
@@ -55,7 +75,10 @@ class Follower:
         self._frames += 1
 
     def compute_points(self) -> np.ndarray:
-        """Float32 ``[T, 62, 3]``: x, y in px of the source, and a confidence of at least 0.5. Hidden points are all zero."""
+        """Return the smoothed keypoints of all frames, as float32 ``[T, 62, 3]``.
+
+        Each has x and y in source pixels, and a confidence of at least 0.5. A hidden keypoint is all zero.
+        """
         if not self._frames:
             return np.zeros((0, POINTS, 3), np.float32)
         face_px = float(np.median(self._faces_px))
@@ -65,16 +88,21 @@ class Follower:
 
 
 def map_points_to_crop(points: np.ndarray, crop_xywh: Sequence[float], size: tuple[int, int]) -> np.ndarray:
-    """``points[T, 62, 3]`` of the source, in px of its part ``crop_xywh`` scaled to ``size`` = (width, height).
+    """Convert keypoints ``[T, 62, 3]`` from source pixels to the pixels of a resized crop.
 
-    Points outside are hidden, and the neck with either shoulder: Wan's network is not confident of what it cannot see.
+    Keypoints outside the crop are hidden, and the neck is hidden if either shoulder is. This imitates Wan's pose model,
+    which has low confidence in what it cannot see.
+
+    Args:
+        crop_xywh: The crop, in source pixels.
+        size: The width and height to which the crop is resized.
     """
     x, y, width, height = crop_xywh
     return hide_outside_points((points - np.array([x, y, 0])) * np.array([size[0] / width, size[1] / height, 1]), size)
 
 
 def encode_points_npy(points: np.ndarray) -> bytes:
-    """``points[T, 62, 3]`` as a ``.npy`` file of float32."""
-    file = io.BytesIO()
-    np.save(file, np.ascontiguousarray(points, "<f4"), allow_pickle=False)
-    return file.getvalue()
+    """Encode keypoints ``[T, 62, 3]`` as the bytes of a float32 ``.npy`` file."""
+    stream = io.BytesIO()
+    np.save(stream, np.ascontiguousarray(points, "<f4"), allow_pickle=False)
+    return stream.getvalue()

@@ -1,4 +1,8 @@
-"""Cuts a build's exported clips in the face worker, from the frames that it has decoded anyway."""
+"""Cut a build's exported clips inside the face worker, from frames that it has decoded anyway.
+
+Such a clip is called a *precut*, and waits in the dataset until the export takes it. A *draft* is a sample of the
+dataset that still lacks its optical flow and face tokens.
+"""
 
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -23,7 +27,17 @@ from faceloom.storage.transfers import Attempts, attempts
 
 @dataclass
 class Precutter:
-    """For an export of the dataset ``root`` that takes precuts. It raises nothing: the export cuts what is missing."""
+    """Cuts and stores the precuts for one export.
+
+    A failure to cut or to store a precut is ignored, because the export cuts whatever is missing.
+
+    Attributes:
+        root: The dataset's folder.
+        target: The trainer and model of the export.
+        lengths: The frame counts that a clip may have.
+        shapes: The export's crop settings.
+        _can_store: False once storing has failed, which turns precutting off.
+    """
 
     root: str
     target: Target
@@ -34,61 +48,100 @@ class Precutter:
     def cut(
         self, clip: Clip, sources: _LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
     ) -> Draft:
-        """``draft`` with its clip. ``sources`` has ``clip`` open, and ``reader`` reads its part ``probed``."""
-        if draft._earlier or not self._can_store:  # a build that has the sample's video mostly has the clip, too
+        """Return the draft with its serialised precut attached, or unchanged if no precut was made.
+
+        Args:
+            sources: The cache in which the clip's source is open.
+            probed: The probe of the part of the source that ``reader`` reads.
+            reader: The worker's reader, which may have the frames in memory.
+        """
+        # If an earlier build had the sample's video, its export usually has the clip too.
+        if draft._earlier or not self._can_store:
             return draft
-        with clock.step("export"), closing(Attempts(self.shapes.config.storage)) as own:
+        with clock.step("export"), closing(Attempts(self.shapes.config.storage)) as local_attempts:
             try:
-                precut = _DraftCutter(self, str(own.scratch.folder)).cut_draft(clip, sources, draft, probed, reader)
+                precut = _DraftCutter(self, str(local_attempts.scratch.folder)).cut_draft(
+                    clip, sources, draft, probed, reader
+                )
                 return replace(draft, _precut=precut.to_bytes())
-            except Exception:  # the export meets the same, and gives it a row
+            except Exception:  # The export will hit the same error, and record it as the clip's outcome.
                 return draft
 
     def store(self, draft: Draft, checksum: str | None) -> Draft:
-        """Write the clip of ``draft``, whose source has this ``file_checksum``. Returns the draft without it."""
+        """Write the draft's precut into the dataset, if it has one, and return the draft without it.
+
+        Args:
+            checksum: The ``file_checksum`` of the draft's source.
+        """
         if draft._precut is not None and self._can_store:
             path = _DraftCutter(self, ".").locate(draft, checksum)
             try:
                 with attempts(self.shapes.config.storage):
                     store_precut(path, draft._precut)
             except (OSError, UserError):
-                self._can_store = False  # waiting for the storage again and again would cost clips their deadline
+                self._can_store = False  # Waiting for the storage on every clip would make clips miss their deadline.
         return replace(draft, _precut=None)
 
 
 class _DraftCutter(ClipCutter):
-    """Takes the export's own steps, so that the bytes are the same, but for a draft. It writes to the folder ``out``."""
+    """A cutter that works on a draft instead of a stored sample, and writes its files into the folder ``out``.
 
-    def __init__(self, wanted: Precutter, out: str) -> None:
-        config = wanted.shapes.config
-        repeats = config.video.max_repeated_share if config.quality.judge_exports else None
-        how = wanted.target, wanted.lengths, config.storage, wanted.shapes, REUSABLE_FILES_SCHEMA.empty_table(), repeats
-        super().__init__(wanted.root, out, *how)
+    It reuses the steps of :class:`ClipCutter`, so that the files have the same bytes as those that the export would cut.
+    """
+
+    def __init__(self, precutter: Precutter, out: str) -> None:
+        config = precutter.shapes.config
+        max_repeated_fraction = config.video.max_repeated_share if config.quality.judge_exports else None
+        super().__init__(
+            precutter.root,
+            out,
+            precutter.target,
+            precutter.lengths,
+            config.storage,
+            precutter.shapes,
+            REUSABLE_FILES_SCHEMA.empty_table(),
+            max_repeated_fraction,
+        )
         self._salvage = config.video.salvage
 
     def cut_draft(
         self, clip: Clip, sources: _LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader
     ) -> Precut:
-        """As :meth:`Precutter.cut`, but raises whatever keeps the clip from being exported."""
-        self._sources, kept = sources, KeptClip(0, clip, clip.clip_id, {}, "")
+        """Cut a draft's exported clip, and return its files. Any error that would keep the clip from being exported is
+        raised.
+
+        Args:
+            sources: The cache in which the clip's source is open.
+            probed: The probe of the part of the source that ``reader`` reads.
+            reader: The worker's reader. It is used only if it is certain to give the same pixels as the export's own.
+        """
+        self._sources = sources
+        kept_clip = KeptClip(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
-        take = self._choose_frames_and_crop(
-            kept, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock()
+        spec = self._choose_frames_and_crop(
+            kept_clip, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock()
         )
-        take = replace(take, reader=reader if _reads_alike(probed, take.probed) else None)
-        for name in self._target._list_clip_files(kept.clip_id):
+        spec = replace(spec, reader=reader if _decodes_same_pixels(probed, spec.probed) else None)
+
+        for name in self._target._list_clip_files(kept_clip.clip_id):
             make_folder((self._out / name).parent)
-        written = self._make_videos(take, self._read_audio_track(take))
-        assert written is not None
-        others = {part: self._output_path(part, kept).read_bytes() for part in self._measured}
-        return Precut(self._output_path("video", kept).read_bytes(), written.key, take.frames, others)
+        checksums = self._make_videos(spec, self._read_audio_track(spec))
+        assert checksums is not None
+        landmark_files = {part: self._output_path(part, kept_clip).read_bytes() for part in self._measured}
+        return Precut(self._output_path("video", kept_clip).read_bytes(), checksums.key, spec.frames, landmark_files)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
-        """Where the export will look for the clip."""
+        """Return the path at which the export will look for the draft's precut."""
         return self._precut_path(draft.meta, checksum)
 
 
-def _reads_alike(part: Probe, exported: Probe) -> bool:
-    """Whether readers of both are sure to give the same pixels. Fields are completed from the frames around them."""
-    has_fields = any(each._combing is not None or each.interlaced for each in (part, exported))
-    return not has_fields and len({(each.width, each.height, len(each.pts_s)) for each in (part, exported)}) == 1
+def _decodes_same_pixels(worker_probe: Probe, export_probe: Probe) -> bool:
+    """Return whether readers of the two probes are certain to give the same pixels.
+
+    This is not certain for interlaced video, because deinterlacing fills in each field from the neighbouring frames.
+    """
+    is_interlaced = any(probed._combing is not None or probed.interlaced for probed in (worker_probe, export_probe))
+    return (
+        not is_interlaced
+        and len({(probed.width, probed.height, len(probed.pts_s)) for probed in (worker_probe, export_probe)}) == 1
+    )

@@ -1,4 +1,13 @@
-"""Frames a kept clip anew in one of a model's sizes, and judges what depends on the crop."""
+"""Choose a new crop for a sample in one of a model's sizes, and check it against the rules that depend on the crop.
+
+This is needed when an export asks for other sizes or another framing than curation used. It repeats a part of curation:
+
+- The *census* detects faces in a sparse set of frames.
+- The *cast* divides those faces into the clip's person and all others.
+- A *character* is a person whose face is large enough to count.
+- A *silhouette* is a body next to the person, and a *passer* is somebody who walks past. The crop avoids both.
+- A *panel* is one rectangle of a split screen.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -37,50 +46,61 @@ from faceloom.weights.node_models import bring_to_node
 
 @dataclass(frozen=True)
 class ExportCrops:
-    """The crops that are ``wanted`` of a dataset that was curated with ``config``."""
+    """The crop settings of an export, together with those of its dataset.
+
+    Attributes:
+        wanted: The sizes and framing that the export asks for.
+        config: The configuration with which the dataset was curated.
+    """
 
     wanted: ExportConfig
     config: CurationConfig
 
     @property
     def matches_curation(self) -> bool:
-        """Whether curation chose and judged these very crops."""
+        """Whether curation already chose and checked exactly these crops, so that the stored ones can be used."""
         return self.matches_main_sizes and self.wanted.small_size == self.config.export.small_size
 
     @property
     def matches_main_sizes(self) -> bool:
-        """Whether it did so for all but the small size."""
+        """Whether curation used the same sizes and framing, apart from the fallback size for small videos."""
         return (self.wanted.sizes, self.wanted.framing) == (self.config.export.sizes, self.config.export.framing)
 
     @property
     def limits_text(self) -> bool:
-        """Whether a new crop must be searched for text."""
+        """Whether the configuration limits text in the crop, so that a new crop must be searched for text."""
         return self.config.text.max_share is not None or self.config.text.max_face_share is not None
 
     @property
     def models(self) -> dict[str, str]:
-        """What :class:`Reframer` loads, as :func:`bring_to_node` takes it."""
-        text = dict.fromkeys(self.config.text.models if self.limits_text else (), "text.max_share")
-        return {} if self.matches_curation else census_weights(self.config) | _silhouette_weights(self.config) | text
+        """The models that :class:`Reframer` loads, as :func:`bring_to_node` takes them. There are none if the stored
+        crops can be used.
+        """
+        text_models = dict.fromkeys(self.config.text.models if self.limits_text else (), "text.max_share")
+        return (
+            {}
+            if self.matches_curation
+            else census_weights(self.config) | _silhouette_weights(self.config) | text_models
+        )
 
 
 def get_stored_crop(meta: Mapping[str, Any]) -> CropWindow:
-    """The crop that curation chose for the export of a sample."""
+    """Return the export crop that curation stored in a sample's metadata."""
     x, y, w, h = meta["framed"]["crop_xywh"]
     width, height = meta["framed"]["size"]
     return CropWindow(x, y, w, h, meta["crop_mode"], (x, x + w), (width, height))
 
 
 class Reframer:
-    """Keeps the networks loaded that find faces, silhouettes and text."""
+    """Chooses new crops for samples. It keeps the models that detect faces, silhouettes and text loaded."""
 
     def __init__(self, shapes: ExportCrops) -> None:
         bring_to_node(shapes.models)
-        self._wanted = shapes.wanted
+        self._export_config = shapes.wanted
         self._config = shapes.config
         self._stored_sizes = shapes.wanted.sizes if shapes.matches_main_sizes else ()
         task_file = model_path("face_landmarker", "census")
-        self._finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
+        self._face_finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
         character = self._config.character
         self._silhouettes = SilhouetteFinder(character) if character.silhouettes else None
         self._canonical = read_geometry(task_file)
@@ -95,102 +115,149 @@ class Reframer:
         times_s: np.ndarray,
         meta: Mapping[str, Any],
     ) -> tuple[CropWindow, str | None]:
-        """The crop of the source's frames ``shown[T]`` at ``fps``, and why it cannot be used; None if it can.
+        """Choose the crop of one clip.
 
-        ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is. ``meta`` has what
-        curation knew from the whole shot: the person's panel, overlays, signs, passers, and neighbours who may look
-        away here.
+        A stored crop that suits the export, or a crop that a reviewer drew, is used without further checks.
+
+        Args:
+            shown: The indices of the source frames that the clip shows, ``[T]``.
+            fps: The clip's frame rate.
+            points: The sample's normalised landmarks, ``[K, 478, 3]``, which identify the clip's person.
+            times_s: The times of those landmarks, ``[K]``.
+            meta: The sample's metadata. It has what curation learned from the whole shot: the person's panel, overlays,
+                signs, passers, and neighbours who may be looking away in this clip.
+
+        Returns:
+            The crop, and the reason why it cannot be used, or None if it can.
         """
         config = self._config
         size = (probed.width, probed.height)
-        if self._stored_sizes and (stored := get_stored_crop(meta)).size in self._stored_sizes:
-            return stored, None
-        if given := meta.get(CUT_COLUMN, {}).get("crop"):
-            return fit_crop(given, size, self._wanted.sizes), None
-        looks_s = census_times(probed.pts_s[shown], fps, config)
-        known = [landmark_box(each, *size) for each in points]
+        if self._stored_sizes and (stored_crop := get_stored_crop(meta)).size in self._stored_sizes:
+            return stored_crop, None
+        if reviewer_crop := meta.get(CUT_COLUMN, {}).get("crop"):
+            return fit_crop(reviewer_crop, size, self._export_config.sizes), None
+
+        # Detect the faces and silhouettes in the census frames.
+        census_times_s = census_times(probed.pts_s[shown], fps, config)
+        sample_boxes = [landmark_box(frame_points, *size) for frame_points in points]
         reader = FrameReader(probed)
-        # The clip's person may be small beside another face, so every face counts as a character and gets its silhouettes.
-        everybody = config.character.model_copy(update={"second_face_area": 0.0})
-        frames = reader.frames(np.searchsorted(probed.pts_s, looks_s))
-        looks = scan_census_frames(frames, looks_s, self._finder, self._silhouettes, everybody)
-        content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else looks.content)
-        within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
-        cast = _cast(looks_s, looks.faces, known, times_s)
-        own = [box for box, inside in zip(known, within, strict=True) if inside]
-        boxes = boxes_to_array(own + [face.box for face in cast.main if face is not None] or known)
-        others = self._find_other_heads(
-            cast, size, content[2] * content[3], float(np.median([box.area for box in known]))
+        # The clip's person may be small next to another face, so let every face count as a character and get its
+        # silhouettes.
+        character_config = config.character.model_copy(update={"second_face_area": 0.0})
+        frames = reader.frames(np.searchsorted(probed.pts_s, census_times_s))
+        census = scan_census_frames(frames, census_times_s, self._face_finder, self._silhouettes, character_config)
+        content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else census.content)
+        is_in_clip = (census_times_s[0] <= times_s) & (times_s <= census_times_s[-1])
+        cast = _build_cast(census_times_s, census.faces, sample_boxes, times_s)
+        boxes_in_clip = [box for box, is_inside in zip(sample_boxes, is_in_clip, strict=True) if is_inside]
+        boxes = boxes_to_array(boxes_in_clip + [face.box for face in cast.main if face is not None] or sample_boxes)
+
+        # Collect everything that the crop should avoid.
+        other_heads = self._find_other_heads(
+            cast, size, content[2] * content[3], float(np.median([box.area for box in sample_boxes]))
         )
         neighbours, overlays, signs, passers = (
             [Box(*box) for box in meta.get(f"{kind}_xyxy", ())] for kind in ("others", "overlays", "signs", "passers")
         )
-        people = others.pop("person") + neighbours
-        searched = config.crop.search and self._wanted.framing == "auto"
-        pictures: list[Box] = []
+        people = other_heads.pop("person") + neighbours
+        is_searched = config.crop.search and self._export_config.framing == "auto"
+        large_posters: list[Box] = []
         if config.bystanders.allow_large:
-            pictures = others["poster"]
-            others["poster"] = []
-        around = Surroundings(
-            others, people, pictures, _bodies(looks, cast, content), overlays, signs, passers, searched
+            large_posters = other_heads["poster"]
+            other_heads["poster"] = []
+        surroundings = Surroundings(
+            other_heads,
+            people,
+            large_posters,
+            _find_neighbouring_bodies(census, cast, content),
+            overlays,
+            signs,
+            passers,
+            is_searched,
         )
-        subject = around.make_subject(boxes, float(np.median(face_height_px(points, *size))), content)
-        framed = blame_enlargement(frame_subject("", subject, around, self._wanted, config), self._wanted, config)
+
+        # Choose the crop, and apply the rules to it. Text is searched for last, and only if the other rules pass.
+        subject = surroundings.make_subject(boxes, float(np.median(face_height_px(points, *size))), content)
+        framed = blame_enlargement(
+            frame_subject("", subject, surroundings, self._export_config, config), self._export_config, config
+        )
         crop = framed.crop
         statistics = framed.statistics
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:
             step = max(1, min(round(fps / TEXT_LOOKS_PER_S), len(shown)))
-            viewed = shown[step // 2 :: step]
-            nearest = np.abs(times_s - probed.pts_s[viewed][:, None]).argmin(axis=1)
-            text = find_text(reader.frames(viewed), points[nearest], crop, self._text)
+            text_frames = shown[step // 2 :: step]
+            nearest_landmarks = np.abs(times_s - probed.pts_s[text_frames][:, None]).argmin(axis=1)
+            text = find_text(reader.frames(text_frames), points[nearest_landmarks], crop, self._text)
             statistics |= {"text_share": text.share, "face_text_share": text.face_share}
-        broken = first_failure(statistics, config)
-        if broken is None:
+        failure = first_failure(statistics, config)
+        if failure is None:
             return crop, None
-        return crop, f"{broken.rule}: {in_words(broken.rule, broken.value, broken.threshold, config)}"
+        return crop, f"{failure.rule}: {in_words(failure.rule, failure.value, failure.threshold, config)}"
 
     def _find_other_heads(
-        self, cast: Cast, size: tuple[int, int], frame_area: float, own_area: float
+        self, cast: Cast, size: tuple[int, int], frame_area: float, main_face_area: float
     ) -> dict[str, list[Box]]:
-        """The heads that no crop may show, by their kind. As in curation, small faces and passers-by are tolerated."""
+        """Return the boxes of the heads that the crop must not show, keyed by kind: ``person``, ``poster`` or ``mirror``.
+
+        As in curation, a real person is tolerated if their face is small or appears only briefly.
+        """
         character = self._config.character
-        aside = bystanders(cast, size, self._canonical, self._config.bystanders)
-        least = min(character.second_face_frame_share * frame_area, character.second_face_area * own_area)
-        found: dict[str, list[Box]] = {kind: [] for kind in ("person", *ASIDE)}
+        bystander_tracks = bystanders(cast, size, self._canonical, self._config.bystanders)
+        min_face_area = min(character.second_face_frame_share * frame_area, character.second_face_area * main_face_area)
+        heads_by_kind: dict[str, list[Box]] = {kind: [] for kind in ("person", *ASIDE)}
         for track in cast.tracks:
-            kind = next((one.kind for one in aside if one.faces is track), "person")
-            if kind != "person" or sum(face.box.area >= least for face in track.values()) > character.max_contested_run:
-                found[kind] += [
-                    Box(*head) for head in head_boxes(boxes_to_array([f.box for f in track.values()])).tolist()
+            kind = next((bystander.kind for bystander in bystander_tracks if bystander.faces is track), "person")
+            if (
+                kind != "person"
+                or sum(face.box.area >= min_face_area for face in track.values()) > character.max_contested_run
+            ):
+                heads_by_kind[kind] += [
+                    Box(*head) for head in head_boxes(boxes_to_array([face.box for face in track.values()])).tolist()
                 ]
-        return found
+        return heads_by_kind
 
 
-def _bodies(looks: CensusFrames, cast: Cast, content: Region) -> list[Box] | None:
-    """The silhouettes beside the main face; None if they were not searched for."""
-    if looks.beside is None:
+def _find_neighbouring_bodies(census: CensusFrames, cast: Cast, content: Region) -> list[Box] | None:
+    """Return the boxes of the lasting silhouettes next to the main face, or None if silhouettes were not searched for."""
+    if census.beside is None:
         return None
-    beside = {look: looks.beside[id(face)] for look, face in enumerate(cast.main) if face}
+    silhouettes_by_frame = {index: census.beside[id(face)] for index, face in enumerate(cast.main) if face}
     return merge_silhouettes_between(
-        keep_lasting_silhouettes(beside, content), looks.times_s, looks.times_s[0], looks.times_s[-1]
+        keep_lasting_silhouettes(silhouettes_by_frame, content), census.times_s, census.times_s[0], census.times_s[-1]
     )
 
 
-def _cast(looks_s: np.ndarray, faces: list[list[Face]], known: list[Box], times_s: np.ndarray) -> Cast:
-    """The cast whose main face is the one at the ``known`` boxes. Beyond their ``times_s``, it is the track that goes on."""
+def _build_cast(
+    census_times_s: np.ndarray, faces: list[list[Face]], sample_boxes: list[Box], times_s: np.ndarray
+) -> Cast:
+    """Divide the faces in the census frames into those of the sample's person and all others.
 
-    def agrees(look: int, face: Face) -> bool:
-        return face.box.continues(known[int(np.abs(times_s - looks_s[look]).argmin())])
+    A track of faces belongs to the person if it matches the sample's face box in any frame, and does not overlap in
+    time with a track that was already accepted. So the person is also found before and after the sample.
+
+    Args:
+        faces: The faces in each census frame.
+        sample_boxes: The boxes of the sample's face.
+        times_s: The times of those boxes.
+    """
+
+    def matches_sample(index: int, face: Face) -> bool:
+        return face.box.continues(sample_boxes[int(np.abs(times_s - census_times_s[index]).argmin())])
 
     main: list[Face | None] = [None] * len(faces)
-    rest = []
+    other_tracks = []
     for track in _link_face_tracks(faces):
-        if any(agrees(look, face) for look, face in track.items()) and all(main[look] is None for look in track):
-            for look, face in track.items():
-                main[look] = face
+        if any(matches_sample(index, face) for index, face in track.items()) and all(
+            main[index] is None for index in track
+        ):
+            for index, face in track.items():
+                main[index] = face
         else:
-            rest.append(track)
-    others = [[face for face in present if face is not own] for own, present in zip(main, faces, strict=True)]
-    return Cast(looks_s, main, others, rest)
+            other_tracks.append(track)
+    other_faces = [
+        [face for face in frame_faces if face is not main_face]
+        for main_face, frame_faces in zip(main, faces, strict=True)
+    ]
+    return Cast(census_times_s, main, other_faces, other_tracks)

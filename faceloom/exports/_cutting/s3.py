@@ -1,4 +1,6 @@
-"""What S3 does with fewer bytes or requests than other storages: checked copies within the server, and deleting in bulk."""
+"""S3 operations that need fewer bytes or requests than their generic equivalents: verified server-side copies and bulk
+deletion.
+"""
 
 import hashlib
 from base64 import b64encode
@@ -12,57 +14,78 @@ from faceloom.storage._whole_files import remove_files
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
 
-_MOST_KEYS = 1000
+_MAX_KEYS_PER_REQUEST = 1000
 
 
 def is_s3(path: Path) -> bool:
-    """Whether the file lies there."""
+    """Return whether the path is in S3."""
     return is_remote(path) and "s3" in _split_remote_path(path)[0].protocol
 
 
 def write_video(path: Path, data: bytes) -> str | None:
-    """Create or replace a file. The server checks the bytes that arrive. Returns their ETag. Raises ``OSError``."""
+    """Create or replace a video in S3, and return its ETag. The server verifies the bytes that it receives.
+
+    Raises:
+        OSError: If the upload fails.
+    """
     md5 = b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
-    return _call("writing", path, "put_object", Body=data, ContentMD5=md5, ContentType="video/mp4").get("ETag")
+    return _call_s3("writing", path, "put_object", Body=data, ContentMD5=md5, ContentType="video/mp4").get("ETag")
 
 
-def copy_unchanged(path: Path, target: Path, etag: str) -> bool:
-    """Let the server copy ``path`` if it still has this ``etag``. Returns whether it did: not every server can, or may."""
+def copy_unchanged(path: Path, destination: Path, etag: str) -> bool:
+    """Copy an object within S3, provided that it still has this ETag, and return whether that succeeded.
+
+    Not every server supports or permits such a copy.
+    """
     try:
-        answer = _call("writing", target, "copy_object", CopySource=_locate(path), CopySourceIfMatch=etag)
+        response = _call_s3(
+            "writing", destination, "copy_object", CopySource=_split_bucket_and_key(path), CopySourceIfMatch=etag
+        )
     except OSError:
         return False
-    # Some servers ignore the condition. With KMS, a true copy has another ETag, so the original must tell.
+    # Some servers ignore the condition, so verify it. With KMS encryption, a correct copy has a different ETag, so fall
+    # back to checking the original.
     with suppress(OSError, KeyError):
-        if answer["CopyObjectResult"]["ETag"] == etag or _call("reading", path, "head_object")["ETag"] == etag:
+        if response["CopyObjectResult"]["ETag"] == etag or _call_s3("reading", path, "head_object")["ETag"] == etag:
             return True
-    delete_file(target)
+    delete_file(destination)
     return False
 
 
 def remove_many(paths: Sequence[Path]) -> None:
-    """As :func:`remove_files`, for any storage. S3 takes a thousand files of a bucket in one request."""
-    for some in (paths[at : at + _MOST_KEYS] for at in range(0, len(paths), _MOST_KEYS)):
-        if not (is_s3(some[0]) and _delete_together(some)):
-            remove_files(some)  # which also says why one cannot be deleted
+    """Delete files on any one storage. In S3, where they must share a bucket, up to a thousand are deleted per request."""
+    for batch in (
+        paths[start : start + _MAX_KEYS_PER_REQUEST] for start in range(0, len(paths), _MAX_KEYS_PER_REQUEST)
+    ):
+        if not (is_s3(batch[0]) and _delete_batch(batch)):
+            remove_files(batch)  # This also reports why a file cannot be deleted.
 
 
-def _delete_together(paths: Sequence[Path]) -> bool:
-    keys = {"Objects": [{"Key": _locate(path)["Key"]} for path in paths], "Quiet": True}
+def _delete_batch(paths: Sequence[Path]) -> bool:
+    """Delete objects of one bucket in a single request, and return whether all were deleted."""
+    request = {"Objects": [{"Key": _split_bucket_and_key(path)["Key"]} for path in paths], "Quiet": True}
     try:
-        return not _call("deleting", paths[0], "delete_objects", Delete=keys).get("Errors")
+        return not _call_s3("deleting", paths[0], "delete_objects", Delete=request).get("Errors")
     except OSError:
         return False
 
 
-def _call(verb: str, path: Path, method: str, **arguments: object) -> dict[str, Any]:
-    system = _split_remote_path(path)[0]
-    place = _locate(path)
+def _call_s3(verb: str, path: Path, method: str, **arguments: object) -> dict[str, Any]:
+    """Call an S3 API method for a path, with the current retry settings, and return the response.
+
+    Args:
+        verb: Describes the action in messages, as in "writing".
+    """
+    filesystem = _split_remote_path(path)[0]
+    address = _split_bucket_and_key(path)
     if "Delete" in arguments:
-        del place["Key"]
-    return dict(current().run(f"{verb} {path}", lambda: system.call_s3(method, **place, **arguments, **system.req_kw)))
+        del address["Key"]
+    return dict(
+        current().run(f"{verb} {path}", lambda: filesystem.call_s3(method, **address, **arguments, **filesystem.req_kw))
+    )
 
 
-def _locate(path: Path) -> dict[str, str]:
-    system, key = _split_remote_path(path)
-    return dict(zip(("Bucket", "Key"), system.split_path(key), strict=False))
+def _split_bucket_and_key(path: Path) -> dict[str, str]:
+    """Return the ``Bucket`` and ``Key`` arguments for an S3 path."""
+    filesystem, key = _split_remote_path(path)
+    return dict(zip(("Bucket", "Key"), filesystem.split_path(key), strict=False))
