@@ -1,1 +1,3 @@
-"""Packs the clips of an export for ``webdataset`` into tars, and keeps these in step with ``outcomes/``."""
+"""Pack the clips of a ``--for webdataset`` export into tars, and keep the tars consistent with the export's
+``outcomes/``.
+"""

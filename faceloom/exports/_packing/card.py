@@ -1,4 +1,8 @@
-"""The README of packed clips, and the declaration of their files and types for Hugging Face ``datasets``."""
+"""Write the README of an export that is packed into tars, and the metadata that declares its files and types to Hugging
+Face ``datasets``.
+
+These files are called *cards*. A *shard* is one tar, and a *spot check* is a reviewer's rating of randomly drawn samples.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -55,52 +59,74 @@ clips = webdataset.WebDataset(tars, resampled=True, shardshuffle=False, nodespli
 For exact epochs, a resume, and batches of one shape, read this folder with `faceloom.open`.
 
 """
-_REMEDY = "delete it to get a new one when the export next changes"
+_EDITED_CARD_REMEDY = "delete it to get a new one when the export next changes"
 
 
-def write_cards(dataset: Path, out: Path, listed: ClipShardList) -> None:
-    """A file that the user has edited stays. Raises :class:`UserError`."""
-    features = [_declare_member(name) for name in listed.fields]
-    description = f"Faceloom clips {hash_inputs([each.sha256 for each in listed.shards])}"
-    at_top, beside = (declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", ""))
-    text = _README.format(fps=listed.fps, fields=", ".join(f"`{name}`" for name in listed.fields))
-    licence = declare_licence(licence for each in listed.origins.values() for _, licence, _ in each)
-    text += "\n".join(_describe(dataset, listed))
-    _write_unless_edited(out / CARD_NAME, f"---\n{licence}{at_top}---\n\n{text}\n", "<!-- {} -->\n", _REMEDY)
-    # This overrules the README. With an edited one, `datasets` would go on serving dropped clips from its cache.
-    _write_unless_edited(out / SHARDS_CARD_NAME, at_top, "# {}\n", _REMEDY)
-    _write_unless_edited(out / SHARD_FOLDER / SHARDS_CARD_NAME, beside, "# {}\n", _REMEDY)
+def write_cards(dataset: Path, out: Path, shard_list: ClipShardList) -> None:
+    """Write the export's README and metadata files, except those that the user has edited.
+
+    Raises:
+        UserError: If the dataset cannot be read, or a file cannot be written.
+    """
+    features = [_declare_member(name) for name in shard_list.fields]
+    description = f"Faceloom clips {hash_inputs([shard.sha256 for shard in shard_list.shards])}"
+    top_metadata, shard_folder_metadata = (
+        declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", "")
+    )
+    text = _README.format(fps=shard_list.fps, fields=", ".join(f"`{name}`" for name in shard_list.fields))
+    licence = declare_licence(
+        licence for licence_counts in shard_list.origins.values() for _, licence, _ in licence_counts
+    )
+    text += "\n".join(_iter_summary_lines(dataset, shard_list))
+    _write_unless_edited(
+        out / CARD_NAME, f"---\n{licence}{top_metadata}---\n\n{text}\n", "<!-- {} -->\n", _EDITED_CARD_REMEDY
+    )
+    # This file overrides the README's metadata. If that were the only copy and the user edited it, `datasets` would
+    # keep serving dropped clips from its cache.
+    _write_unless_edited(out / SHARDS_CARD_NAME, top_metadata, "# {}\n", _EDITED_CARD_REMEDY)
+    _write_unless_edited(out / SHARD_FOLDER / SHARDS_CARD_NAME, shard_folder_metadata, "# {}\n", _EDITED_CARD_REMEDY)
 
 
 def refresh_cards(dataset: Path, out: Path | None) -> bool:
-    """After a spot check. Returns whether ``out`` is a finished export of shards. Raises :class:`UserError`."""
+    """Rewrite an export's cards after a spot check. Return False, and do nothing, unless ``out`` is a finished export
+    of shards.
+
+    Raises:
+        UserError: If another process is writing to the export, or if the cards cannot be written.
+    """
     if out is None or find_clip_shards(out) is None:
         return False
     with Lease(lease_path(out), "export"):
-        if (listed := find_clip_shards(out)) is None or not listed.complete:
+        if (shard_list := find_clip_shards(out)) is None or not shard_list.complete:
             return False
-        write_cards(dataset, out, listed)
+        write_cards(dataset, out, shard_list)
     return True
 
 
-def _describe(dataset: Path, listed: ClipShardList) -> Iterator[str]:
-    hours = sum(shape[0] * count for each in listed.shards for shape, count in each.shapes) / listed.fps / 3600
-    samples = sum(each.samples for each in listed.shards)
-    size = sum(each.bytes for each in listed.shards)
-    yield from format_table(("samples", "GB", "hours"), [(samples, f"{size / 1e9:,.2f}", f"{hours:,.2f}")])
+def _iter_summary_lines(dataset: Path, shard_list: ClipShardList) -> Iterator[str]:
+    """Yield the README's lines on the export's size, spot checks, sources and licences, and on what was not checked."""
+    hours = (
+        sum(shape[0] * count for shard in shard_list.shards for shape, count in shard.shapes) / shard_list.fps / 3600
+    )
+    num_samples = sum(shard.samples for shard in shard_list.shards)
+    num_bytes = sum(shard.bytes for shard in shard_list.shards)
+    yield from format_table(("samples", "GB", "hours"), [(num_samples, f"{num_bytes / 1e9:,.2f}", f"{hours:,.2f}")])
     record = DatasetRecord.load(dataset)
     yield from describe_spot_checks(
         inherit_checks(summarise_spot_checks(dataset, record, lambda: SampleTable(dataset, record).read_left_out()))
     )
-    sources = defaultdict[tuple[str, str], Counter[str]](Counter)
-    for source, licence, count in chain.from_iterable(listed.origins.values()):
-        sources[escape_cell(source), escape_cell(licence)]["samples"] += count
-    if sources:
-        yield from describe_sources(sources, ["samples"])
+    counts_by_source = defaultdict[tuple[str, str], Counter[str]](Counter)
+    for source, licence, count in chain.from_iterable(shard_list.origins.values()):
+        counts_by_source[escape_cell(source), escape_cell(licence)]["samples"] += count
+    if counts_by_source:
+        yield from describe_sources(counts_by_source, ["samples"])
         yield f"Each `meta.json` has its `licence`, and the address of a download as `{ADDRESS_LABEL}`.\n"
     yield UNCHECKED_SECTION
 
 
 def _declare_member(name: str) -> dict[str, Any]:
-    dtype, of_frame = LANDMARK_ARRAY_SPECS.get(name, (None, None))
-    return declare_field(name, dtype, None if of_frame is None else (None, *of_frame))
+    """Return the ``datasets`` feature declaration of one member of a sample. Landmark arrays have a variable number of
+    frames.
+    """
+    dtype, frame_shape = LANDMARK_ARRAY_SPECS.get(name, (None, None))
+    return declare_field(name, dtype, None if frame_shape is None else (None, *frame_shape))

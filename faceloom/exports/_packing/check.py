@@ -1,4 +1,7 @@
-"""``--check`` for packed clips: every tar and index must be as it was written, and no other tar may lie among them."""
+"""Implement ``--check`` for an export that is packed into shards (tars).
+
+Every tar and its index must be exactly as they were written, and the folder must contain no other tar.
+"""
 
 import hashlib
 from collections.abc import Iterator
@@ -13,29 +16,37 @@ from faceloom.shards.dataset import SHARD_FOLDER
 
 
 def check_shards(out: Path) -> Iterator[Row]:
-    """A row for each sample of an intact shard, and for each faulty file. Raises :class:`UserError` if it is unfinished."""
+    """Yield a row without faults for each sample of an intact shard, and a row with a fault for each bad or unexpected
+    file.
+
+    Raises:
+        UserError: If the export is unfinished, or if a file exists but cannot be read.
+    """
     shards = read_clip_shards(out).shards
     if read_bytes_if_exists(out / RECORD) and not read_record(out).complete:
         raise UserError(f"{out} is unfinished; run the command that made it again")
     for shard in shards:
-        faulty = find_faulty_files(out, shard)
-        fix = "copy it again, or delete it and run the export's command again"
-        for name in faulty:
-            yield Row(name, faults=(Fault("is missing or damaged", "may stop or lose clips", fix),))
-        yield from [Row(shard.file)] * (0 if faulty else shard.samples)
-    listed = {shard.file for shard in shards}
+        faulty_files = find_faulty_files(out, shard)
+        remedy = "copy it again, or delete it and run the export's command again"
+        for name in faulty_files:
+            yield Row(name, faults=(Fault("is missing or damaged", "may stop or lose clips", remedy),))
+        yield from [Row(shard.file)] * (0 if faulty_files else shard.samples)
+    listed_files = {shard.file for shard in shards}
     for tar in find_files(out / SHARD_FOLDER, "*.tar"):
-        if (name := f"{SHARD_FOLDER}/{tar.name}") not in listed:
+        if (name := f"{SHARD_FOLDER}/{tar.name}") not in listed_files:
             yield Row(name, faults=(Fault("is not a shard of this export", "reads it too", "delete it"),))
 
 
 def find_faulty_files(out: Path, shard: ClipShard) -> list[str]:
-    """Its tar and its index, unless they are as they were written."""
-    files = {shard.file: shard.sha256, shard.index_file: shard.index_sha256}
-    return [name for name, sha256 in files.items() if _hash(out / name) != sha256]
+    """Return the names of those of a shard's two files, the tar and its index, that are missing or have the wrong
+    checksum.
+    """
+    sha256_by_name = {shard.file: shard.sha256, shard.index_file: shard.index_sha256}
+    return [name for name, sha256 in sha256_by_name.items() if _hash_file(out / name) != sha256]
 
 
-def _hash(path: Path) -> str | None:
+def _hash_file(path: Path) -> str | None:
+    """Return a file's SHA-256, or None if it is missing. Raise :class:`UserError` if it cannot be read."""
     try:
         with open_file(path) as file:
             return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]

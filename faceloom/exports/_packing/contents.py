@@ -1,4 +1,9 @@
-"""``contents/``: for each volume of blocks, a table that says which shard has which clip, and with which texts."""
+"""Read and write the tables in ``contents/``, which record the shard and the texts of each clip in a packed export.
+
+A *shard* is one tar. A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group
+of consecutive parts. Each volume has one table, with one row (a *slot*) per clip. A clip's *loose files* are the ones
+that it has before it is packed.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -16,13 +21,23 @@ from faceloom.storage._whole_files import remove_files, write_table
 
 CONTENTS_FOLDER = "contents"
 PARTS_PER_VOLUME = 256
-"""A shard has clips of one volume only, so that no task needs the rows of more blocks."""
+"""The number of parts in a volume. A shard has clips of only one volume, so that no task needs the rows of more parts."""
 GONE_STATE = "gone"
+"""The state of a slot whose clip is no longer in the export. The slot is removed once its tar has been rewritten."""
 
 
 @dataclass(frozen=True)
 class ShardSlot:
-    """A clip's place. It is kept while the clip is set aside or waits, so that an undo gives the same tar again."""
+    """A clip's place in a shard, and the texts that its sample should have.
+
+    The slot is kept while the clip is set aside or waits to be cut, so that undoing the change gives the same tar again.
+
+    Attributes:
+        shard: The shard's name, without an extension.
+        state: A value of :class:`ClipExportState`, or :data:`GONE_STATE`.
+        part: The part of the dataset that the clip comes from.
+        dataset: The name of the source dataset.
+    """
 
     clip_id: str
     shard: str = ""
@@ -32,25 +47,27 @@ class ShardSlot:
     height: int = 0
     width: int = 0
     nbytes: int = 0
-    """An estimate."""
+    """The estimated size of the clip's files."""
     prompt: str = ""
     person: str = ""
     person_name: str = ""
     dataset: str = ""
     licence: str = ""
     address: str = ""
-    """Of a download. All three are empty in an export that a released version began."""
+    """The address from which the source was downloaded. Like ``dataset`` and ``licence``, it is empty if an earlier
+    release began the export.
+    """
     settled: bool = False
-    """Whether the tar is known to agree, and the clip's loose files are gone."""
+    """Whether the tar is known to agree with this slot, and the clip's loose files have been deleted."""
 
     @property
     def shape(self) -> ClipShape:
-        """Frames, height and width."""
+        """The clip's frame count, height and width."""
         return self.frames, self.height, self.width
 
     @property
     def texts(self) -> tuple[str, ...] | None:
-        """What can change in its sample; None if it should have none."""
+        """The texts of the clip's sample that can change after packing, or None if the clip should not be in the tar."""
         return (
             (self.prompt, self.person, self.person_name, self.licence, self.address)
             if self.state == ClipExportState.EXPORTED
@@ -59,22 +76,29 @@ class ShardSlot:
 
 
 def parse_volume_number(name: str) -> int:
-    """Of a shard, or of one of its files. A shard is called ``SHAPE-VOLUME-NUMBER``."""
+    """Return the volume number in the name of a shard or of one of its files. Shards are named ``SHAPE-VOLUME-NUMBER``."""
     return int(name.split("-")[1])
 
 
 def locate_shard(out: Path, shard: str) -> tuple[Path, Path]:
-    """The tar and its index."""
+    """Return the paths of a shard's tar and of its index."""
     return out / SHARD_FOLDER / f"{shard}.tar", out / SHARD_FOLDER / f"{shard}.parquet"
 
 
 def format_table_name(volume: int) -> str:
-    """Its file in :data:`CONTENTS_FOLDER`."""
+    """Return the file name of a volume's table in :data:`CONTENTS_FOLDER`."""
     return f"volume-{volume:05d}.parquet"
 
 
 def read_slots(out: Path, volume: int, **cells: str) -> list[ShardSlot] | None:
-    """The rows with these ``cells``; None if the table is missing or damaged. Raises ``OSError``."""
+    """Return a volume's slots, or None if its table is missing or damaged.
+
+    Args:
+        **cells: Return only the slots whose columns have all these values.
+
+    Raises:
+        OSError: If the table exists but its file cannot be read.
+    """
     data = read_bytes_if_exists(out / CONTENTS_FOLDER / format_table_name(volume))
     try:
         table = pq.ParquetFile(pa.BufferReader(data or b""), page_checksum_verification=True).read(use_threads=False)
@@ -86,7 +110,7 @@ def read_slots(out: Path, volume: int, **cells: str) -> list[ShardSlot] | None:
 
 
 def write_slots(out: Path, volume: int, slots: Iterable[ShardSlot]) -> None:
-    """Without any, there is no table."""
+    """Write a volume's table, sorted by clip id, or delete it if there are no slots."""
     path = out / CONTENTS_FOLDER / format_table_name(volume)
     if rows := list(map(vars, slots)):
         write_table(path, pa.Table.from_pylist(rows).sort_by("clip_id"))

@@ -1,4 +1,8 @@
-"""Turns the loose files of a clip into the members of its sample, and back."""
+"""Convert between a clip's loose files and the members of its sample in a tar.
+
+*Loose files* are those that the export's workers write for a clip before it is packed. A *slot* records the clip's
+place in a tar, and its current prompt, person and licence.
+"""
 
 import io
 import json
@@ -19,61 +23,79 @@ from faceloom.shards.video import _open_video_stream
 from faceloom.storage._whole_files import make_folder, read_bytes, write_atomic
 
 SampleFiles = dict[str, bytes]
+"""The content of each member of a sample, keyed by its name, such as ``video.mp4``."""
 LANDMARK_ARRAY_SPECS: Mapping[str, tuple[str, tuple[int, ...]]] = {
     "landmarks.npy": ("float32", (478, 3)),
     "blendshapes.npy": ("float32", (52,)),
     "pose.npy": ("float32", (4, 4)),
     "valid.npy": ("bool", ()),
 }
-"""The type and the shape for one frame."""
-_WHOLE: Mapping[str, Part] = {"video.mp4": "video", "meta.json": "caption", "reference.jpg": "reference"}
-_CONTROLS: Mapping[str, Part] = {"control.mp4": "control", "face_mask.mp4": "face_mask", "lip_mask.mp4": "lip_mask"}
-_UNKNOWN = {
+"""The dtype of each landmark array in a sample, and its shape for one frame."""
+_BASE_MEMBERS: Mapping[str, Part] = {"video.mp4": "video", "meta.json": "caption", "reference.jpg": "reference"}
+"""The members of every sample that correspond to one loose file each, with the kind of that file."""
+_CONTROL_MEMBERS: Mapping[str, Part] = {
+    "control.mp4": "control",
+    "face_mask.mp4": "face_mask",
+    "lip_mask.mp4": "lip_mask",
+}
+"""The members that ``--control`` can add, with the kind of the corresponding loose file."""
+_META_DEFAULTS = {
     **dict.fromkeys(
         ("transcript", "language", "silence", "reference_sample", "reference_source", "reference_from"), ""
     ),
     "reference_s": -1.0,
 }
-"""PyTorch collates neither null nor keys that some samples lack."""
+"""The values of missing keys in ``meta.json``. PyTorch can collate neither null nor keys that only some samples have."""
 
 
 def list_fields(target: Target) -> tuple[str, ...]:
-    """The members of each sample, in order."""
-    controls = (name for name, part in _CONTROLS.items() if part in target.parts)
-    return "video.mp4", "prompt.txt", "meta.json", "reference.jpg", *LANDMARK_ARRAY_SPECS, *controls
+    """Return the names of each sample's members, in their order in the tar."""
+    control_names = (name for name, part in _CONTROL_MEMBERS.items() if part in target.parts)
+    return "video.mp4", "prompt.txt", "meta.json", "reference.jpg", *LANDMARK_ARRAY_SPECS, *control_names
 
 
-def read_loose_files(root: Path, target: Target, clip: str) -> SampleFiles | None:
-    """All but the prompt; None if a file is missing or plainly damaged. Raises ``OSError``."""
+def read_loose_files(root: Path, target: Target, clip_id: str) -> SampleFiles | None:
+    """Read a clip's loose files as the members of a sample, except for the prompt.
+
+    Returns:
+        The members, or None if a file is missing or obviously damaged.
+
+    Raises:
+        OSError: If a file exists but cannot be read.
+    """
     try:
-        sample = {name: read_bytes(path) for name, path in _list_whole(root, target, clip).items()}
-        with zipfile.ZipFile(io.BytesIO(read_bytes(root / target.file("landmarks", clip)))) as arrays:
-            sample |= {name: arrays.read(name) for name in LANDMARK_ARRAY_SPECS}
-        known = {key: value for key, value in json.loads(sample["meta.json"]).items() if value is not None}
-        known.pop("caption", None)
+        sample = {name: read_bytes(path) for name, path in _locate_loose_files(root, target, clip_id).items()}
+        with zipfile.ZipFile(io.BytesIO(read_bytes(root / target.file("landmarks", clip_id)))) as archive:
+            sample |= {name: archive.read(name) for name in LANDMARK_ARRAY_SPECS}
+        meta = {key: value for key, value in json.loads(sample["meta.json"]).items() if value is not None}
+        meta.pop("caption", None)
         with _open_video_stream(sample["video.mp4"]) as video:
-            flags = {"has_audio": bool(video.container.streams.audio), "has_transcript": "transcript" in known}
+            flags = {"has_audio": bool(video.container.streams.audio), "has_transcript": "transcript" in meta}
     except (FileNotFoundError, zipfile.BadZipFile, ValueError, EOFError):
         return None
-    return sample | {"meta.json": json.dumps(_UNKNOWN | flags | known).encode()}
+    return sample | {"meta.json": json.dumps(_META_DEFAULTS | flags | meta).encode()}
 
 
 def write_loose_files(root: Path, target: Target, slot: ShardSlot, sample: SampleFiles) -> None:
-    """The inverse. The person is that of ``slot``."""
+    """Write a sample's members as loose files under ``root``, with the person and the licence that its slot records.
+
+    If the slot's state is ``BEREFT`` (the dataset has lost the origin of a reference), the reference image and its
+    origin are left out.
+    """
     sample = _apply_slot_labels(sample, slot)
-    archive = root / target.file("landmarks", slot.clip_id)
-    make_folder(archive.parent)
-    paths = _list_whole(root, target, slot.clip_id)
+    archive_path = root / target.file("landmarks", slot.clip_id)
+    make_folder(archive_path.parent)
+    paths = _locate_loose_files(root, target, slot.clip_id)
     if slot.state == ClipExportState.BEREFT:
         del paths["reference.jpg"]
         sample["meta.json"] = replace_origins(sample["meta.json"], {})
     for name, path in paths.items():
         write_atomic(path, sample[name])
-    write_atomic(archive, encode_landmarks_npz(sample))
+    write_atomic(archive_path, encode_landmarks_npz(sample))
 
 
 def encode_landmarks_npz(sample: SampleFiles) -> bytes:
-    """The file of the landmarks, as it was cut."""
+    """Combine a sample's landmark arrays into the ``.npz`` file that the clip had before it was packed."""
     np.savez(
         stream := io.BytesIO(),
         **{Path(name).stem: np.load(io.BytesIO(sample[name]), allow_pickle=False) for name in LANDMARK_ARRAY_SPECS},
@@ -82,7 +104,7 @@ def encode_landmarks_npz(sample: SampleFiles) -> bytes:
 
 
 def list_members(target: Target, slot: ShardSlot, sample: SampleFiles) -> list[Member]:
-    """For the tar's writer, with the texts of ``slot``."""
+    """Return a sample's members for the tar writer, in order, with the prompt and the labels that its slot records."""
     sample = _apply_slot_labels(sample, slot)
     members = []
     for name in list_fields(target):
@@ -92,6 +114,10 @@ def list_members(target: Target, slot: ShardSlot, sample: SampleFiles) -> list[M
 
 
 def _apply_slot_labels(sample: SampleFiles, slot: ShardSlot) -> SampleFiles:
+    """Return a copy of the sample with the slot's prompt, and with its id and person in ``meta.json``.
+
+    If the slot has a licence, that and the download address are added too, and the paths of sources are redacted.
+    """
     labels = {"clip_id": slot.clip_id, "person": slot.person, "person_name": slot.person_name}
     labels = json.loads(sample["meta.json"]) | labels
     if slot.licence:
@@ -100,6 +126,7 @@ def _apply_slot_labels(sample: SampleFiles, slot: ShardSlot) -> SampleFiles:
     return sample | {"meta.json": meta.encode(), "prompt.txt": slot.prompt.encode()}
 
 
-def _list_whole(root: Path, target: Target, clip: str) -> dict[str, Path]:
-    parts = {**_WHOLE, **_CONTROLS}
-    return {name: root / target.file(part, clip) for name, part in parts.items() if part in target.parts}
+def _locate_loose_files(root: Path, target: Target, clip_id: str) -> dict[str, Path]:
+    """Return the path of each loose file that corresponds to a single member of the sample, keyed by the member's name."""
+    part_by_member = {**_BASE_MEMBERS, **_CONTROL_MEMBERS}
+    return {name: root / target.file(part, clip_id) for name, part in part_by_member.items() if part in target.parts}

@@ -1,4 +1,13 @@
-"""The tasks before and after the shards of a volume are rewritten: they give each clip its slot, and record the result."""
+"""The tasks that run before and after a volume's shards are rewritten: one assigns each clip to a shard, and the other
+records the result.
+
+- A *shard* is one tar of a packed export.
+- A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group of consecutive parts.
+- The *outcomes* of a part are the export's table of what became of each clip.
+- A *slot* is a row of the volume's table of contents, with a clip's shard and texts. It is *settled* once the tar is
+  known to agree with it.
+- A clip's *shape* is its frame count, height and width.
+"""
 
 import io
 from collections import Counter, defaultdict
@@ -24,104 +33,160 @@ from faceloom.shards._side_tables.people_of_samples import read_matching_lanes
 from faceloom.storage._whole_files import map_parts
 
 SHARD_BYTES = 500_000_000
+"""The approximate size that a shard should have."""
 FEWEST_CLIPS = 32
-"""Shapes with fewer clips in a volume share their shards."""
-_WEIGHED = 32
-"""The files of so many clips tell the size of all that go into the same shards."""
+"""The number of clips that a shape needs within a volume to get its own shards. Rarer shapes share ``mixed`` shards."""
+_MAX_MEASURED_CLIPS = 32
+"""The size of a group's clips is estimated from the files of at most this many of them."""
 _MIXED = "mixed"
-_LOST = "was missing or damaged in its shard, and waits for the export to be run"
+_LOST_MESSAGE = "was missing or damaged in its shard, and waits for the export to be run"
 
 
 @dataclass(frozen=True)
 class ShardVolume:
-    """The bytes of its ``outcomes`` by part, its ``shards``, and those that are not as listed."""
+    """The input of the task that plans one volume.
+
+    Attributes:
+        outcomes: The Parquet bytes of each part's outcomes, keyed by the part's number.
+        shards: The names of the volume's shards that exist or that ``shards.json`` lists.
+        doubtful: Those shards whose files do not match ``shards.json``.
+    """
 
     number: int
     outcomes: Mapping[int, bytes]
     shards: Collection[str]
     doubtful: Collection[str]
     twins: Mapping[str, Mapping[str, Any]]
-    """For a clip whose sample has another id today, that ``clip_id`` and its ``part``."""
+    """For each exported clip whose sample now has another id in the dataset, that sample's ``clip_id`` and ``part``."""
 
 
 def plan_volume(
     dataset: Path, out: Path, record: ExportRecord, admit: bool, volume: ShardVolume
 ) -> tuple[dict[str, int], bool, LicenceCounts]:
-    """Store what the shards should hold. New clips get slots only if ``admit``. This may be repeated.
+    """Update a volume's table of slots to say what its shards should hold. It is safe to repeat this.
 
-    Returns about how many bytes each shard has that must be rewritten, whether every clip has its slot, and their origins.
+    Args:
+        admit: Whether clips that have no slot yet get one.
+
+    Returns:
+        The approximate size in bytes of each shard that must be rewritten, whether every exported clip has a slot, and
+        the number of clips per source dataset and licence.
     """
-    before = {slot.clip_id: slot for slot in read_slots(out, volume.number) or ()}
-    known, slots, new = dict(before), list[ShardSlot](), list[ShardSlot]()
-    for shard in sorted(set(volume.shards) - {slot.shard for slot in before.values()}):
-        with open_shard(out, shard) as (_, entries):  # the table was lost
-            for clip, own in entries.items():
-                known.setdefault(clip, ShardSlot(clip, shard, nbytes=sum(each.nbytes for each in own)))
-    for wanted in _list_wanted(dataset, out, record, volume):
-        old = known.pop(wanted.clip_id, None)
-        if old is None or (wanted.texts and old.settled and not old.texts and old.shape != wanted.shape):
-            new += [wanted] * bool(wanted.texts)
+    stored_slots = {slot.clip_id: slot for slot in read_slots(out, volume.number) or ()}
+    unmatched_slots = dict(stored_slots)
+    slots = list[ShardSlot]()
+    new_slots = list[ShardSlot]()
+
+    # A shard without slots means that the table was lost, so recover them from the tar.
+    for shard in sorted(set(volume.shards) - {slot.shard for slot in stored_slots.values()}):
+        with open_shard(out, shard) as (_, entries):
+            for clip_id, clip_entries in entries.items():
+                unmatched_slots.setdefault(
+                    clip_id, ShardSlot(clip_id, shard, nbytes=sum(entry.nbytes for entry in clip_entries))
+                )
+
+    # A clip keeps its shard, unless it has left its tar and now returns with another shape.
+    for wanted_slot in _iter_wanted_slots(dataset, out, record, volume):
+        old_slot = unmatched_slots.pop(wanted_slot.clip_id, None)
+        if old_slot is None or (
+            wanted_slot.texts and old_slot.settled and not old_slot.texts and old_slot.shape != wanted_slot.shape
+        ):
+            new_slots += [wanted_slot] * bool(wanted_slot.texts)
             continue
-        kept = wanted if wanted.texts else replace(wanted, frames=old.frames, height=old.height, width=old.width)
-        slots.append(replace(kept, shard=old.shard, nbytes=old.nbytes, settled=old.settled and old.texts == kept.texts))
+        updated_slot = (
+            wanted_slot
+            if wanted_slot.texts
+            else replace(wanted_slot, frames=old_slot.frames, height=old_slot.height, width=old_slot.width)
+        )
+        slots.append(
+            replace(
+                updated_slot,
+                shard=old_slot.shard,
+                nbytes=old_slot.nbytes,
+                settled=old_slot.settled and old_slot.texts == updated_slot.texts,
+            )
+        )
+
+    # A clip that is no longer wanted keeps a "gone" slot until its tar has been rewritten.
     slots += [
-        ShardSlot(old.clip_id, old.shard, nbytes=old.nbytes) for old in known.values() if old.texts or not old.settled
+        ShardSlot(old_slot.clip_id, old_slot.shard, nbytes=old_slot.nbytes)
+        for old_slot in unmatched_slots.values()
+        if old_slot.texts or not old_slot.settled
     ]
     if admit:
-        slots += list(_assign_shards(out, record, volume.number, slots, new))
-    # A shard without clips gets a blank slot, by which it is deleted.
+        slots += list(_assign_shards(out, record, volume.number, slots, new_slots))
+    # A shard without clips gets a blank slot, so that it is rewritten and thereby deleted.
     slots += [ShardSlot(shard, shard) for shard in set(volume.shards) - {slot.shard for slot in slots}]
-    # Once it is rewritten, a damaged tar looks whole. After a kill, only this tells that it may lack clips.
+    # A damaged tar looks intact once it has been rewritten. After a kill, only the unsettled slots show that it may
+    # lack clips.
     slots = [replace(slot, settled=False) if slot.shard in volume.doubtful else slot for slot in slots]
-    if set(slots) != set(before.values()):
+    if set(slots) != set(stored_slots.values()):
         write_slots(out, volume.number, slots)
-    sizes = _sum_bytes(slots)
-    outdated = {slot.shard for slot in slots if not slot.settled}
-    outdated |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
-    counts = Counter((slot.dataset, slot.licence) for slot in slots if slot.texts)
-    origins = tuple((*names, count) for names, count in sorted(counts.items()))
-    return {shard: sizes[shard] for shard in sorted(outdated)}, admit or not new, origins
+
+    shard_bytes = _sum_bytes_by_shard(slots)
+    outdated_shards = {slot.shard for slot in slots if not slot.settled}
+    outdated_shards |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
+    licence_counts = Counter((slot.dataset, slot.licence) for slot in slots if slot.texts)
+    origins = tuple((*dataset_and_licence, count) for dataset_and_licence, count in sorted(licence_counts.items()))
+    return {shard: shard_bytes[shard] for shard in sorted(outdated_shards)}, admit or not new_slots, origins
 
 
 def commit_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
-    """Record that the shards of a volume are ``rewritten``, and let the clips that were lost there wait to be cut."""
-    volume, lost = rewritten
+    """Mark a volume's slots as settled after its shards were rewritten, and mark its lost clips as waiting to be cut
+    again.
+
+    Args:
+        rewritten: The volume's number, and the ids of the clips that were lost or damaged.
+    """
+    volume, lost_clip_ids = rewritten
     slots = [replace(slot, settled=True) for slot in read_slots(out, volume) or () if slot.state != GONE_STATE]
-    for part in {slot.part for slot in slots if slot.clip_id in lost}:
+    for part in {slot.part for slot in slots if slot.clip_id in lost_clip_ids}:
         fragment = read_fragment(out, part)
         rows = [
-            without_files(row, _LOST) | {"stage": ClipExportState.WAITING} if row["clip_id"] in lost else row
+            without_files(row, _LOST_MESSAGE) | {"stage": ClipExportState.WAITING}
+            if row["clip_id"] in lost_clip_ids
+            else row
             for row in fragment.to_pylist()
         ]
         _store_fragment(out, part, pa.Table.from_pylist(rows, fragment.schema))
     write_slots(
-        out, volume, (replace(slot, state=ClipExportState.WAITING) if slot.clip_id in lost else slot for slot in slots)
+        out,
+        volume,
+        (replace(slot, state=ClipExportState.WAITING) if slot.clip_id in lost_clip_ids else slot for slot in slots),
     )
 
 
-def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: ShardVolume) -> Iterator[ShardSlot]:
-    """The clips that have or keep a slot, in the dataset's order."""
+def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: ShardVolume) -> Iterator[ShardSlot]:
+    """Yield a slot, still without a shard, for each clip that is exported, set aside or waiting, in the dataset's order."""
     labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
     for part, data in volume.outcomes.items():
         for row in _parse_fragment(out, part, io.BytesIO(data)).to_pylist():
-            clip = row["clip_id"]
+            clip_id = row["clip_id"]
             state = read_state(row)
             if state is ClipExportState.EXPORTED:
-                shape = row.get("frames") or record.frames, row["height"], row["width"]
-                own = labels.get(volume.twins.get(clip, row)["clip_id"], {})
-                person = own.get("person") or "", own.get("person_name") or ""
-                slot = ShardSlot(clip, "", state, part, *shape, 0, row["caption"], *person)
+                sample_labels = labels.get(volume.twins.get(clip_id, row)["clip_id"], {})
+                slot = ShardSlot(
+                    clip_id,
+                    state=state,
+                    part=part,
+                    frames=row.get("frames") or record.frames,
+                    height=row["height"],
+                    width=row["width"],
+                    prompt=row["caption"],
+                    person=sample_labels.get("person") or "",
+                    person_name=sample_labels.get("person_name") or "",
+                )
                 if record.licences:
-                    licence = own.get("licence") or "unknown"
-                    address = find_address(own.get("labels"))
-                    slot = replace(slot, dataset=own.get("dataset") or "", licence=licence, address=address)
+                    licence = sample_labels.get("licence") or "unknown"
+                    address = find_address(sample_labels.get("labels"))
+                    slot = replace(slot, dataset=sample_labels.get("dataset") or "", licence=licence, address=address)
                 yield slot
             elif state in (*SET_ASIDE_STATES, ClipExportState.WAITING):
-                yield ShardSlot(clip, "", state, part)
+                yield ShardSlot(clip_id, "", state, part)
 
 
 def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, Any]]:
-    """The person and the origin of each sample."""
+    """Return the person, source dataset, licence and labels of each sample in these parts, keyed by clip id."""
     columns = ["of_clip", "track", "dataset", "licence", "labels"]
     if not (blocks := list(ClipTable(dataset, sorted(parts)).iter_samples(columns))):
         return {}
@@ -133,45 +198,62 @@ def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, A
 
 
 def _assign_shards(
-    out: Path, record: ExportRecord, volume: int, placed: Sequence[ShardSlot], new: Sequence[ShardSlot]
+    out: Path, record: ExportRecord, volume: int, existing_slots: Sequence[ShardSlot], new_slots: Sequence[ShardSlot]
 ) -> Iterator[ShardSlot]:
-    """``new`` with shards. Neighbours stay together, so that the takedown of a source touches few."""
-    counts = Counter(slot.shape for slot in (*placed, *new) if slot.texts)
-    sizes = _sum_bytes(placed)
-    last = dict[str, int]()
-    groups = defaultdict(list)
-    for kind, _, digits in (shard.split("-") for shard in sizes):
-        last[kind] = max(last.get(kind, 0), int(digits))
-    for slot in new:
+    """Yield the new slots, each with its shard and its estimated size.
+
+    Shards are filled with consecutive clips, so that taking down one source rewrites few of them.
+    """
+    shape_counts = Counter(slot.shape for slot in (*existing_slots, *new_slots) if slot.texts)
+    shard_bytes = _sum_bytes_by_shard(existing_slots)
+    last_number_by_kind = dict[str, int]()
+    slots_by_kind = defaultdict(list)
+    for kind, _, digits in (shard.split("-") for shard in shard_bytes):
+        last_number_by_kind[kind] = max(last_number_by_kind.get(kind, 0), int(digits))
+
+    # A shard's kind is the first field of its name: a shape, or "mixed".
+    for slot in new_slots:
         kind = f"{slot.width}x{slot.height}x{slot.frames}"
-        groups[kind if counts[slot.shape] >= FEWEST_CLIPS or len(counts) == 1 or kind in last else _MIXED].append(slot)
-    for kind, slots in groups.items():
-        name = f"{kind}-{volume:05d}-{{:04d}}".format
-        number = last.get(kind, 0)
-        each = _weigh(out, record, slots)
-        number += sizes[name(number)] >= SHARD_BYTES / 2  # a small one is filled up, or each growth would add another
-        held = sizes[name(number)]
-        total = held + each * len(slots)
-        shards = max(1, round(total / SHARD_BYTES))
-        for at, slot in enumerate(slots):
-            yield replace(slot, shard=name(number + (held + at * each) * shards // total), nbytes=each)
+        slots_by_kind[
+            kind
+            if shape_counts[slot.shape] >= FEWEST_CLIPS or len(shape_counts) == 1 or kind in last_number_by_kind
+            else _MIXED
+        ].append(slot)
+
+    # Spread each kind's clips evenly over shards of about SHARD_BYTES.
+    for kind, slots in slots_by_kind.items():
+        format_name = f"{kind}-{volume:05d}-{{:04d}}".format
+        number = last_number_by_kind.get(kind, 0)
+        clip_bytes = _weigh(out, record, slots)
+        # Fill up the last shard if it is small. Otherwise, every growth of the export would add another small one.
+        number += shard_bytes[format_name(number)] >= SHARD_BYTES / 2
+        existing_bytes = shard_bytes[format_name(number)]
+        total_bytes = existing_bytes + clip_bytes * len(slots)
+        num_shards = max(1, round(total_bytes / SHARD_BYTES))
+        for index, slot in enumerate(slots):
+            yield replace(
+                slot,
+                shard=format_name(number + (existing_bytes + index * clip_bytes) * num_shards // total_bytes),
+                nbytes=clip_bytes,
+            )
 
 
 def _weigh(out: Path, record: ExportRecord, slots: Sequence[ShardSlot]) -> int:
-    """The mean bytes of a clip."""
-    some = slots[:: -(-len(slots) // _WEIGHED)]
+    """Estimate the mean size of these clips in bytes, from the files of an evenly spaced subset."""
+    measured_slots = slots[:: -(-len(slots) // _MAX_MEASURED_CLIPS)]
     target = record.target
-    files = [out / name for slot in some for name in target._list_clip_files(slot.clip_id)]
+    files = [out / name for slot in measured_slots for name in target._list_clip_files(slot.clip_id)]
 
-    def measure(at: int) -> int:
+    def read_file_size(index: int) -> int:
         with suppress(FileNotFoundError):
-            return files[at].stat().st_size
+            return files[index].stat().st_size
         return 0
 
-    return max(1, sum(map_parts(out, measure, range(len(files)))) // len(some))
+    return max(1, sum(map_parts(out, read_file_size, range(len(files)))) // len(measured_slots))
 
 
-def _sum_bytes(slots: Iterable[ShardSlot]) -> Counter[str]:
+def _sum_bytes_by_shard(slots: Iterable[ShardSlot]) -> Counter[str]:
+    """Return the estimated size in bytes of each shard, from its slots."""
     sizes = Counter[str]()
     for slot in slots:
         sizes[slot.shard] += slot.nbytes
