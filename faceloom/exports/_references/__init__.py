@@ -1,1 +1,3 @@
-"""The reference image and the voice of an exported clip, from other samples of its person."""
+"""Choose, extract and check an exported clip's reference image and voice reference, which come from other samples of
+the same person.
+"""

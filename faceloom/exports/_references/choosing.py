@@ -1,7 +1,13 @@
-"""Chooses the samples that a clip's reference image and voice are to come from.
+"""Choose the samples from which an exported clip's reference image and voice reference may be taken.
 
-The choice depends on the dataset and the export's options alone, and not on what has been cut. Its cost for one clip does not
-grow with the number of samples that the person has.
+Each clip gets a short list of candidates that show the same person. Samples from other videos come first, and then
+those from other shots of the same video. A voice may also come from the same shot.
+
+The choice depends only on the dataset and the export's options, and not on what has been cut so far. Its cost per clip
+does not grow with the number of samples that the person has.
+
+A *part* is the files of one block of consecutive clips in the dataset, the *ledger* is the dataset's table of
+per-sample results, and a *measure* is a plug-in that scores samples.
 """
 
 from collections.abc import Iterator
@@ -35,156 +41,243 @@ from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.worse_copies import read_copies
 
 VIDEOS = 3
-"""The clips of one person in one video draw on so many other videos. Opening one reads all of it, so it must serve many."""
-_DRAWS = 3
-"""The best of so many samples is tried first. More would give most clips the same few."""
+"""The number of other videos from which the clips of one person in one video take references.
+
+It is small, because opening a video reads the whole file, so each one must serve many clips.
+"""
+_NUM_DRAWS = 3
+"""The number of samples that are drawn from a group, of which the best is tried first. More would give most clips the
+same few.
+"""
 _SPEAKING_COLUMN = "speaker_speaking_s"
-_LEAST_SPEAKING_S = 2.0
+_MIN_SPEAKING_S = 2.0
+"""How long the person must speak in a sample for it to provide a voice reference."""
 _SPEAKER_COLUMNS = _SPEAKING_COLUMN, LISTENING_COLUMN, OVERLAP_COLUMN
-_LARGE_PX = 256  # a larger face is no better
-_TEXTS = (*judged.COLUMNS, "track", "licence")
-_STATISTICS = ("face_height_px", "yaw_p95_deg", "occluded_share", "sharpness")
-_COLUMNS = pa.schema(dict.fromkeys(_TEXTS, pa.string()) | dict.fromkeys(_STATISTICS, pa.float64()))
+_LARGE_FACE_PX = 256
+"""A face that is taller than this does not make a better reference image."""
+_TEXT_COLUMNS = (*judged.COLUMNS, "track", "licence")
+_QUALITY_COLUMNS = ("face_height_px", "yaw_p95_deg", "occluded_share", "sharpness")
+_COLUMNS = pa.schema(dict.fromkeys(_TEXT_COLUMNS, pa.string()) | dict.fromkeys(_QUALITY_COLUMNS, pa.float64()))
 
 
 class ReferenceChooser:
-    """For an export of ``dataset`` for ``target``, which may have only the ``chosen`` clips of each of its ``parts``.
+    """Chooses the reference candidates for all clips of an export.
 
-    Raises :class:`UserError` if a table cannot be read.
+    Args:
+        parts: The number of parts in the dataset.
+        target: The trainer and model of the export.
+        chosen: The ids of each part's clips that the export may contain, or None for all. Other samples provide no
+            references.
+
+    Raises:
+        UserError: If one of the dataset's tables cannot be read.
     """
 
     def __init__(
         self, dataset: Path, parts: int, config: CurationConfig, target: Target, chosen: ChosenClipsByPart
     ) -> None:
         tables = list(iter_kept_samples(dataset, parts, _COLUMNS))
-        self._starts = np.cumsum([0, *map(len, tables)])
+        self._part_starts = np.cumsum([0, *map(len, tables)])
         self._finder = judged.SourceFinder(dataset, config)
         self._samples = samples = self._finder.moves.update_paths(pa.concat_tables(tables)).combine_chunks()
-        places = compute_group_ids(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
-        if target._revision > 1:  # a clip states only its own licence, so a person counts as another under each
-            places = replace(places, person=places.person + len(samples) * factorize(read_licences(samples)))
-        self._places = places
-        self._usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
-        elsewhere = "reference" in target.parts and not target.pose_on_reference
-        self._images = _Pool.from_groups(places, self._usable & elsewhere, _looks(samples))
+
+        group_ids = compute_group_ids(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
+        if target._revision > 1:
+            # A clip states only its own licence, so a person counts as a different person under each licence.
+            group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
+        self._group_ids = group_ids
+        self._is_usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
+
+        allows_other_shots = "reference" in target.parts and not target.pose_on_reference
+        self._image_pool = _CandidatePool.from_groups(
+            group_ids, self._is_usable & allows_other_shots, _score_face_quality(samples)
+        )
+
         speech_s = np.zeros(len(samples))
-        heard = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
+        audio_columns = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
         for part, ledger in (
-            enumerate(ClipTable(dataset, range(parts)).iter_samples(heard)) if "voice" in target.parts else ()
+            enumerate(ClipTable(dataset, range(parts)).iter_samples(audio_columns)) if "voice" in target.parts else ()
         ):
-            clean = _clean_speech_s(dataset, part, ledger, config)
-            speech_s[self._rows(part)] = [clean.get(sample, 0) for sample in tables[part]["clip_id"].to_pylist()]
-        self._voices = _Pool.from_groups(places, self._usable & (speech_s >= _LEAST_SPEAKING_S), speech_s)
+            speech_s_by_id = _read_clean_speech_s(dataset, part, ledger, config)
+            speech_s[self._get_part_rows(part)] = [
+                speech_s_by_id.get(sample_id, 0) for sample_id in tables[part]["clip_id"].to_pylist()
+            ]
+        self._voice_pool = _CandidatePool.from_groups(
+            group_ids, self._is_usable & (speech_s >= _MIN_SPEAKING_S), speech_s
+        )
         self._whole_windows = not config.window.longer_s
 
     def list_barred_samples(self, part: int) -> frozenset[str]:
-        """The samples of ``part`` that the export must not show."""
-        return frozenset(self._id(row) for row in self._rows(part) if not self._usable[row])
+        """Return the ids of a part's samples that the export must not show, because they are left out or were not chosen."""
+        return frozenset(self._get_sample_id(row) for row in self._get_part_rows(part) if not self._is_usable[row])
 
     def choose_candidates(self, part: int) -> dict[str, ClipReferenceCandidates]:
-        """Those of each sample of ``part``."""
-        return {self._id(row): self._choose_for_row(row) for row in self._rows(part)}
+        """Return the reference candidates for each sample of a part, keyed by the sample's id."""
+        return {self._get_sample_id(row): self._choose_for_row(row) for row in self._get_part_rows(part)}
 
-    def _rows(self, part: int) -> range:
-        return range(*self._starts[part : part + 2])
+    def _get_part_rows(self, part: int) -> range:
+        """Return the range of a part's rows in the table of all samples."""
+        return range(*self._part_starts[part : part + 2])
 
-    def _id(self, row: int) -> str:
+    def _get_sample_id(self, row: int) -> str:
+        """Return the id of the sample in this row."""
         return str(self._samples["clip_id"][row].as_py())
 
     def _choose_for_row(self, row: int) -> ClipReferenceCandidates:
-        places = self._places
-        sample = self._id(row)
-        own = places.person[row], places.video[row], places.shot[row]
-        images = [each for each in self._images.draw(sample, *own) if each[1] != "the same shot"]
-        # In a copy, nothing says which audio is the clip's own.
-        voices = [
-            (other, place)
-            for other, place in self._voices.draw(sample, *own)
-            if other != row and (place == "another video" or places.source[other] == places.source[row])
+        """Return the image and voice candidates for the sample in this row."""
+        group_ids = self._group_ids
+        sample_id = self._get_sample_id(row)
+        person = group_ids.person[row]
+        video = group_ids.video[row]
+        shot = group_ids.shot[row]
+        images = [
+            drawn_row
+            for drawn_row in self._image_pool.draw(sample_id, person, video, shot)
+            if drawn_row[1] != "the same shot"
         ]
-        named = [tuple(self._make_candidate(*each) for each in kind) for kind in (images, voices)]
-        return ClipReferenceCandidates(named[0], named[1], self._whole_windows)
+        # Skip other files with the same footage, because nothing says which stretch of their audio is the clip's own.
+        voices = [
+            (other_row, proximity)
+            for other_row, proximity in self._voice_pool.draw(sample_id, person, video, shot)
+            if other_row != row
+            and (proximity == "another video" or group_ids.source[other_row] == group_ids.source[row])
+        ]
+        candidates = [
+            tuple(self._make_candidate(*drawn_row) for drawn_row in drawn_rows) for drawn_rows in (images, voices)
+        ]
+        return ClipReferenceCandidates(candidates[0], candidates[1], self._whole_windows)
 
-    def _make_candidate(self, row: int, place: ReferenceProximity) -> ReferenceCandidate:
+    def _make_candidate(self, row: int, proximity: ReferenceProximity) -> ReferenceCandidate:
+        """Describe the sample in this row as a candidate, with its part and its source."""
         cells = {name: self._samples[name][row].as_py() for name in judged.COLUMNS}
-        part = int(np.searchsorted(self._starts, row, "right")) - 1
-        return ReferenceCandidate(cells["clip_id"], part, self._finder.describe(cells, part), place)
+        part = int(np.searchsorted(self._part_starts, row, "right")) - 1
+        return ReferenceCandidate(cells["clip_id"], part, self._finder.describe(cells, part), proximity)
 
 
 @dataclass(frozen=True)
-class _Pool:
-    """Some ``rows``, sorted by their ``keys``: person, video and shot. So whatever shares these is a range."""
+class _CandidatePool:
+    """The samples that can provide one kind of reference, sorted so that each person, video and shot is a contiguous
+    range.
+
+    Attributes:
+        rows: The samples' rows in the table of all samples, in sorted order.
+        keys: The person, the scrambled video number and the shot of each entry of ``rows``.
+        merit: How good a reference each sample is, indexed by its row in the table of all samples. Higher is better.
+    """
 
     rows: Int64Array
     keys: tuple[Int64Array, Int64Array, Int64Array]
     merit: NDArray[np.float64]
 
     @classmethod
-    def from_groups(cls, places: SampleGroupIds, wanted: NDArray[np.bool_], merit: NDArray[np.float64]) -> "_Pool":
-        rows = np.flatnonzero(wanted)
-        rows = rows[np.lexsort((places.shot[rows], _mixed(places.video[rows]), places.person[rows]))]
-        return cls(rows, (places.person[rows], _mixed(places.video[rows]), places.shot[rows]), merit)
+    def from_groups(
+        cls, group_ids: SampleGroupIds, is_eligible: NDArray[np.bool_], merit: NDArray[np.float64]
+    ) -> "_CandidatePool":
+        """Create a pool of the samples for which the mask ``is_eligible`` is true."""
+        rows = np.flatnonzero(is_eligible)
+        rows = rows[
+            np.lexsort((group_ids.shot[rows], _scramble_video_ids(group_ids.video[rows]), group_ids.person[rows]))
+        ]
+        return cls(
+            rows, (group_ids.person[rows], _scramble_video_ids(group_ids.video[rows]), group_ids.shot[rows]), merit
+        )
 
     def draw(
         self, sample: str, person: np.int64, video: np.int64, shot: np.int64
     ) -> Iterator[tuple[int, ReferenceProximity]]:
-        """A few rows of the person from each place, the farthest place first."""
-        of_person = self._narrow_range(range(len(self.rows)), 0, person)
-        of_video = self._narrow_range(of_person, 1, _mixed(video))
-        of_shot = self._narrow_range(of_video, 2, shot)
-        others: list[range] = []  # the videos that follow the clip's own, in a ring
-        at = of_video.stop
-        left = len(of_person) - len(of_video)
-        while left and len(others) < VIDEOS:
-            others.append(
-                self._narrow_range(of_person, 1, self.keys[1][at if at < of_person.stop else of_person.start])
+        """Yield a few rows of the same person, each with its proximity: first from other videos, then other shots, then
+        the same shot.
+
+        Args:
+            sample: The id of the clip that needs a reference, which seeds the draws.
+        """
+        person_span = self._narrow_range(range(len(self.rows)), 0, person)
+        video_span = self._narrow_range(person_span, 1, _scramble_video_ids(video))
+        shot_span = self._narrow_range(video_span, 2, shot)
+
+        # Take the person's videos that follow the clip's own, wrapping around at the end.
+        other_video_spans: list[range] = []
+        position = video_span.stop
+        num_remaining = len(person_span) - len(video_span)
+        while num_remaining and len(other_video_spans) < VIDEOS:
+            other_video_spans.append(
+                self._narrow_range(
+                    person_span, 1, self.keys[1][position if position < person_span.stop else person_span.start]
+                )
             )
-            at = others[-1].stop
-            left = left - len(others[-1])
-        first = hash_to_index(sample, "video", len(others)) if others else 0
-        for other in others[first:] + others[:first]:
-            yield from ((row, "another video") for row in self._some(sample, other, range(other.start, other.start)))
-        yield from ((row, "another shot") for row in self._some(sample, of_video, of_shot))
-        yield from ((row, "the same shot") for row in self._some(sample, of_shot, range(of_shot.start, of_shot.start)))
+            position = other_video_spans[-1].stop
+            num_remaining = num_remaining - len(other_video_spans[-1])
+
+        first_video = hash_to_index(sample, "video", len(other_video_spans)) if other_video_spans else 0
+        for other_span in other_video_spans[first_video:] + other_video_spans[:first_video]:
+            yield from (
+                (row, "another video")
+                for row in self._draw_rows(sample, other_span, range(other_span.start, other_span.start))
+            )
+        yield from ((row, "another shot") for row in self._draw_rows(sample, video_span, shot_span))
+        yield from (
+            (row, "the same shot")
+            for row in self._draw_rows(sample, shot_span, range(shot_span.start, shot_span.start))
+        )
 
     def _narrow_range(self, span: range, level: int, key: Int64Array | np.int64) -> range:
+        """Return the positions within ``span`` that have this key. ``level`` is 0 for the person, 1 for the video and 2
+        for the shot.
+        """
         keys = self.keys[level][span.start : span.stop]
         return range(span.start + int(keys.searchsorted(key)), span.start + int(keys.searchsorted(key, "right")))
 
-    def _some(self, sample: str, span: range, hole: range) -> list[int]:
-        """Up to :data:`_DRAWS` rows of ``span`` that are not in ``hole``."""
-        if not (count := len(span) - len(hole)):
+    def _draw_rows(self, sample_id: str, span: range, excluded_span: range) -> list[int]:
+        """Draw up to :data:`_NUM_DRAWS` distinct rows from the positions in ``span`` that are outside ``excluded_span``.
+
+        The drawn rows are ordered best first. If draws coincide, the rows that follow the first draw fill up the list.
+        """
+        if not (num_choices := len(span) - len(excluded_span)):
             return []
 
-        def row(number: int) -> int:
-            at = span.start + number % count
-            return int(self.rows[at + len(hole) * (at >= hole.start)])
+        def get_row(number: int) -> int:
+            position = span.start + number % num_choices
+            return int(self.rows[position + len(excluded_span) * (position >= excluded_span.start)])
 
-        numbers = [hash_to_index(sample, str(draw), count) for draw in range(_DRAWS)]
-        best = sorted(map(row, numbers), key=lambda each: -self.merit[each])
-        return list(dict.fromkeys(best + [row(numbers[0] + step) for step in range(1, _DRAWS)]))[:_DRAWS]
+        draws = [hash_to_index(sample_id, str(draw), num_choices) for draw in range(_NUM_DRAWS)]
+        best_first = sorted(map(get_row, draws), key=lambda drawn_row: -self.merit[drawn_row])
+        return list(dict.fromkeys(best_first + [get_row(draws[0] + step) for step in range(1, _NUM_DRAWS)]))[
+            :_NUM_DRAWS
+        ]
 
 
-def _mixed(videos: Int64Array | np.int64) -> Int64Array:
-    """Other numbers for them, in another order: files whose names follow each other often show one occasion."""
+def _scramble_video_ids(videos: Int64Array | np.int64) -> Int64Array:
+    """Map video numbers to other numbers in a scrambled order, because files with consecutive names often show the same
+    occasion.
+    """
     return np.asarray(videos * 2654435761 % 2**32)
 
 
-def _looks(samples: pa.Table) -> NDArray[np.float64]:
-    """How well each shows its face: large, from the front, uncovered and sharp. What was not measured counts for none."""
-    height_px, yaw_deg, covered, sharpness = (pc.fill_null(samples[name], 0.0).to_numpy() for name in _STATISTICS)
-    size = np.clip(height_px, 1, _LARGE_PX)
-    return np.asarray(size * np.cos(np.radians(yaw_deg)) ** 2 * (1 - covered) * np.log(2 + sharpness))
+def _score_face_quality(samples: pa.Table) -> NDArray[np.float64]:
+    """Score how well each sample shows its face: large, frontal, uncovered and sharp. A statistic that was not measured
+    counts as 0.
+    """
+    height_px, yaw_deg, occluded_fraction, sharpness = (
+        pc.fill_null(samples[name], 0.0).to_numpy() for name in _QUALITY_COLUMNS
+    )
+    clipped_height_px = np.clip(height_px, 1, _LARGE_FACE_PX)
+    return np.asarray(
+        clipped_height_px * np.cos(np.radians(yaw_deg)) ** 2 * (1 - occluded_fraction) * np.log(2 + sharpness)
+    )
 
 
-def _clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
-    """How long the person speaks in each sample of ``part`` that has their voice, no other at any moment, and no music."""
-    unfit = {*judge_audio(ledger, config), *find_music(dataset, part, MAX_REFERENCE_MUSIC_SCORE)}
-    in_ledger = _SPEAKING_COLUMN in ledger.column_names
+def _read_clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
+    """Return how many seconds the person speaks in each of a part's samples that has clean audio, keyed by the sample's
+    id.
+
+    Audio is clean if it passes the audio rules, has no other voice at any moment, and has no music.
+    """
+    unfit_ids = {*judge_audio(ledger, config), *find_music(dataset, part, MAX_REFERENCE_MUSIC_SCORE)}
+    is_in_ledger = _SPEAKING_COLUMN in ledger.column_names
     return {
         row["clip_id"]: row[_SPEAKING_COLUMN] or 0
         for row in (
-            ledger.to_pylist() if in_ledger else read_measure_rows(dataset, part, SPEAKER_MEASURE, _SPEAKER_COLUMNS)
+            ledger.to_pylist() if is_in_ledger else read_measure_rows(dataset, part, SPEAKER_MEASURE, _SPEAKER_COLUMNS)
         )
-        if not (row[LISTENING_COLUMN] or row[OVERLAP_COLUMN] or row["clip_id"] in unfit)
+        if not (row[LISTENING_COLUMN] or row[OVERLAP_COLUMN] or row["clip_id"] in unfit_ids)
     }

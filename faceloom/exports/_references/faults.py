@@ -1,4 +1,8 @@
-"""Finds the faults of a voice reference, and of the ``references`` in a row of musubi-tuner's list for MiniMax-H3."""
+"""Find faults in a clip's references for ``--check``: in a voice reference, and in the ``references`` column of
+musubi-tuner's list for MiniMax-H3.
+
+The parameter ``check_voice`` is a function that finds the faults of the speech in an audio file.
+"""
 
 import re
 from collections import Counter
@@ -15,80 +19,125 @@ from faceloom.exports._checking.tracks import VoiceFaultFinder
 from faceloom.exports._targets.loader import AT_START
 from faceloom.exports.rows import Fault
 
-_MOST = {"image": 9, "video": 3, "audio": 3}
-_MOST_IN_ALL = 12
-_VIDEO_S = 2.0, 15.0
-_LEAST_VOICE_S = 1.0
-_LABELS = {"Picture": "image", "Video": "video", "Audio": "audio"}
-_IGNORES = "learns to ignore the reference"
+_MAX_REFERENCES_BY_TYPE = {"image": 9, "video": 3, "audio": 3}
+_MAX_REFERENCES = 12
+_VIDEO_RANGE_S = 2.0, 15.0
+"""The minimum and the maximum duration of a reference video."""
+_MIN_VOICE_S = 1.0
+_TYPE_BY_LABEL = {"Picture": "image", "Video": "video", "Audio": "audio"}
+"""Maps the word by which a prompt refers to a reference, as in ``<Picture 1>``, to the reference's type."""
+_IGNORES_REFERENCE_EFFECT = "learns to ignore the reference"
 
 
 def find_voice_reference_faults(
-    path: Path, name: str, video: Path | None, of_voice: VoiceFaultFinder
+    path: Path, name: str, video: Path | None, check_voice: VoiceFaultFinder
 ) -> Iterator[Fault]:
-    """Those of the voice in ``path`` for ``video``. Raises the errors of :func:`measure_audio_levels`."""
-    heard = measure_audio_levels(path)
+    """Yield the faults of a voice reference.
+
+    Args:
+        path: The audio file.
+        name: What messages call the file.
+        video: The clip that the reference belongs to, if it is known.
+
+    Raises:
+        NotAFileError: If the file does not exist.
+        UserError: If it has no audio that can be read.
+    """
+    levels = measure_audio_levels(path)
     if video is not None and video.exists() and path.samefile(video):
         yield Fault(f"{name} is the video itself", "learns to copy it", "take the voice from another clip")
-    elif heard.seconds < _LEAST_VOICE_S:
-        yield Fault(f"{name} lasts {heard.seconds:.2f} s", _IGNORES, "take a few seconds of speech")
+    elif levels.seconds < _MIN_VOICE_S:
+        yield Fault(f"{name} lasts {levels.seconds:.2f} s", _IGNORES_REFERENCE_EFFECT, "take a few seconds of speech")
     else:
-        level = heard.find_level_fault(name)
+        level_fault = levels.find_level_fault(name)
         yield from (
-            replace(each, effect=_IGNORES) for each in ([level] if level else of_voice(path, name, heard.seconds))
+            replace(fault, effect=_IGNORES_REFERENCE_EFFECT)
+            for fault in ([level_fault] if level_fault else check_voice(path, name, levels.seconds))
         )
 
 
-def find_mixed_reference_fault(cells: Mapping[str, Any], name: str, first: dict[bool, str]) -> Iterator[Fault]:
-    """The fault of a row that differs from the first in having references. ``first`` has the first row of each kind."""
-    has = bool(cells.get("references"))
-    first.setdefault(has, name)
-    if has != next(iter(first)):
-        what = f"has {'references' if has else 'no references'}, unlike {first[not has]}"
-        yield Fault(what, f"{AT_START} with any --task", "give references to all rows, or to none")
+def find_mixed_reference_fault(
+    cells: Mapping[str, Any], name: str, first_row_names: dict[bool, str]
+) -> Iterator[Fault]:
+    """Yield a fault if this row has references and the first row has none, or the other way round.
+
+    Args:
+        name: What messages call this row.
+        first_row_names: The name of the first row with references (True) and of the first without (False). Pass the
+            same dictionary for all rows; this function fills it.
+    """
+    has_references = bool(cells.get("references"))
+    first_row_names.setdefault(has_references, name)
+    if has_references != next(iter(first_row_names)):
+        problem = (
+            f"has {'references' if has_references else 'no references'}, unlike {first_row_names[not has_references]}"
+        )
+        yield Fault(problem, f"{AT_START} with any --task", "give references to all rows, or to none")
 
 
 def find_reference_list_faults(
-    cells: Mapping[str, Any], folder: Path, video: Path | None, of_voice: VoiceFaultFinder
+    cells: Mapping[str, Any], folder: Path, video: Path | None, check_voice: VoiceFaultFinder
 ) -> Iterator[Fault]:
-    """Those of a row of the list in ``folder``, which its paths are relative to."""
+    """Yield the faults of a row's ``references``, and of the mentions of them in its caption.
+
+    Args:
+        folder: The list's folder, to which the references' paths are relative.
+        video: The row's video, if it is known.
+    """
     if not (references := cells.get("references")):
         return
     if not isinstance(references, list) or not all(map(_is_reference, references)):
         remedy = 'write [{"type": "image", "path": …}, …], with the types image, video or audio'
         yield Fault("references is not a list of types and paths", AT_START, remedy)
         return
-    counts = Counter(each["type"] for each in references)
-    if len(references) > _MOST_IN_ALL or any(counts[kind] > most for kind, most in _MOST.items()):
-        limits = ", ".join(f"{most} of type {kind}" for kind, most in _MOST.items())
-        yield Fault("has too many references", AT_START, f"keep at most {limits}, and {_MOST_IN_ALL} in all")
+
+    counts = Counter(reference["type"] for reference in references)
+    if len(references) > _MAX_REFERENCES or any(
+        counts[kind] > limit for kind, limit in _MAX_REFERENCES_BY_TYPE.items()
+    ):
+        limits = ", ".join(f"{limit} of type {kind}" for kind, limit in _MAX_REFERENCES_BY_TYPE.items())
+        yield Fault("has too many references", AT_START, f"keep at most {limits}, and {_MAX_REFERENCES} in all")
     if counts.keys() == {"audio"}:
         yield Fault("references has only audio", AT_START, "add an image of the person")
-    counts["audio"] += counts["video"]  # its track may have a label
+
+    counts["audio"] += counts["video"]  # A video's audio track may have an <Audio> label too.
     for label, number in dict.fromkeys(re.findall(r"<(Picture|Video|Audio) (\d{1,3})>", str(cells.get("caption")))):
-        if int(number) > counts[_LABELS[label]]:
+        if int(number) > counts[_TYPE_BY_LABEL[label]]:
             yield Fault(
-                f"caption names <{label} {number}>, which references lacks", _IGNORES, "add it, or do not name it"
+                f"caption names <{label} {number}>, which references lacks",
+                _IGNORES_REFERENCE_EFFECT,
+                "add it, or do not name it",
             )
-    for number, each in enumerate(references, 1):
+
+    for number, reference in enumerate(references, 1):
         name = f"reference {number}"
         try:
-            yield from _of_file(each["type"], folder / each["path"], name, video, of_voice)
+            yield from _find_file_faults(reference["type"], folder / reference["path"], name, video, check_voice)
         except (VideoError, UserError, ValueError) as error:
             yield Fault(f"{name}: {str(error).rpartition(';')[0] or error}", AT_START, "restore the file, or remove it")
 
 
-def _is_reference(each: object) -> bool:
-    return isinstance(each, dict) and each.get("type") in tuple(_MOST) and isinstance(each.get("path"), str)
+def _is_reference(item: object) -> bool:
+    """Return whether an item of ``references`` is a dictionary with a known ``type`` and a ``path``."""
+    return (
+        isinstance(item, dict)
+        and item.get("type") in tuple(_MAX_REFERENCES_BY_TYPE)
+        and isinstance(item.get("path"), str)
+    )
 
 
-def _of_file(kind: str, path: Path, name: str, video: Path | None, of_voice: VoiceFaultFinder) -> Iterator[Fault]:
+def _find_file_faults(
+    kind: str, path: Path, name: str, video: Path | None, check_voice: VoiceFaultFinder
+) -> Iterator[Fault]:
+    """Yield the faults of one reference file. An unreadable file raises an error, which the caller turns into a fault."""
     if kind == "audio":
-        yield from find_voice_reference_faults(path, name, video, of_voice)
+        yield from find_voice_reference_faults(path, name, video, check_voice)
     elif kind == "image":
         image_size(path)
     else:
         times_s = skim(str(path))[2]
         seconds = round(float(times_s[-1] - times_s[0]) * len(times_s) / max(len(times_s) - 1, 1), 2)
-        if not _VIDEO_S[0] <= seconds <= _VIDEO_S[1]:
-            yield Fault(f"{name} lasts {seconds:g} s", AT_START, "take a video of {:g} to {:g} s".format(*_VIDEO_S))
+        if not _VIDEO_RANGE_S[0] <= seconds <= _VIDEO_RANGE_S[1]:
+            yield Fault(
+                f"{name} lasts {seconds:g} s", AT_START, "take a video of {:g} to {:g} s".format(*_VIDEO_RANGE_S)
+            )

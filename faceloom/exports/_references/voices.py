@@ -1,4 +1,7 @@
-"""What ``--voice-references`` changes for the trainers that read a voice, and when it is refused."""
+"""Validate and apply ``--voice-references``, which gives each exported clip its person's speech from another clip.
+
+A *target* is a trainer with one of its models.
+"""
 
 from pathlib import Path
 
@@ -11,15 +14,18 @@ VOICE_REFERENCES_OPTION = "--voice-references"
 
 
 def add_voice_references(target: Target) -> Target:
-    """``target``, which must be one that reads voices, as it is with them."""
+    """Return the target with voice references added. A target whose trainer cannot read them is returned unchanged."""
     return target._trainer.add_voices(target) or target
 
 
 def validate_voice_references(trainer: str, dataset: Path, config: CurationConfig) -> None:
-    """Raise :class:`UserError` unless the trainer reads voices, and ``dataset`` says who speaks. It need not exist yet."""
-    readers = [name for name, each in TARGETS.items() if each._trainer.add_voices(each)]
-    if trainer not in readers:
+    """Raise :class:`UserError` unless the trainer can read voice references and the dataset records who speaks.
+
+    The dataset need not exist yet, if its configuration includes the speaker measurement.
+    """
+    capable_trainers = [name for name, target in TARGETS.items() if target._trainer.add_voices(target)]
+    if trainer not in capable_trainers:
         raise UserError(
-            f"{VOICE_REFERENCES_OPTION}: only --for {' and '.join(readers)} get voices, not {trainer}; leave it out"
+            f"{VOICE_REFERENCES_OPTION}: only --for {' and '.join(capable_trainers)} get voices, not {trainer}; leave it out"
         )
     require_speakers(VOICE_REFERENCES_OPTION, dataset, config)
