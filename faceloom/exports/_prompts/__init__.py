@@ -1,1 +1,1 @@
-"""Puts caption and spoken words together."""
+"""Build an exported clip's prompt from its caption and its spoken words."""

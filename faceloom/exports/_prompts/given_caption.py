@@ -1,10 +1,23 @@
-"""The caption of a clip in an export, which may have a ``--caption`` of its own."""
+"""Choose between a clip's caption in the dataset and the export's ``--caption``."""
 
 from faceloom.exports.targets import CAPTION
 from faceloom.managing.captions._by_build import is_placeholder_source
 from faceloom.managing.captions._replies import clean_stored_caption
 
 
-def choose_caption(text: str, source: str, given: str) -> str:
-    """The dataset's ``text`` from ``source``, or the export's ``given`` caption in place of a stand-in or a refusal."""
-    return given if given != CAPTION and is_placeholder_source(source) else clean_stored_caption(text, source) or given
+def choose_caption(text: str, source: str, export_caption: str) -> str:
+    """Return the caption that a clip gets in an export.
+
+    This is the dataset's cleaned caption, unless it is empty or a captioning model's refusal. A custom ``--caption``
+    also replaces a placeholder caption.
+
+    Args:
+        text: The caption that the dataset stores.
+        source: Where that caption came from.
+        export_caption: The value of ``--caption``, or its default.
+    """
+    return (
+        export_caption
+        if export_caption != CAPTION and is_placeholder_source(source)
+        else clean_stored_caption(text, source) or export_caption
+    )

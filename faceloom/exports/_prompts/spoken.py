@@ -1,4 +1,8 @@
-"""Finds the words of a clip that is cut already. The sample's ``meta.json`` tells when it begins, so no source is read."""
+"""Find the words that are spoken in exported clips, without reading their source videos.
+
+The sample's ``meta.json`` says when a clip starts. A *part* is the files of one block of consecutive clips in the
+dataset.
+"""
 
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -17,32 +21,42 @@ from faceloom.shards.schema import decode_field
 
 
 def read_single_voice_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
-    """The transcripts of those of these samples that have only their own person's voice."""
-    words = read_transcripts(dataset, part, clip_ids)
-    for clip_id in find_other_voices(dataset, part):  # a transcript that was added later has the words of somebody else
-        words.pop(clip_id, None)
-    return words
+    """Return the transcripts of these samples by id, except for samples in which another person's voice was detected."""
+    transcripts = read_transcripts(dataset, part, clip_ids)
+    # A transcript that was added after curation may contain the words of somebody else.
+    for clip_id in find_other_voices(dataset, part):
+        transcripts.pop(clip_id, None)
+    return transcripts
 
 
 def read_clip_speech(
-    dataset: Path, part: int, target: Target, lengths: Lengths, frames: Mapping[str, int]
+    dataset: Path, part: int, target: Target, lengths: Lengths, frames_by_id: Mapping[str, int]
 ) -> dict[str, Transcript]:
-    """What is said in the clips of ``part`` that have so many ``frames``, by id, in an export with these ``lengths``.
+    """Return the transcript of each clip that has already been cut, trimmed to the clip's time span and keyed by its id.
 
-    Raises :class:`UserError` if the dataset is damaged.
+    Clips without a transcript, or with another person's voice, are omitted.
+
+    Args:
+        lengths: The frame counts that the export's clips may have.
+        frames_by_id: The clips to read, each with its number of frames.
+
+    Raises:
+        UserError: If the dataset is damaged.
     """
-    words = read_single_voice_transcripts(dataset, part, frames)
-    said = dict[str, Transcript]()
-    if not words:
-        return said
+    transcripts = read_single_voice_transcripts(dataset, part, frames_by_id)
+    speech_by_id = dict[str, Transcript]()
+    if not transcripts:
+        return speech_by_id
     try:
         index = read_index(index_path(dataset, part))
-        for clip, transcript in words.items():
-            sample = decode_field("meta.json", read_field(tar_path(dataset, part), index.entry(clip, "meta.json")))
-            meta = long_enough(sample, target.fps, target.written(lengths[-1]))
+        for clip_id, transcript in transcripts.items():
+            sample_meta = decode_field(
+                "meta.json", read_field(tar_path(dataset, part), index.entry(clip_id, "meta.json"))
+            )
+            meta = long_enough(sample_meta, target.fps, target.written(lengths[-1]))
             if not meta.get("other_voice"):
                 start_s = get_sound_start_s(meta)
-                said[clip] = transcript.between(start_s, start_s + frames[clip] / target.fps)
+                speech_by_id[clip_id] = transcript.between(start_s, start_s + frames_by_id[clip_id] / target.fps)
     except (DamageError, KeyError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
-    return said
+    return speech_by_id

@@ -1,4 +1,11 @@
-"""What is said in a dataset's clips, and how each model wants spoken words and music in its prompt."""
+"""Read the transcripts of a dataset's clips, and add speech and music to a caption in the form that each model expects.
+
+There are two conventions. LTX-2 (``ltx2``) quotes speech in a sentence: ``The person says: "..."``. MiniMax-H3 (``h3``)
+puts it between ``<d>`` and ``</d>``, and its prompts may consist of named *fields*, such as ``overall_soundscape:``.
+
+A *part* is the files of one block of consecutive clips in the dataset, and a *measure* is a plug-in that scores or
+annotates samples.
+"""
 
 import re
 import unicodedata
@@ -29,7 +36,7 @@ __all__ = [
     "read_transcripts",
 ]
 
-_CODES = (
+_LANGUAGE_PAIRS = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
     "bo:Tibetan br:Breton bs:Bosnian ca:Catalan cs:Czech cy:Welsh da:Danish de:German el:Greek en:English "
     "es:Spanish et:Estonian eu:Basque fa:Persian fi:Finnish fo:Faroese fr:French gl:Galician gu:Gujarati ha:Hausa "
@@ -42,84 +49,110 @@ _CODES = (
     "tg:Tajik th:Thai tk:Turkmen tl:Tagalog tr:Turkish tt:Tatar uk:Ukrainian ur:Urdu uz:Uzbek vi:Vietnamese "
     "yi:Yiddish yo:Yoruba yue:Cantonese zh:Chinese "
 )
-_LANGUAGES = dict(pair.replace("_", " ").split(":") for pair in _CODES.split())
-"""English names by Whisper's codes."""
+_LANGUAGES = dict(pair.replace("_", " ").split(":") for pair in _LANGUAGE_PAIRS.split())
+"""Maps Whisper's language codes to English names."""
 _DOUBLE_QUOTES = re.compile('["\u201c-\u201f\u00ab\u00bb\u2033\u301d-\u301f\uff02]')
 _BRACKETS = re.compile(r"[<>\[\]]")
 NO_SPEECH_SENTENCE = "No one speaks."
-_SILENCE = {"silent": NO_SPEECH_SENTENCE, "listening": "The person listens silently while someone else speaks."}
-_SPEECH = re.compile("|".join(['The person says[^:]*: "', "<d>", *map(re.escape, _SILENCE.values())]))
-_SENTENCE = re.compile(
+_SILENCE_SENTENCES = {
+    "silent": NO_SPEECH_SENTENCE,
+    "listening": "The person listens silently while someone else speaks.",
+}
+_SPEECH_MARKER = re.compile("|".join(['The person says[^:]*: "', "<d>", *map(re.escape, _SILENCE_SENTENCES.values())]))
+"""Matches the start of quoted speech in either convention, or a sentence that says that the person is silent."""
+_ADDED_SPEECH_SENTENCE = re.compile(
     r'(?:The person says[^:]*: "[^"]*"|No one speaks\.)$|(?:The person|<Subject 1>) \(S1\) says: <d>.*?</d>'
 )
-_H3_LATER_FIELDS = re.compile(r"\b(?:overall_soundscape|non_diegetic_music):")
+"""Matches the whole sentence about speech that :func:`build_prompt` adds."""
+_H3_SOUND_FIELDS = re.compile(r"\b(?:overall_soundscape|non_diegetic_music):")
+"""Matches the name of either field for sound, which follow the description."""
 _H3_FIELD = re.compile(r" ?\b((?:integrated_multimodal_description|overall_soundscape|non_diegetic_music):)")
-# In prompts for clips with references, the text of each field begins below its name.
 _H3_FIELD_WITH_REFERENCES = re.compile(
     r" ?\b((?:subject_definitions|summary|retention_analysis|detailed_description|overall_soundscape|non_diegetic_music):) ?"
 )
-_CHINESE = re.compile(r'The person says in Chinese: "|<d>\[Chinese\]')
-_LEAST_ALIKE = 0.85
-"""A quotation that shares so many of its letters with what was heard is the same, in another spelling."""
-_MUSIC = "Music plays in the background."
+"""Matches a field's name in a prompt for a clip with references. There, the text of each field starts on the line below
+its name.
+"""
+_CHINESE_SPEECH_MARKER = re.compile(r'The person says in Chinese: "|<d>\[Chinese\]')
+_MIN_QUOTATION_SIMILARITY = 0.85
+"""A quotation whose letters are at least this similar to the transcript's counts as the same words in another spelling."""
+_MUSIC_SENTENCE = "Music plays in the background."
 _QUOTATION = re.compile(r'("[^"]*"|\u201c.*?\u201d|<d>.*?</d>)')
-_TELLS_MUSIC = re.compile(r"background music\b|\bmusic (?:plays|is playing|is heard)|non_diegetic_music:", re.I)
+_MENTIONS_MUSIC = re.compile(r"background music\b|\bmusic (?:plays|is playing|is heard)|non_diegetic_music:", re.I)
 _EMPTY_MUSIC_FIELD = re.compile(r"(?<=non_diegetic_music:) ?(?:N/A|None|No\b[^.:]*)?\.?(?=$| \w+:)", re.I)
 _EMPTY_SOUND_FIELD = re.compile(r"(?<=overall_soundscape:)(?=$| \w+:)")
-_DENIED = (
+_DENIED_SOUND = (
     r"(?:(?:\w+ ){1,2}or )?(?:(?:background )?music|(?:other|background) sounds?)(?: or(?: \w+){1,2})?"
     r"(?: plays| (?:is |are |can be )?(?:playing|heard|audible|present))?(?: in the background)?"
 )
-# Only a sentence or clause that says nothing else, so that no description is lost.
+"""The pattern of what follows "no" or "without" in a denial of music, such as "background music is heard"."""
 _DENIES_MUSIC = re.compile(
-    rf"(?:^ ?|(?<=[.!?:]) )(?:(?:There (?:is|are) )?no {_DENIED}"
+    rf"(?:^ ?|(?<=[.!?:]) )(?:(?:There (?:is|are) )?no {_DENIED_SOUND}"
     r"|The (?:background|room) is (?:(?:\w+ly|otherwise) )?(?:silent|quiet))(?:\.|$)"
     rf"|(?<![.!?:])(?:[,;]? (?:(?:with|and|(?:and |but )?there is) no|without(?: any)?)|[,;] no)"
-    rf" {_DENIED}(?=[.,;!]|$)",
+    rf" {_DENIED_SOUND}(?=[.,;!]|$)",
     re.I,
 )
+"""Matches a sentence or clause that denies music and says nothing else, so that removing it loses no description."""
 
 
 def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
-    """The transcripts that these clips of ``part`` have, from curation or from ``faceloom measure``.
+    """Return the transcripts of those of these clips that have one, keyed by id. They come from curation or from
+    ``faceloom measure``.
 
-    Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
+    Raises:
+        UserError: If a transcript is damaged, or if transcription is unfinished.
     """
-    wanted = set(clip_ids)
-    found = {}
-    # Apart from the others, because a user's own measure of this name need not have it.
-    confidence = {
+    wanted_ids = set(clip_ids)
+    transcripts = {}
+    # Read the confidence separately, because a user's own measure of this name need not have that column.
+    confidence_by_id = {
         row["clip_id"]: row.get(CONFIDENCE_COLUMN)
         for row in read_measure_rows(dataset, part, TRANSCRIPT_MEASURE, [CONFIDENCE_COLUMN])
     }
     for row in read_measure_rows(dataset, part, TRANSCRIPT_MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
-        if row["clip_id"] in wanted and row[WORDS_COLUMN] is not None:
+        if row["clip_id"] in wanted_ids and row[WORDS_COLUMN] is not None:
             try:
-                language, sure = row.get(LANGUAGE_COLUMN) or "", confidence.get(row["clip_id"])
-                found[row["clip_id"]] = Transcript.from_json(language, row[WORDS_COLUMN], sure)
+                language = row.get(LANGUAGE_COLUMN) or ""
+                confidence = confidence_by_id.get(row["clip_id"])
+                transcripts[row["clip_id"]] = Transcript.from_json(language, row[WORDS_COLUMN], confidence)
             except (ValueError, TypeError) as error:
                 raise UserError(
                     f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure writes it ({error})"
                 ) from None
-    return found
+    return transcripts
 
 
 def build_prompt(
-    convention: str | None, caption: str, said: Transcript | None, *, music: bool = False, loosely: bool = True
+    convention: str | None, caption: str, transcript: Transcript | None, *, music: bool = False, loosely: bool = True
 ) -> str:
-    """The ``caption``, any ``music`` and what is ``said``, as the model of the ``convention`` was trained to read them.
+    """Combine a caption, music and speech into a prompt, in the form on which the model was trained.
 
-    Without a convention, the caption is returned as it is. Speech that was not understood is neither quoted nor denied, and
-    words that the caption already has are not repeated, even if it has them only ``loosely``.
-    The prompt is one line, but for the fields of MiniMax-H3.
+    Speech that was not transcribed reliably is neither quoted nor denied, and words that the caption already has are
+    not repeated. The prompt is one line, except that the fields of MiniMax-H3 start new lines.
+
+    Args:
+        convention: ``ltx2`` or ``h3``. With None, the caption is returned unchanged.
+        music: Whether the clip has background music.
+        loosely: Also treat the words as present in the caption if their punctuation or spelling differs slightly.
+
+    Raises:
+        ValueError: If the convention is unknown.
     """
     if convention is None:
         return caption
     if convention not in ("ltx2", "h3"):
         raise ValueError(f"there is no convention {convention!r} for speech")
-    if loosely and said and said.reliable_text and _has_words(_line(caption), said):
-        said = None
-    text = _with_speech(convention, _with_music(_line(caption)) if music else _line(caption), said)
+    if (
+        loosely
+        and transcript
+        and transcript.reliable_text
+        and _contains_transcript(_collapse_to_line(caption), transcript)
+    ):
+        transcript = None
+    text = _add_speech(
+        convention, _add_music(_collapse_to_line(caption)) if music else _collapse_to_line(caption), transcript
+    )
     if convention == "ltx2":
         return text
     if "subject_definitions:" in text:
@@ -128,21 +161,31 @@ def build_prompt(
 
 
 def add_silence_sentence(caption: str, silence: str | None) -> str:
-    """``caption``, which also says so if the person is ``silent`` or ``listening``."""
+    """Return the caption with a sentence that says that the person is silent or listening, unless it already has that
+    sentence.
+
+    Args:
+        silence: ``silent``, ``listening``, or None to leave the caption unchanged.
+    """
     return (
-        caption if silence is None or _SILENCE[silence] in caption else _add_to_description(caption, _SILENCE[silence])
+        caption
+        if silence is None or _SILENCE_SENTENCES[silence] in caption
+        else _add_to_description(caption, _SILENCE_SENTENCES[silence])
     )
 
 
 def format_reference_prompt(text: str, *, voice: bool) -> str:
-    """A :func:`build_prompt` for MiniMax-H3 in its form for clips with a picture of the person, and maybe with their ``voice``.
+    """Convert a MiniMax-H3 prompt into the form for clips with a reference image. A prompt that defines its own
+    subjects is unchanged.
 
-    One that defines its own subjects stays as it is.
+    Args:
+        text: The result of :func:`build_prompt`.
+        voice: Whether the clip also has a voice reference.
     """
     if "subject_definitions:" in text:
         return text
     text = text.replace("integrated_multimodal_description:", "").strip()
-    text = re.sub(rf"({_H3_LATER_FIELDS.pattern}) ?", r"\1\n", text.replace("The person (S1)", "<Subject 1> (S1)"))
+    text = re.sub(rf"({_H3_SOUND_FIELDS.pattern}) ?", r"\1\n", text.replace("The person (S1)", "<Subject 1> (S1)"))
     lines = [
         "subject_definitions:",
         "<Subject 1> is the person in <Picture 1>.",
@@ -158,40 +201,59 @@ def format_reference_prompt(text: str, *, voice: bool) -> str:
     return "\n".join(lines)
 
 
-def _with_music(caption: str) -> str:
-    pieces = _QUOTATION.split(_EMPTY_MUSIC_FIELD.sub(f" {_MUSIC}", caption))
-    pieces[::2] = [_DENIES_MUSIC.sub("", each) for each in pieces[::2]]  # spoken words stay as they are
-    caption, filled = _EMPTY_SOUND_FIELD.subn(f" {_MUSIC}", "".join(pieces).strip())
-    return caption if filled or any(map(_TELLS_MUSIC.search, pieces[::2])) else _add_to_description(caption, _MUSIC)
-
-
-def _has_words(caption: str, said: Transcript) -> bool:
-    """Whether ``caption`` has what is ``said``, whatever its punctuation. One or two words count only in a quotation."""
-    letters = plain(said.text)
-    quotations = find_quotations(caption)
-    if len(said.words) <= 2:
-        whole = re.compile(r"(?<!\w)" + r"\W*".join(letters) + r"(?!\w)")
-        return any(whole.search(each.casefold()) for each in quotations)
-    quoted = map(plain, [*quotations, "".join(quotations)])
-    return letters in plain(caption) or any(
-        letters in each or SequenceMatcher(None, letters, each, autojunk=False).ratio() >= _LEAST_ALIKE
-        for each in quoted
+def _add_music(caption: str) -> str:
+    """Make a caption say that music plays: remove denials of music, fill empty sound fields, and add a sentence if it
+    is still needed.
+    """
+    pieces = _QUOTATION.split(_EMPTY_MUSIC_FIELD.sub(f" {_MUSIC_SENTENCE}", caption))
+    # The odd pieces are quotations of spoken words, which stay as they are.
+    pieces[::2] = [_DENIES_MUSIC.sub("", piece) for piece in pieces[::2]]
+    caption, num_filled = _EMPTY_SOUND_FIELD.subn(f" {_MUSIC_SENTENCE}", "".join(pieces).strip())
+    return (
+        caption
+        if num_filled or any(map(_MENTIONS_MUSIC.search, pieces[::2]))
+        else _add_to_description(caption, _MUSIC_SENTENCE)
     )
 
 
-def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
-    if said is None or said.reliable_text is None:
+def _contains_transcript(caption: str, transcript: Transcript) -> bool:
+    """Return whether the caption already has the transcript's words, ignoring punctuation. One or two words count only
+    inside a quotation.
+    """
+    letters = plain(transcript.text)
+    quotations = find_quotations(caption)
+    if len(transcript.words) <= 2:
+        whole_words_pattern = re.compile(r"(?<!\w)" + r"\W*".join(letters) + r"(?!\w)")
+        return any(whole_words_pattern.search(quotation.casefold()) for quotation in quotations)
+    quoted_letters = map(plain, [*quotations, "".join(quotations)])
+    return letters in plain(caption) or any(
+        letters in quotation_letters
+        or SequenceMatcher(None, letters, quotation_letters, autojunk=False).ratio() >= _MIN_QUOTATION_SIMILARITY
+        for quotation_letters in quoted_letters
+    )
+
+
+def _add_speech(convention: str, caption: str, transcript: Transcript | None) -> str:
+    """Return the caption with a sentence that quotes the transcript in this convention.
+
+    The caption is unchanged if the transcript is missing or unreliable, or if it has more than two words and the
+    caption already contains them. For MiniMax-H3, it is also unchanged if nothing is said or if it already quotes
+    speech.
+    """
+    if transcript is None or transcript.reliable_text is None:
         return caption
-    language = _LANGUAGES.get(said.language)
-    words = _line(said.reliable_text)
-    if words and words.casefold() in caption.casefold() and len(said.words) > 2:
+    language = _LANGUAGES.get(transcript.language)
+    words = _collapse_to_line(transcript.reliable_text)
+    if words and words.casefold() in caption.casefold() and len(transcript.words) > 2:
         return caption
     if convention == "ltx2":
-        # LTX-2's captions quote speech, name its language unless that is English, and state that there is none.
-        spoken_in = f" in {language}" if language not in (None, "English") else ""
-        quoted = _DOUBLE_QUOTES.sub("'", words)
-        return _joined(caption, f'The person says{spoken_in}: "{quoted}"' if words else NO_SPEECH_SENTENCE)
-    words = _line(_BRACKETS.sub(" ", words))
+        # LTX-2's captions quote speech, name its language unless that is English, and say so if there is no speech.
+        language_phrase = f" in {language}" if language not in (None, "English") else ""
+        quotable_words = _DOUBLE_QUOTES.sub("'", words)
+        return _append_sentence(
+            caption, f'The person says{language_phrase}: "{quotable_words}"' if words else NO_SPEECH_SENTENCE
+        )
+    words = _collapse_to_line(_BRACKETS.sub(" ", words))
     if not words or "<d>" in caption:
         return caption
     speech = f"The person (S1) says: <d>{f'[{language}] ' if language else ''}{words}</d>"
@@ -199,34 +261,42 @@ def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
 
 
 def _add_to_description(caption: str, sentence: str) -> str:
-    """In a caption with H3's fields, the description comes before the fields for sound."""
-    at = found.start() if (found := _H3_LATER_FIELDS.search(caption)) else len(caption)
-    return f"{_joined(caption[:at].rstrip(), sentence)} {caption[at:]}".rstrip()
+    """Append a sentence to the caption's description, which ends before MiniMax-H3's sound fields if the caption has
+    them.
+    """
+    position = match.start() if (match := _H3_SOUND_FIELDS.search(caption)) else len(caption)
+    return f"{_append_sentence(caption[:position].rstrip(), sentence)} {caption[position:]}".rstrip()
 
 
 def has_speech_sentence(text: str) -> bool:
-    """Whether a prompt says what is spoken, or that nothing is."""
-    return _SPEECH.search(text) is not None
+    """Return whether a prompt quotes speech, or says that the person does not speak."""
+    return _SPEECH_MARKER.search(text) is not None
 
 
-def is_same_except_speech(text: str, silent: str) -> bool:
-    """Whether the prompt ``text`` is the prompt ``silent``, but for the sentence about speech that it may have."""
-    forms = [text]
-    if found := _SENTENCE.search(text):
-        before = text[: found.start()].rstrip()
-        after = text[found.end() :]
-        forms += [before + after, before.removesuffix(".") + after]
-    return any(form.split() == silent.split() for form in forms)
+def is_same_except_speech(text: str, speechless_prompt: str) -> bool:
+    """Return whether ``text`` equals the other prompt, apart from whitespace and from a sentence about speech that
+    ``text`` may have.
+    """
+    variants = [text]
+    if match := _ADDED_SPEECH_SENTENCE.search(text):
+        prefix = text[: match.start()].rstrip()
+        suffix = text[match.end() :]
+        variants += [prefix + suffix, prefix.removesuffix(".") + suffix]
+    return any(variant.split() == speechless_prompt.split() for variant in variants)
 
 
 def quotes_chinese(text: str) -> bool:
-    """Whether a prompt has words in Chinese."""
-    return _CHINESE.search(text) is not None
+    """Return whether a prompt quotes speech that is marked as Chinese."""
+    return _CHINESE_SPEECH_MARKER.search(text) is not None
 
 
-def _line(text: str) -> str:
-    return " ".join("".join(" " if unicodedata.category(each) == "Cc" else each for each in text).split())
+def _collapse_to_line(text: str) -> str:
+    """Return the text as one line, with control characters and runs of whitespace replaced by single spaces."""
+    return " ".join(
+        "".join(" " if unicodedata.category(character) == "Cc" else character for character in text).split()
+    )
 
 
-def _joined(caption: str, sentence: str) -> str:
+def _append_sentence(caption: str, sentence: str) -> str:
+    """Append a sentence to a caption, adding a full stop first if the caption ends in a letter or digit."""
     return f"{caption}{'.' if caption[-1:].isalnum() else ''} {sentence}".lstrip()
