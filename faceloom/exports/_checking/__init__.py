@@ -1,1 +1,3 @@
-"""The parts of ``export-clips --check``."""
+"""The building blocks of ``export-clips --check``, which predicts the problems that a trainer will have with a folder
+of clips.
+"""

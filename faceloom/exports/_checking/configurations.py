@@ -1,4 +1,8 @@
-"""Turns the folders that a trainer's configuration names into rows to check."""
+"""Turn the data folders that a trainer's configuration names into rows for ``--check``.
+
+A *row* is one video or image with its caption, and a *listing* is a group of rows that the trainer reads in the same
+way. A *target* is a trainer with one of its models.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -23,43 +27,72 @@ from faceloom.exports.rows import Fault, beside
 
 @dataclass(frozen=True)
 class TrainerVideoFolder:
-    """A folder of videos, and the ``lengths`` that they are trained in. Each must give the shortest."""
+    """A data folder that a trainer's configuration names.
+
+    Attributes:
+        loader: How the trainer reads this folder.
+        lengths: The frame counts at which its videos are trained. Every video must be long enough for the shortest.
+        bucket: Returns the size at which a video is trained, if that is known.
+    """
 
     path: Path
     loader: Loader
     lengths: Lengths
     bucket: BucketSizeFn | None = None
     no_videos: Fault | None = None
-    """If only its images are read: the fault of having videos there."""
+    """If the trainer reads only images from this folder, the fault to report if it contains videos."""
 
 
-def list_valid_lengths(target: Target, most: int = 1000) -> Lengths:
-    """The lengths of a trainer that takes as many frames of each video as the model can, up to ``most``."""
-    return tuple(filter(target.takes, range(most + 1))) or (target.fewest,)
+def list_valid_lengths(target: Target, max_frames: int = 1000) -> Lengths:
+    """Return all frame counts up to ``max_frames`` that the model accepts, or just its minimum if there are none.
+
+    These are the lengths of a trainer that takes as many frames from each video as it can.
+    """
+    return tuple(filter(target.takes, range(max_frames + 1))) or (target.fewest,)
 
 
 def list_folders(
-    path: Path, named: Iterator[TrainerVideoFolder | Fault], target: Target, asked: Lengths | None, move: Move
+    path: Path,
+    entries: Iterator[TrainerVideoFolder | Fault],
+    target: Target,
+    requested_lengths: Lengths | None,
+    move: Move,
 ) -> Iterator[Listing]:
-    """``named`` reads the configuration at ``path``, and may fail at bad content. Raises ``OSError`` if it is unreadable."""
-    for found in _collect(named, target):
-        if not isinstance(found, TrainerVideoFolder):
-            yield make_fault_listing(path, target, found)
+    """Yield a listing for each folder and for each fault of a trainer's configuration.
+
+    Args:
+        path: The configuration file.
+        entries: Lazily parses that file. An error that is caused by bad content becomes a fault.
+        requested_lengths: The length from ``--frames``, which overrides the configuration, or None.
+        move: Translates the configuration's paths if the export has been moved.
+
+    Raises:
+        OSError: If the configuration cannot be read.
+    """
+    for entry in _collect_entries(entries, target):
+        if not isinstance(entry, TrainerVideoFolder):
+            yield make_fault_listing(path, target, entry)
             continue
-        folder, reader = Path(move.follow(str(found.path))), replace(target, loader=found.loader)
-        if found.no_videos:
-            has_videos = any(row.cells for row in beside(folder, reader))
-            yield make_fault_listing(path, target, found.no_videos) if has_videos else list_images(folder, reader)
+        folder = Path(move.follow(str(entry.path)))
+        reading_target = replace(target, loader=entry.loader)
+        if entry.no_videos:
+            has_videos = any(row.cells for row in beside(folder, reading_target))
+            yield (
+                make_fault_listing(path, target, entry.no_videos) if has_videos else list_images(folder, reading_target)
+            )
         elif not folder.is_dir():
             yield make_fault_listing(path, target, make_missing_folder_fault(folder))
         else:
-            rows = find_videos(folder, reader)
-            yield Listing._from_lengths(rows, reader, asked or found.lengths, target.fps, Path(), found.bucket)
+            rows = find_videos(folder, reading_target)
+            yield Listing._from_lengths(
+                rows, reading_target, requested_lengths or entry.lengths, target.fps, Path(), entry.bucket
+            )
 
 
-def _collect(found: Iterator[TrainerVideoFolder | Fault], target: Target) -> list[TrainerVideoFolder | Fault]:
+def _collect_entries(entries: Iterator[TrainerVideoFolder | Fault], target: Target) -> list[TrainerVideoFolder | Fault]:
+    """Return all folders and faults of a configuration, or a single fault if it is malformed or names nothing."""
     try:
-        return list(found) or [Fault("names no folder", AT_START, "add one")]
+        return list(entries) or [Fault("names no folder", AT_START, "add one")]
     except KeyError as error:
         return [Fault(f"has no {error.args[0]}", AT_START, "add it")]
     except (ValueError, TypeError, AttributeError, ArithmeticError, yaml.YAMLError) as error:

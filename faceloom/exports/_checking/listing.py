@@ -1,4 +1,8 @@
-"""The rows that a trainer reads in one way, and the usual ways to find them."""
+"""Define :class:`Listing`, a group of rows that a trainer reads in the same way, and the common ways to find such rows.
+
+A *row* is one entry of the trainer's list of clips, or one file in its data folder. A *target* is a trainer with one of
+its models, and *stills* are single training images.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -11,29 +15,31 @@ from faceloom.exports.rows import Fault, Row, _iter_still_rows, beside, listed
 from faceloom.shards._decisions.left_out import DROPPED_REASON
 
 BucketSizeFn = Callable[[Size, int], Size]
-"""The size that a video of this size is trained at, if it gives so many frames."""
+"""A function that returns the size at which a video is trained, given its size and its number of frames."""
 
 
 @dataclass(frozen=True)
 class Listing:
-    """Rows that a trainer reads in the same way."""
+    """A group of rows that a trainer reads in the same way."""
 
     rows: Iterator[Row]
     target: Target
     frames: int
-    """How many frames of each video are trained on."""
+    """The number of frames of each video that are trained on. If there are several lengths, this is the shortest."""
     fps: float
-    """How many frames per second its videos need."""
+    """The frame rate that the videos need."""
     root: Path
-    """What the paths of files are relative to."""
+    """The folder to which the rows' paths are relative."""
     bucket: BucketSizeFn | None = None
-    """None if the trainer's configuration is not known, or keeps the shape of each video."""
+    """Returns the size at which a video is trained. It is None if the configuration is unknown, or keeps each video's
+    aspect ratio.
+    """
     longer: tuple[int, ...] = ()
-    """Further lengths, ascending. A video is trained in the longest that it has."""
+    """The other lengths, in ascending order. A video is trained at the longest length for which it has enough frames."""
     _folder: Path = Path()
-    """The list's folder, which the paths of references are relative to."""
+    """The list's folder, to which the paths of references are relative."""
     _stills: bool = False
-    """Whether a row may name an image in place of a video."""
+    """Whether a row may name an image instead of a video."""
 
     @classmethod
     def _from_lengths(
@@ -45,20 +51,36 @@ class Listing:
         root: Path,
         bucket: BucketSizeFn | None = None,
     ) -> "Listing":
+        """Create a listing from all its lengths, which must be in ascending order."""
         return cls(rows, target, lengths[0], fps, root, bucket, lengths[1:])
 
 
 def add_optional_columns(path: Path, target: Target, form: str = "") -> Target:
-    """The target with those of its optional columns that any row of the list has. The trainer then needs them in all."""
-    optional = {**target.optional, **{column: part for part, column in target._controls.items()}}
-    found = {column for row in (listed(path, target, form) if optional else ()) for column in row.cells or ()}
-    used = {column: part for column, part in optional.items() if column in found}
-    nullable = target.nullable | (used.keys() - target.columns.keys() if target._trainer.takes_null else set())
-    return replace(target, columns={**target.columns, **used}, nullable=nullable)
+    """Return the target with those optional and control columns that occur in any row of a list.
+
+    The trainer then needs these columns in every row, although some trainers allow them to be null.
+
+    Args:
+        path: The list.
+        form: The list's format, such as ``.jsonl``. By default, its extension decides.
+    """
+    optional_columns = {**target.optional, **{column: part for part, column in target._controls.items()}}
+    present_columns = {
+        column for row in (listed(path, target, form) if optional_columns else ()) for column in row.cells or ()
+    }
+    used_columns = {column: part for column, part in optional_columns.items() if column in present_columns}
+    nullable = target.nullable | (used_columns.keys() - target.columns.keys() if target._trainer.takes_null else set())
+    return replace(target, columns={**target.columns, **used_columns}, nullable=nullable)
 
 
 def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator[Row]:
-    """What an export has set aside counts only if a configuration has ``named`` the whole export as the trainer's folder."""
+    """Yield a row for each video in a folder, or a row with a fault if there are none.
+
+    Args:
+        named: Whether the trainer's configuration names this folder. If so, and the folder is a whole export, the
+            trainer would also read the clips that were set aside, so each is reported as a fault. Otherwise they are
+            skipped.
+    """
     is_export = (folder / "export.json").is_file()
     is_empty = True
     for row in beside(folder, target):
@@ -72,18 +94,18 @@ def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator
 
 
 def make_fault_listing(path: Path, target: Target, fault: Fault) -> Listing:
-    """One row with a ``fault`` of the configuration at ``path``."""
+    """Return a listing with a single row, which reports a fault of the configuration file at ``path``."""
     return Listing(iter([Row(path.name, None, (fault,))]), target, 1, target.fps, Path())
 
 
 def make_missing_folder_fault(folder: Path) -> Fault:
-    """The fault of naming a ``folder`` that does not exist."""
+    """Return the fault of a configuration that names a folder that does not exist."""
     remedy = "correct the path" if folder.is_absolute() else "write the absolute path"
     return Fault(f"{folder} does not exist, seen from {Path.cwd()}", "finds nothing there", remedy)
 
 
 def list_images(folder: Path, target: Target) -> Listing:
-    """The stills in ``folder``."""
+    """Return a listing of the stills in a folder. It reports a fault if the folder is missing or has no images."""
 
     def find_rows() -> Iterator[Row]:
         row = None
@@ -97,5 +119,5 @@ def list_images(folder: Path, target: Target) -> Listing:
             )
             yield Row(str(folder), None, (fault,))
 
-    reader = replace(target, columns={"video": "video", "caption": "caption"})
-    return Listing(find_rows(), reader, 1, target.fps, Path(), _stills=True)
+    reading_target = replace(target, columns={"video": "video", "caption": "caption"})
+    return Listing(find_rows(), reading_target, 1, target.fps, Path(), _stills=True)

@@ -1,4 +1,8 @@
-"""Finds the frames that repeat in a video: one that anybody made, or one that is being exported."""
+"""Measure or estimate the fraction of a video's frames that repeat the previous one, which would teach a model to
+stutter.
+
+This serves both ``--check``, for videos that anybody made, and the export, for the clips that it writes.
+"""
 
 from collections import deque
 from collections.abc import Mapping
@@ -17,69 +21,87 @@ from faceloom.curation.footage.video import FrameReader, VideoConfig, VideoError
 from faceloom.curation.rules.reasons import in_words
 from faceloom.exports.rows import Fault
 
-_MOST = VideoConfig().max_repeated_share
-_FAITHFUL_CRF = 13  # coarser compression may remove the grain that hides repeats
+_MAX_REPEAT_FRACTION = VideoConfig().max_repeated_share
+_MAX_PREDICTABLE_CRF = 13
+"""Above this CRF, repeats cannot be predicted before encoding, because compression may remove the grain that hides them."""
 
 
 class RepeatedFrameMonitor:
-    """Looks at the pictures of a video with this ``size`` (width, height) and ``fps`` before x264 encodes them at ``crf``."""
+    """Watches a video's frames before they are encoded, to predict whether the file is safely below the limit on repeats.
+
+    Args:
+        size: The width and height of the frames.
+        crf: The quality setting with which x264 will encode them.
+    """
 
     def __init__(self, size: tuple[int, int], fps: int, crf: int) -> None:
-        self._can_foresee = crf <= _FAITHFUL_CRF
+        self._can_predict = crf <= _MAX_PREDICTABLE_CRF
         self._finder = ChangeFinder(size)
         self._fps = fps
         self._shrinker = VideoReformatter()
 
     def add(self, picture: Picture) -> None:
-        """Look at the next one, unless it says too little about the file."""
-        if not self._can_foresee:
+        """Analyse the next frame. Do nothing if compression is too strong for the frame to predict the encoded file."""
+        if not self._can_predict:
             return
         finder = self._finder
-        small = self._shrinker.reformat(_as_frame(picture), *finder.shape, "gray", interpolation="AREA", threads=1)
-        finder.add(len(finder) / self._fps, small.to_ndarray())
+        thumbnail = self._shrinker.reformat(_as_frame(picture), *finder.shape, "gray", interpolation="AREA", threads=1)
+        finder.add(len(finder) / self._fps, thumbnail.to_ndarray())
 
-    def is_far_below(self, share: float) -> bool:
-        """Whether it has seen pictures, and so few repeats that compression will not raise them to this ``share``."""
+    def is_far_below(self, max_fraction: float) -> bool:
+        """Return whether so few frames repeat that compression will not raise them to this fraction. It is False if no
+        frame was analysed.
+        """
         return (
             len(self._finder) > 0
-            and repeated_frame_fraction(estimate_unique_fps(self._finder.changes()), self._fps) < share / 3
+            and repeated_frame_fraction(estimate_unique_fps(self._finder.changes()), self._fps) < max_fraction / 3
         )
 
 
-def measure_repeat_fraction(path: Path, frames: int, fps: float) -> float:
-    """The share of repeats in the first ``frames`` of a video, shown at ``fps``. Raises :class:`VideoError`."""
+def measure_repeat_fraction(path: Path, num_frames: int, fps: float) -> float:
+    """Return the fraction of repeats among a video's first frames, when it is shown at ``fps``.
+
+    Raises:
+        VideoError: If the video cannot be decoded.
+    """
     probed = probe(str(path))
     finder = ChangeFinder((probed.width, probed.height))
-    ends = np.array([0, min(frames, len(probed.pts_s)) - 1])
-    deque(FrameReader(probed)._iter_watched_frames(ends, finder.shape, finder.add), maxlen=0)
-    share = repeated_frame_fraction(estimate_unique_fps(finder.changes()), fps)
-    return round(share, 6)  # 3 of 10 must not exceed 0.3 by a rounding error
+    first_and_last = np.array([0, min(num_frames, len(probed.pts_s)) - 1])
+    deque(FrameReader(probed)._iter_watched_frames(first_and_last, finder.shape, finder.add), maxlen=0)
+    fraction = repeated_frame_fraction(estimate_unique_fps(finder.changes()), fps)
+    return round(fraction, 6)  # 3 of 10 must not exceed 0.3 through a rounding error.
 
 
 def estimate_repeat_fraction(shown: np.ndarray, meta: Mapping[str, Any], fps: int) -> float:
-    """The share of repeats in a video of the source's frames ``shown[T]`` at ``fps``, for the sample with ``meta``.
+    """Estimate the fraction of repeated frames in a clip before it is cut.
 
-    These are frames that are taken twice, or that curation has found the source to repeat.
+    It is the larger of two fractions: that of source frames that are used twice, and that of the repeats that curation
+    found in the source.
+
+    Args:
+        shown: The index of the source frame for each of the clip's frames, ``[T]``.
+        meta: The metadata of the clip's sample.
+        fps: The clip's frame rate.
     """
-    twice = np.count_nonzero(np.diff(shown) == 0) / max(1, len(shown) - 1)
-    return max(float(twice), repeated_frame_fraction(meta.get("pictures_per_s", inf), fps))
+    reused_fraction = np.count_nonzero(np.diff(shown) == 0) / max(1, len(shown) - 1)
+    return max(float(reused_fraction), repeated_frame_fraction(meta.get("pictures_per_s", inf), fps))
 
 
-def find_repeat_fault(path: Path, frames: int, fps: float) -> Fault | None:
-    """The fault of a video whose first ``frames`` have too few pictures for a trainer that shows ``fps`` per second.
+def find_repeat_fault(path: Path, num_frames: int, fps: float) -> Fault | None:
+    """Return a fault if too many of a video's first frames repeat when a trainer shows it at ``fps``, and otherwise None.
 
-    None also if they cannot be decoded, because the trainer's decoder may manage.
+    A video that cannot be decoded here gives None too, because the trainer's decoder may manage it.
     """
     try:
-        share = measure_repeat_fraction(path, frames, fps)
+        fraction = measure_repeat_fraction(path, num_frames, fps)
     except VideoError:
         return None
-    if share <= _MOST:
+    if fraction <= _MAX_REPEAT_FRACTION:
         return None
-    what = f"at {fps:.4g} per second, {100 * share:.0f} % of the frames repeat the one before"
-    return Fault(what, "learns motion that stutters", "use footage with more pictures per second")
+    problem = f"at {fps:.4g} per second, {100 * fraction:.0f} % of the frames repeat the one before"
+    return Fault(problem, "learns motion that stutters", "use footage with more pictures per second")
 
 
-def describe_too_few_frames(share: float, most: float, fps: int) -> str:
-    """Why a clip is left out that has this ``share`` of repeats at ``fps``, and not ``most`` at most."""
-    return f"too_few_frames: at {fps} per second, {in_words('too_few_frames', share, most)}"
+def describe_too_few_frames(fraction: float, max_fraction: float, fps: int) -> str:
+    """Return the reason for leaving out a clip whose fraction of repeated frames exceeds the maximum."""
+    return f"too_few_frames: at {fps} per second, {in_words('too_few_frames', fraction, max_fraction)}"

@@ -1,4 +1,4 @@
-"""Finds the faults of a video's audio, for the trainers that learn picture and voice together."""
+"""Find the faults of a video's audio for ``--check``, for trainers that learn video and audio together."""
 
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -9,52 +9,78 @@ from faceloom.exports._checking.listening import measure_audio_levels
 from faceloom.exports._targets.loader import AT_START, Loader
 from faceloom.exports.rows import Fault
 
-_SHORT_S = 0.025
-"""So much may be missing at the end. musubi-tuner, which is the strictest, allows 800 samples at 32 kHz."""
-_LATE_S = 0.04
+_MAX_MISSING_AUDIO_S = 0.025
+"""How much audio may be missing at the end. musubi-tuner, which is the strictest, allows 800 samples at 32 kHz."""
+_MAX_START_OFFSET_S = 0.04
+"""How far the start of the audio may be from the first frame, for a trainer that ignores that offset."""
 
 VoiceFaultFinder = Callable[[Path, str, float], Iterable[Fault]]
-"""Gives the faults of the voice in a file, which has this name in messages, in so many seconds."""
+"""A function that returns the faults of the speech in a file, given its path, its name in messages, and the seconds to
+examine.
+"""
 
 
 def find_audio_track_faults(
-    video: Path, listed: Path | None, start_s: float, seconds: float, loader: Loader, of_voice: VoiceFaultFinder
+    video: Path,
+    listed_audio: Path | None,
+    start_s: float,
+    seconds: float,
+    loader: Loader,
+    check_voice: VoiceFaultFinder,
 ) -> Iterator[Fault]:
-    """Faults of the audio that ``loader`` takes for ``seconds`` of a video whose first frame has the time ``start_s``.
+    """Yield the faults of the audio that a trainer uses for a video.
 
-    ``listed`` is the audio file that its row names. Raises the errors of :func:`measure_audio_levels`.
+    That is the file that the row names, or else an audio file with the video's name, or else the video's own track.
+
+    Args:
+        listed_audio: The audio file that the video's row names, if any.
+        start_s: The time of the video's first frame.
+        seconds: The duration of the video that is trained on.
+
+    Raises:
+        NotAFileError: If the audio file does not exist.
+        UserError: If it has no audio that can be read.
     """
-    source = listed or video
-    if listed is None:
+    source = listed_audio or video
+    if listed_audio is None:
         with open_footage(str(video)) as container:
             has_track = bool(list_audio_tracks(container))
-        beside = _beside(video, loader)
-        if beside[1:]:
-            yield Fault(f"{' and '.join(path.name for path in beside)} lie beside it", AT_START, "keep one at most")
+        sidecars = _find_sidecar_audio(video, loader)
+        if sidecars[1:]:
+            yield Fault(f"{' and '.join(path.name for path in sidecars)} lie beside it", AT_START, "keep one at most")
             return
-        if beside and has_track:
-            what = f"{beside[0].name} lies beside it"
-            yield Fault(what, "takes that file instead of the video's own audio", "move it to another folder")
+        if sidecars and has_track:
+            problem = f"{sidecars[0].name} lies beside it"
+            yield Fault(problem, "takes that file instead of the video's own audio", "move it to another folder")
             return
-        if not beside and not has_track:
+        if not sidecars and not has_track:
             yield Fault("video has no audio", loader.mute, "add its audio, or remove the video")
             return
-        source = beside[0] if beside else video
-    heard = measure_audio_levels(source)
+        source = sidecars[0] if sidecars else video
+
+    levels = measure_audio_levels(source)
     name = "its audio" if source == video else source.name
-    if source == video and loader.ignores_start and abs(late := heard.start_s - start_s) > _LATE_S:
-        what = f"{name} begins {abs(late):.2f} s {'after' if late > 0 else 'before'} its frames"
-        yield Fault(what, "begins both together, out of sync", "encode the video again, so that they begin together")
-    elif heard.seconds < seconds - _SHORT_S:
-        what = f"{name} lasts {heard.seconds:.2f} s, not {seconds:.2f}"
-        yield Fault(what, loader.short_sound, "make it as long as the frames")
-    if fault := heard.find_level_fault(name):
+    if source == video and loader.ignores_start and abs(offset_s := levels.start_s - start_s) > _MAX_START_OFFSET_S:
+        problem = f"{name} begins {abs(offset_s):.2f} s {'after' if offset_s > 0 else 'before'} its frames"
+        yield Fault(problem, "begins both together, out of sync", "encode the video again, so that they begin together")
+    elif levels.seconds < seconds - _MAX_MISSING_AUDIO_S:
+        problem = f"{name} lasts {levels.seconds:.2f} s, not {seconds:.2f}"
+        yield Fault(problem, loader.short_sound, "make it as long as the frames")
+    if fault := levels.find_level_fault(name):
         yield fault
     else:
-        yield from of_voice(source, name, seconds)
+        yield from check_voice(source, name, seconds)
 
 
-def _beside(video: Path, loader: Loader) -> list[Path]:
-    """The audio files that have the video's name. Where case does not count, two spellings are one file."""
-    spellings = (video.with_suffix(spelt) for ending in sorted(loader.sidecars) for spelt in (ending.upper(), ending))
-    return list({path.stat().st_ino: path for path in spellings if path.is_file()}.values())
+def _find_sidecar_audio(video: Path, loader: Loader) -> list[Path]:
+    """Return the audio files with the video's name that the trainer would use, trying upper-case and lower-case
+    extensions.
+
+    On a case-insensitive file system, both spellings are the same file, which is returned once.
+    """
+    candidate_paths = (
+        video.with_suffix(spelling)
+        for extension in sorted(loader.sidecars)
+        for spelling in (extension.upper(), extension)
+    )
+    return list({path.stat().st_ino: path for path in candidate_paths if path.is_file()}.values())

@@ -1,4 +1,6 @@
-"""Finds what is wrong with the voice in a trainer's clip: none at all, on one channel, or far too quiet."""
+"""Find the faults of the speech in a training clip for ``--check``: there is none, it is on one channel only, or it is
+far too quiet.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -17,10 +19,15 @@ from faceloom.exports.targets import Target
 from faceloom.weights.node_models import bring_to_node
 
 _OPTION = "--check"
+"""The option that messages name as the reason why the speech detector is needed."""
 
 
 def prepare_speech_check(target: Target, note: Callable[[str], object]) -> bool:
-    """Whether the model trains on audio, and the detector can be had. If it cannot, ``note`` gets a line."""
+    """Fetch the speech detector if the model is trained on audio, and return whether clips can be checked for speech.
+
+    Args:
+        note: Called with a message if the detector is needed but unavailable.
+    """
     if target.hears:
         try:
             bring_to_node({SPEECH_FILE: _OPTION})
@@ -31,21 +38,27 @@ def prepare_speech_check(target: Target, note: Callable[[str], object]) -> bool:
 
 
 def find_voice_faults(path: Path, name: str, seconds: float, caption: object, *, stereo: bool) -> Iterator[Fault]:
-    """Faults in the first ``seconds`` of the track that a trainer takes from ``path``, which is called ``name``.
+    """Yield the faults of the speech at the start of a file's first audio track.
 
-    A trainer that does not hear ``stereo`` mixes the channels. Audio that cannot be read is a fault that others report.
+    Audio that cannot be decoded yields nothing, because other checks report that.
+
+    Args:
+        name: What messages call the audio.
+        seconds: The duration to examine.
+        caption: The clip's caption. If it says that no one speaks, missing speech is not a fault.
+        stereo: Whether the trainer keeps both channels. If it mixes them, speech on one channel is not a fault.
     """
     with suppress(av.FFmpegError, ValueError), open_footage(str(path)) as container:
-        track, *others = list_audio_tracks(container)
+        track, *other_tracks = list_audio_tracks(container)
         start_s = float((track.start_time or 0) * (track.time_base or 0))
         blocks = iter_padded_blocks(container, track, start_s, round(seconds * SOUND_RATE), False, SOUND_RATE, 2)
-        found = ChannelActivity.from_audio(blocks, load_speech_finder(_OPTION))
-        if not found.spoken.any() and NO_SPEECH_SENTENCE not in str(caption):
-            remedy = "keep only the track with the voice" if others else "add the voice, or remove the clip"
+        activity = ChannelActivity.from_audio(blocks, load_speech_finder(_OPTION))
+        if not activity.spoken.any() and NO_SPEECH_SENTENCE not in str(caption):
+            remedy = "keep only the track with the voice" if other_tracks else "add the voice, or remove the clip"
             yield Fault(f"{name} has no speech", "learns a face without its voice", remedy)
-        if stereo and found.channel in ("left", "right"):
-            what = f"{name} has the voice only on the {found.channel} channel"
-            yield Fault(what, "learns a voice in one ear", "copy that channel to both")
-        if found.speech_s and found.level_db < QUIET_DB:
-            what = f"{name} has speech at {found.level_db:.0f} dB"
-            yield Fault(what, "learns a voice that is hard to hear", f"turn it up to {TARGET_SPEECH_DB:.0f} dB")
+        if stereo and activity.channel in ("left", "right"):
+            problem = f"{name} has the voice only on the {activity.channel} channel"
+            yield Fault(problem, "learns a voice in one ear", "copy that channel to both")
+        if activity.speech_s and activity.level_db < QUIET_DB:
+            problem = f"{name} has speech at {activity.level_db:.0f} dB"
+            yield Fault(problem, "learns a voice that is hard to hear", f"turn it up to {TARGET_SPEECH_DB:.0f} dB")
