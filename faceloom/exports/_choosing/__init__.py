@@ -1,1 +1,1 @@
-"""Decides which of the kept clips an export takes."""
+"""Decide which of a dataset's samples an export includes."""

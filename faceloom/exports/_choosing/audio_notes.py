@@ -1,4 +1,7 @@
-"""Says what an export for a model that trains on audio lacks, and how to get it. No trainer would notice."""
+"""Tell the user what an export for a model with audio lacks, such as transcripts or a sync check, and how to get it.
+
+No trainer would notice these gaps. A *measure* is a plug-in that scores or annotates samples.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -19,59 +22,72 @@ from faceloom.shards.dataset import DatasetRecord
 _SMALL_WHISPER = re.compile(r"whisper-(?:tiny|base|small|medium)(?:\.en)?/?$")
 
 
-def describe_audio_problems(plan: ExportPlan, clips: int, with_words: int, in_chinese: int) -> Iterator[str]:
-    """The lines for an export of so many ``clips``, of which ``with_words`` have what is said in their prompt.
+def describe_audio_problems(
+    plan: ExportPlan, num_clips: int, num_with_words: int, num_in_chinese: int
+) -> Iterator[str]:
+    """Yield notes on missing transcripts, the choice of Chinese script, and audio checks that were not run.
 
-    ``in_chinese`` of these quote Chinese.
+    Nothing is yielded if the model is not trained on audio.
+
+    Args:
+        num_clips: The number of exported clips.
+        num_with_words: How many of their prompts say what is spoken.
+        num_in_chinese: How many of those quote Chinese.
     """
     if not plan.target.hears:
         return
     config = recorded_config(DatasetRecord.load(plan.dataset).config)
-    whisper = _transcript_settings(plan, config)
-    if plan.target.speech is not None and with_words < clips:
-        if whisper is not None:
-            why = "their speech was not understood well enough, or was not transcribed when they were cut"
-            why = f"they have another voice, {why}" if plan.record.other_voices else why
+    whisper_settings = _read_transcript_settings(plan, config)
+
+    if plan.target.speech is not None and num_with_words < num_clips:
+        if whisper_settings is not None:
+            explanation = "their speech was not understood well enough, or was not transcribed when they were cut"
+            explanation = f"they have another voice, {explanation}" if plan.record.other_voices else explanation
         else:
             command = f"faceloom measure {quote_path(plan.dataset)} --measure {TRANSCRIPT_MEASURE}"
-            why = f"run `{command}`, then export to a new folder"
-        yield f"note: no words in {clips - with_words} of {pluralize(clips, 'prompt')}; {why}"
-        if whisper and (better := _better(whisper)):
-            yield f"note: {better}"
-    if in_chinese and whisper and whisper.get("language") not in CHINESE_SCRIPT_PROMPTS:
+            explanation = f"run `{command}`, then export to a new folder"
+        yield f"note: no words in {num_clips - num_with_words} of {pluralize(num_clips, 'prompt')}; {explanation}"
+        if whisper_settings and (advice := _suggest_better_whisper(whisper_settings)):
+            yield f"note: {advice}"
+
+    if num_in_chinese and whisper_settings and whisper_settings.get("language") not in CHINESE_SCRIPT_PROMPTS:
         yield (
-            f"note: Whisper chose between simplified and traditional characters for {pluralize(in_chinese, 'prompt')}; "
+            f"note: Whisper chose between simplified and traditional characters for {pluralize(num_in_chinese, 'prompt')}; "
             "to choose yourself, transcribe with --set measures.transcript.language=zh-Hans or zh-Hant"
         )
+
     sound = config.sound
-    unchecked = []
+    missing_checks = []
     if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
-        unchecked.append("sync")
+        missing_checks.append("sync")
     if not (plan.record.other_voices or _roles.SPEAKER_MEASURE in config.measures):
-        unchecked.append("people who speak at once")
-    if unchecked:
+        missing_checks.append("people who speak at once")
+    if missing_checks:
         yield (
-            f"note: the audio was not checked for {' or for '.join(unchecked)}; for clips that are, run: "
+            f"note: the audio was not checked for {' or for '.join(missing_checks)}; for clips that are, run: "
             f"faceloom build FOOTAGE --for {plan.record.trainer} --out NEW"
         )
 
 
-def _transcript_settings(plan: ExportPlan, config: CurationConfig) -> Mapping[str, Any] | None:
-    """None if the dataset has no transcripts, and empty if they come from a table or from a measure of the user's."""
+def _read_transcript_settings(plan: ExportPlan, config: CurationConfig) -> Mapping[str, Any] | None:
+    """Return the settings with which the dataset was transcribed.
+
+    The result is None if it has no transcripts, and empty if they come from a table or from a user's own measure.
+    """
     if TRANSCRIPT_MEASURE in config.measures:
         return {"model": CPU_MODEL, **config.measures[TRANSCRIPT_MEASURE]}
     record = find_measure(plan.dataset, TRANSCRIPT_MEASURE)
     return None if record is None else dict((record.declaration or {}).get("settings", {}))
 
 
-def _better(whisper: Mapping[str, Any]) -> str | None:
-    """How more speech would be understood than with these settings."""
-    if "model" not in whisper:
+def _suggest_better_whisper(whisper_settings: Mapping[str, Any]) -> str | None:
+    """Return advice on how to transcribe more of the speech, or None if the settings name no model."""
+    if "model" not in whisper_settings:
         return None
-    model = GPU_MODEL if _SMALL_WHISPER.search(str(whisper["model"])) else "ID"
-    which = "a larger Whisper" if model == GPU_MODEL else "a Whisper that is fine-tuned for the language"
+    model = GPU_MODEL if _SMALL_WHISPER.search(str(whisper_settings["model"])) else "ID"
+    model_description = "a larger Whisper" if model == GPU_MODEL else "a Whisper that is fine-tuned for the language"
     return (
-        f"{which} understands more than {whisper['model']}; build into a new folder with --reuse and "
+        f"{model_description} understands more than {whisper_settings['model']}; build into a new folder with --reuse and "
         f"--set measures.transcript.model={model}"
-        + ("" if whisper.get("language") else ", and set measures.transcript.language if you know it")
+        + ("" if whisper_settings.get("language") else ", and set measures.transcript.language if you know it")
     )

@@ -1,6 +1,10 @@
-"""What a model that trains on audio needs of a clip: speech from its own lips, in sync.
+"""The rules for the clips of a model that is trained on audio: the speech must come from the person's own lips, and be
+in sync.
 
-``build --for`` makes these limits rules of curation. A plain build only measures, so its export applies them.
+``build --for`` applies these limits during curation. A plain build only measures the audio, so its export applies them.
+
+A *part* is the files of one block of consecutive clips in the dataset, and the *ledger* is its table of per-sample
+results. In settings, ``sound`` means audio.
 """
 
 from pathlib import Path
@@ -17,33 +21,45 @@ from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.measures import find_measure
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
+"""The limits on a clip's audio, keyed by their names in the configuration section ``sound``."""
 _MIN_SYNCNET_GAIN = 3
+"""The value of ``min_sync_gain`` when SyncNet measures the sync."""
 _REASONS = {
     "no_speech": "has too little speech",
     "still_lips": "has speech while the lips are still",
     "voice": "has a voice that does not match the lips",
     "out_of_sync": "has lips and audio out of sync",
 }
+"""The reason that is reported for a clip that fails each rule."""
 
 
 def get_audio_limits(sound: SoundConfig) -> dict[str, float]:
-    """The limits by their keys in the section ``sound``, for a run with these settings."""
+    """Return the audio limits for a run with these settings, keyed by their names in the section ``sound``.
+
+    There is no limit on the offset if the run corrects the sync.
+    """
     limits = _LIMITS | ({"min_sync_gain": _MIN_SYNCNET_GAIN} if sound.syncnet else {})
     return {key: value for key, value in limits.items() if not (sound.fix_sync and key == "max_offset_ms")}
 
 
 def has_limits(sound: SoundConfig) -> bool:
-    """Whether curation judges the audio."""
+    """Return whether curation with these settings rejects clips because of their audio."""
     return sound.required or any(getattr(sound, key) is not None for key in _LIMITS)
 
 
 def is_judged_later(sound: SoundConfig) -> bool:
-    """Whether curation measured each person's turns and left the judging to the export."""
+    """Return whether curation measured the audio of each person's own speaking turns, but left it to the export to
+    apply limits.
+    """
     return sound.own_turns and not has_limits(sound)
 
 
 def find_unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, str]:
-    """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
+    """Return the reason for each clip of a part that fails an audio limit, keyed by clip id.
+
+    The result is empty unless curation left the limits to the export. A limit whose statistic is missing counts as
+    passed.
+    """
     if not is_judged_later(config.sound):
         return {}
     (table,) = ClipTable(dataset, [part]).iter_samples(config.sound.statistics)
@@ -51,22 +67,30 @@ def find_unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[s
 
 
 def judge_audio(table: pa.Table, config: CurationConfig) -> dict[str, str]:
-    """The same for these rows of the ledger."""
+    """Return the reason for each of these ledger rows that fails an audio limit, keyed by clip id.
+
+    The result is empty unless curation left the limits to the export. A limit whose statistic is missing counts as
+    passed.
+    """
     sound = config.sound
     if not is_judged_later(sound):
         return {}
-    limited = config.model_copy(update={"sound": sound.model_copy(update=get_audio_limits(sound))})
-    # The table skips every rule but those of the audio, because only their statistics are read.
-    found = {}
+    config_with_limits = config.model_copy(update={"sound": sound.model_copy(update=get_audio_limits(sound))})
+    # Only the audio's statistics are passed, so `first_failure` skips all other rules.
+    reasons = {}
     for row in table.to_pylist():
-        measured = {name: row[name] for name in sound.statistics if row.get(name) is not None}
-        if measured and (broken := first_failure(measured, limited)):
-            found[row["clip_id"]] = _REASONS[broken.rule]
-    return found
+        statistics = {name: row[name] for name in sound.statistics if row.get(name) is not None}
+        if statistics and (failure := first_failure(statistics, config_with_limits)):
+            reasons[row["clip_id"]] = _REASONS[failure.rule]
+    return reasons
 
 
 def require_speakers(option: str, dataset: Path, config: CurationConfig) -> None:
-    """Raise :class:`UserError` for ``option`` unless ``dataset`` says who speaks. It need not exist yet."""
+    """Raise :class:`UserError` unless the dataset records who speaks, or is configured to. It need not exist yet.
+
+    Args:
+        option: The command-line option that needs this, for the error message.
+    """
     if SPEAKER_MEASURE not in config.measures and find_measure(dataset, SPEAKER_MEASURE) is None:
         raise UserError(
             f"{option}: {dataset} does not say who speaks; first run: "

@@ -1,13 +1,19 @@
-"""The clips that caps and ``--take`` have chosen for an export.
+"""Select an export's clips under the caps (``--max-per-person``, ``--max-per-source``) and ``--take``, and keep that
+selection stable.
 
-They are stored in ``chosen.parquet`` before the first is cut, because the same options choose others once footage is added or
-taken down, or copies are found. What was chosen stays. Only parts that are new to the export can add to it.
+The same options would select other clips once footage is added or taken down, or once copies (near-duplicates) are
+found. So the selection is stored in ``chosen.parquet`` before the first clip is cut. A *part* is the files of one block
+of consecutive clips in the dataset. Later runs follow these rules:
 
-The samples that were unwanted at the time, such as other people's, are stored too. If there are more of them later, other
-clips take their place. If some are wanted again, all clips are chosen afresh: else there would be no room for them.
-A drop does neither, since the reviewer has seen the clips as they are: a dropped clip keeps its place. One that was dropped
-before the choice may take what room is left once it is restored, and so may a clip that comes to meet ``--where``.
-What a reviewer has cut is always chosen.
+- A selected clip stays selected. Normally, only parts that are new to the export can add clips.
+- The samples that were *unwanted* at the time, such as those of other people, are stored too. If selected clips become
+  unwanted later, other clips take their place. If unwanted ones become wanted again, all clips are selected afresh,
+  because there would otherwise be no room for them.
+- A clip that a reviewer *drops* causes neither, since the reviewer has seen the clips as they are. It keeps its place
+  in the selection.
+- A clip that was dropped before the selection may take any remaining room once it is restored. So may a clip that comes
+  to match ``--where``.
+- A clip that a reviewer has cut by hand is selected regardless of the limits.
 """
 
 from collections.abc import Collection, Sequence
@@ -37,11 +43,20 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import parquet_source, write_table
 
 _NAME = "chosen.parquet"
+"""The file in the export that stores the selection."""
 
 
 @dataclass(frozen=True)
 class ExportClipChoice:
-    """The chosen clips of each part of the dataset, and lines that tell of them."""
+    """The selection of an export's clips.
+
+    Attributes:
+        parts: The ids of the selected clips, for each part of the dataset.
+        notes: Lines that describe the selection to the user.
+        unwanted: The ids of the samples that were unwanted when the selection was made.
+        dropped: The ids of the unselected samples that were dropped or did not match ``--where``. They may be added
+            later.
+    """
 
     parts: tuple[frozenset[str], ...]
     notes: tuple[str, ...]
@@ -49,12 +64,16 @@ class ExportClipChoice:
     dropped: tuple[str, ...] = ()
 
     def save(self, out: Path) -> None:
-        """Write the choice into the export, whole or not at all."""
-        ids = [clip for part in self.parts for clip in sorted(part)]
-        columns = {"clip_id": pa.array([*ids, *self.unwanted, *self.dropped], pa.string())}
+        """Write the selection into the export atomically.
+
+        The column ``chosen`` is true for selected clips, false for unwanted ones and null for dropped ones. It is
+        omitted if all would be true.
+        """
+        chosen_ids = [clip_id for part_clip_ids in self.parts for clip_id in sorted(part_clip_ids)]
+        columns = {"clip_id": pa.array([*chosen_ids, *self.unwanted, *self.dropped], pa.string())}
         if self.unwanted or self.dropped:
             columns["chosen"] = pa.array(
-                [True] * len(ids) + [False] * len(self.unwanted) + [None] * len(self.dropped), pa.bool_()
+                [True] * len(chosen_ids) + [False] * len(self.unwanted) + [None] * len(self.dropped), pa.bool_()
             )
         write_table(out / _NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
 
@@ -66,62 +85,88 @@ def select_export_clips(
     selection: SampleQuota,
     where: str | None,
     seconds: Sequence[float],
-    done: Collection[int],
+    committed_parts: Collection[int],
 ) -> ExportClipChoice:
-    """The clips for the export ``out``, each of which lasts the longest of the ascending ``seconds`` that its sample has.
+    """Select the clips for an export, keeping the selection of earlier runs as the module's rules describe.
 
-    The parts ``done`` are cut already. Raises :class:`UserError` if no clip is chosen, or if those of an earlier run
-    cannot be chosen again.
+    Args:
+        base: The dataset's record.
+        out: The export's folder.
+        where: The SQL condition of ``--where``, if any.
+        seconds: The durations that a clip may have, in ascending order. Each clip counts with the longest that fits
+            into its sample.
+        committed_parts: The parts that have already been cut.
+
+    Raises:
+        UserError: If no clip is selected, or if the clips of an earlier run cannot be selected again.
     """
     traits = read_traits(dataset, base)
-    fitting = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
-    traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
+    num_fitting_lengths = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
+    traits = replace(traits, seconds=np.array(seconds)[np.maximum(num_fitting_lengths - 1, 0)])
     table = SampleTable(dataset, base)
-    allowed = mask_matching_samples(table, traits, where, may_be_none=bool(done))
-    ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).iter_samples()]
-    stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
+    is_allowed = mask_matching_samples(table, traits, where, may_be_none=bool(committed_parts))
+    ids_by_part = [
+        rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
+    ]
+
+    # Read what earlier runs selected, and what was unwanted or dropped at that time.
+    stored_choice, num_stored_parts = _read_stored_choice(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
-    if "chosen" in stored.column_names:
-        was_unwanted = traits.mask_clips(stored["clip_id"].filter(pc.invert(stored["chosen"])))
-        was_dropped = traits.mask_clips(stored["clip_id"].filter(pc.is_null(stored["chosen"])))
-    before = traits.mask_clips(stored["clip_id"]) & ~was_unwanted & ~was_dropped
+    if "chosen" in stored_choice.column_names:
+        was_unwanted = traits.mask_clips(stored_choice["clip_id"].filter(pc.invert(stored_choice["chosen"])))
+        was_dropped = traits.mask_clips(stored_choice["clip_id"].filter(pc.is_null(stored_choice["chosen"])))
+    stays_chosen = traits.mask_clips(stored_choice["clip_id"]) & ~was_unwanted & ~was_dropped
+
+    # Find what is unwanted now. If a reviewer's cut has replaced a selected sample, its successor inherits the
+    # selection.
     left_out = table.read_left_out()
     is_dropped = traits.mask_clips(table.sources.dropped["clip_id"])
     is_unwanted = (traits.mask_clips(get_always_left_out_ids(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
-    allowed = allowed & ~is_unwanted
-    before |= traits.mask_clips(
-        pa.array(find_recut_sample_ids(dataset, traits.clip_id.filter(before & is_unwanted).to_pylist()), pa.string())
+    is_allowed = is_allowed & ~is_unwanted
+    stays_chosen |= traits.mask_clips(
+        pa.array(
+            find_recut_sample_ids(dataset, traits.clip_id.filter(stays_chosen & is_unwanted).to_pylist()), pa.string()
+        )
     )
-    afresh = not decided or np.any(was_unwanted & allowed)
-    new = allowed & ~is_dropped
-    if not afresh and not np.any(before & ~allowed):
-        new &= traits.mask_clips(pa.chunked_array(ids[decided:], pa.string())) | was_dropped
-    before = np.zeros(len(traits), bool) if afresh else before & allowed
-    before |= (
-        allowed & ~is_dropped & traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
+
+    # Determine the candidates. Unless a selected clip has lost its place, they are those in new parts and those that
+    # waited.
+    starts_afresh = not num_stored_parts or np.any(was_unwanted & is_allowed)
+    is_candidate = is_allowed & ~is_dropped
+    if not starts_afresh and not np.any(stays_chosen & ~is_allowed):
+        is_candidate &= traits.mask_clips(pa.chunked_array(ids_by_part[num_stored_parts:], pa.string())) | was_dropped
+    stays_chosen = np.zeros(len(traits), bool) if starts_afresh else stays_chosen & is_allowed
+    stays_chosen |= (
+        is_allowed & ~is_dropped & traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
     )
-    # A worse copy would use up a part of the amounts.
-    new &= ~traits.mask_clips(filter_still_left_out(left_out, traits.clip_id.filter(~allowed))["clip_id"])
-    taken = (
-        choose_samples(traits, selection, new, before)
-        if new.any() or not (decided or (is_unwanted | is_dropped).any())
-        else before
+    # A worse copy of other footage would use up some of the quota.
+    is_candidate &= ~traits.mask_clips(filter_still_left_out(left_out, traits.clip_id.filter(~is_allowed))["clip_id"])
+
+    is_taken = (
+        choose_samples(traits, selection, is_candidate, stays_chosen)
+        if is_candidate.any() or not (num_stored_parts or (is_unwanted | is_dropped).any())
+        else stays_chosen
     )
-    chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
-    parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)
-    if not decided and any(held != parts[part] for part, held in read_previous_choice(out, done).items()):
+    chosen_ids = frozenset(traits.clip_id.filter(is_taken).to_pylist())
+    parts = tuple(chosen_ids.intersection(part_ids.to_pylist()) for part_ids in ids_by_part)
+    if not num_stored_parts and any(
+        previous_ids != parts[part] for part, previous_ids in read_previous_choice(out, committed_parts).items()
+    ):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
-    notes = describe_selection(traits, selection, allowed & ~is_dropped, taken & ~is_dropped)
-    if not afresh:
-        # The caps need not be why there is less: what was taken down is not replaced.
+
+    notes = describe_selection(traits, selection, is_allowed & ~is_dropped, is_taken & ~is_dropped)
+    if not starts_afresh:
+        # The caps need not be the reason for a shortfall, because clips that were taken down are not replaced.
         notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
-    waiting = (is_dropped | ~allowed) & ~is_unwanted & ~taken
-    others = (tuple(traits.clip_id.filter(each).to_pylist()) for each in (is_unwanted, waiting))
-    return ExportClipChoice(parts, notes, *others)
+    is_waiting = (is_dropped | ~is_allowed) & ~is_unwanted & ~is_taken
+    unwanted_ids, waiting_ids = (tuple(traits.clip_id.filter(mask).to_pylist()) for mask in (is_unwanted, is_waiting))
+    return ExportClipChoice(parts, notes, unwanted_ids, waiting_ids)
 
 
 def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
-    """The clips that were chosen when each of these committed ``parts`` was last updated."""
+    """Return the ids of the clips that were selected when each of these committed parts was last updated, from the
+    export's outcomes.
+    """
     return {
         part: frozenset(
             rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN_MESSAGE)).to_pylist()
@@ -131,17 +176,24 @@ def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozens
 
 
 def forget_taken_down(dataset: Path, out: Path) -> None:
-    """Remove the ids of clips that were taken down from the choice of ``out``, if it has one."""
-    if (found := _read(out)) is None:
+    """Remove the ids of clips that were taken down from the export's stored selection, if it has one."""
+    if (stored_choice := _read_stored_choice(out)) is None:
         return
-    stored = found[0]
+    stored_clips = stored_choice[0]
     taken_down = kept_out(dataset)
-    left = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).iter_samples((), taken_down)]
-    write_table(out / _NAME, stored.filter(pc.is_in(stored["clip_id"], pa.chunked_array(left, pa.string()))))
+    remaining_ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).iter_samples((), taken_down)]
+    write_table(
+        out / _NAME,
+        stored_clips.filter(pc.is_in(stored_clips["clip_id"], pa.chunked_array(remaining_ids, pa.string()))),
+    )
 
 
-def _read(out: Path) -> tuple[pa.Table, int] | None:
-    """The stored clips, and the number of parts that they were chosen from."""
+def _read_stored_choice(out: Path) -> tuple[pa.Table, int] | None:
+    """Return the table of the stored selection and the number of parts that it was made from, or None if there is none.
+
+    Raises:
+        UserError: If the file is damaged or cannot be read.
+    """
     path = out / _NAME
     try:
         table = pq.read_table(parquet_source(path), page_checksum_verification=True)

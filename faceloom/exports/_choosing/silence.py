@@ -1,4 +1,7 @@
-"""``--silent-share``: the clips in which the person is silent or listens, and how many of them an export takes."""
+"""Implement ``--silent-share``, the maximum fraction of an export's clips in which the person is silent or listening.
+
+A *part* is the files of one block of consecutive clips in the dataset.
+"""
 
 from collections.abc import Set
 from fractions import Fraction
@@ -23,26 +26,35 @@ SURPLUS_SILENCE_MESSAGE = f"the person is silent or listens, and {OPTION} leaves
 def validate_silent_share(
     share: float, trainer: str, dataset: Path, config: CurationConfig, *, has_voices: bool
 ) -> None:
-    """Raise :class:`UserError` unless the trainer gets audio, and ``dataset`` can have such clips. It need not exist yet."""
+    """Raise :class:`UserError` unless the value is a fraction, the trainer gets audio, and the dataset can identify
+    silent clips.
+
+    The dataset need not exist yet.
+
+    Args:
+        has_voices: Whether ``--voice-references`` was passed, which cannot be combined with this option.
+    """
     if not (isinstance(share, int | float) and 0 <= share <= 1):
         raise UserError(f"{OPTION} {share}: give a share from 0 to 1, such as 0.15")
-    with_audio = [name for name, each in TARGETS.items() if each.hears or each.track]
-    if trainer not in with_audio:
-        raise UserError(f"{OPTION}: {trainer} gets no audio; leave it out, or take one of {', '.join(with_audio)}")
+    capable_trainers = [name for name, target in TARGETS.items() if target.hears or target.track]
+    if trainer not in capable_trainers:
+        raise UserError(
+            f"{OPTION}: {trainer} gets no audio; leave it out, or take one of {', '.join(capable_trainers)}"
+        )
     if has_voices:
         raise UserError(f"{OPTION} and --voice-references cannot be combined, because a silent clip has no voice")
-    anew = f"run: faceloom build FOOTAGE --for {trainer} {OPTION} {share:g} --out NEW"
+    rebuild_advice = f"run: faceloom build FOOTAGE --for {trainer} {OPTION} {share:g} --out NEW"
     if config.window.longer_s:
         raise UserError(
-            f"{OPTION}: the clips of {dataset} outlast its samples, so it cannot tell who is silent; {anew}"
+            f"{OPTION}: the clips of {dataset} outlast its samples, so it cannot tell who is silent; {rebuild_advice}"
         )
     if share and config.sound.min_speech_share and not config.sound.allow_silent:
-        raise UserError(f"{OPTION}: {dataset} rejects clips without speech; {anew}")
+        raise UserError(f"{OPTION}: {dataset} rejects clips without speech; {rebuild_advice}")
     require_speakers(OPTION, dataset, config)
 
 
 def find_silent(dataset: Path, part: int) -> dict[str, str]:
-    """``silent`` or ``listening``, by id, for each such sample of ``part``."""
+    """Map the id of each of a part's samples in which the person does not speak to ``silent`` or ``listening``."""
     rows = read_measure_rows(dataset, part, SPEAKER_MEASURE, [ROLE_COLUMN, SPEAKING_COLUMN])
     return {
         row["clip_id"]: row[ROLE_COLUMN]
@@ -51,30 +63,37 @@ def find_silent(dataset: Path, part: int) -> dict[str, str]:
     }
 
 
-def find_surplus(table: SampleTable, share: float, chosen: Set[str] | None, absent: Set[str]) -> pa.Table:
-    """Rows of :data:`SCHEMA` for the silent clips beyond ``share``. Only ``chosen`` clips count that are not ``absent``.
+def find_surplus(table: SampleTable, share: float, chosen_ids: Set[str] | None, absent_ids: Set[str]) -> pa.Table:
+    """Return the silent or listening clips that exceed the allowed fraction, as rows of :data:`SCHEMA`.
 
-    The clips with the lowest ids stay. Ids are hashes, so that is a random choice, which changes little as a dataset grows.
+    The clips with the lowest ids stay. Ids are hashes, so this is a random choice that changes little as the dataset
+    grows.
+
+    Args:
+        share: The maximum fraction of such clips among all clips.
+        chosen_ids: The clips that are selected for the export, or None for all.
+        absent_ids: The clips that do not count although they are selected.
     """
-    others = 0
-    found = [SCHEMA.empty_table()]
+    num_other_clips = 0
+    silent_tables = [SCHEMA.empty_table()]
     for batch in table.iter_batches(["clip_id", "part", ROLE_COLUMN, SPEAKING_COLUMN], "stored"):
         rows = []
-        for clip, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
-            if clip in absent or (chosen is not None and clip not in chosen):
+        for clip_id, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
+            if clip_id in absent_ids or (chosen_ids is not None and clip_id not in chosen_ids):
                 continue
             if is_silent_or_listening(role, speaking_s):
                 rows.append(
                     {
-                        "clip_id": clip,
+                        "clip_id": clip_id,
                         "part": part,
                         "state": ClipExportState.UNWANTED,
                         "message": SURPLUS_SILENCE_MESSAGE,
                     }
                 )
             else:
-                others += 1
-        found.append(pa.Table.from_pylist(rows, SCHEMA))
-    silent = pa.concat_tables(found).sort_by("clip_id")
-    exact = Fraction(str(share))
-    return silent[len(silent) if share == 1 else others * exact // (1 - exact) :]
+                num_other_clips += 1
+        silent_tables.append(pa.Table.from_pylist(rows, SCHEMA))
+
+    silent_clips = pa.concat_tables(silent_tables).sort_by("clip_id")
+    exact_share = Fraction(str(share))
+    return silent_clips[len(silent_clips) if share == 1 else num_other_clips * exact_share // (1 - exact_share) :]
