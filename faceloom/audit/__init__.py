@@ -1,1 +1,1 @@
-"""Answers questions about a finished dataset: why clips were dropped, and what other thresholds would keep."""
+"""Tools that examine a curated dataset: why its clips were rejected, and what other thresholds would keep."""

@@ -1,4 +1,9 @@
-"""``explain`` in one screen: each stretch with its rule, and the setting that would keep it."""
+"""Render the short output of ``faceloom explain``: what became of a clip, and which settings would keep more of it.
+
+The output lists the clip's *stretches*. A stretch is a time span with one outcome, such as kept, or rejected by a
+certain rule (filter). It usually belongs to a *lane*, which is one face tracked through one shot. A *window* is a range
+of frames that can become a training sample.
+"""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,69 +29,112 @@ from faceloom.host._commands import escape_positional, format_command
 from faceloom.host._plural import pluralize
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
-_MOST_ROWS = 10
-_SHORTEST_S, _SHORTEST_EXPORT_S = 1.0, 2.7
-"""Shorter samples are not worth suggesting, and a build for a trainer makes none."""
+_MAX_LISTED_STRETCHES = 10
+_MIN_SAMPLE_S = 1.0
+"""The duration of the shortest sample that is worth suggesting."""
+_MIN_EXPORT_CLIP_S = 2.7
+"""The limit that replaces :data:`_MIN_SAMPLE_S` in a build for another trainer, which makes no shorter samples."""
 _Stretch = Mapping[str, Any]
 
 
 def render_short_explanation(
-    story: Story, config: CurationConfig, dataset: Path, asked: str
+    story: Story, config: CurationConfig, dataset: Path, clip_name: str
 ) -> Iterator[RenderableType]:
-    """For the clip that the user has ``asked`` for in ``dataset``."""
+    """Yield a one-screen summary of a clip: its samples, its stretches, and advice on the rules that rejected footage.
+
+    Args:
+        story: What the dataset knows about the clip.
+        config: The configuration with which the dataset was curated.
+        clip_name: The name by which the user referred to the clip.
+    """
     clip = story.clip
     outcome = story.outcome
-    # `apply` decides the row again, and leaves its stretches as they were.
-    now = (
-        ({**each, "threshold": outcome["threshold"]} if each["rule"] == outcome["rule"] else each)
-        for each in story.stretches
+    # `faceloom apply` updates the threshold in the clip's ledger row but not in its stretches, so copy it to them.
+    updated_stretches = (
+        ({**stretch, "threshold": outcome["threshold"]} if stretch["rule"] == outcome["rule"] else stretch)
+        for stretch in story.stretches
     )
-    story = replace(story, stretches=tuple(now)) if "redecided_from" in story.made_by else story
-    kept = [each for each in story.stretches if each["outcome"] == "kept"]
-    used = sum(each["sample"] not in story.left_out for each in kept)
-    samples = pluralize(len(kept), "sample") + f", {used} for training" * (used < len(kept)) if kept else "no sample"
-    yield Text(f"{clip['source_key']}: {samples}", style="bold")
+    story = replace(story, stretches=tuple(updated_stretches)) if "redecided_from" in story.made_by else story
+    kept_stretches = [stretch for stretch in story.stretches if stretch["outcome"] == "kept"]
+    num_for_training = sum(stretch["sample"] not in story.left_out for stretch in kept_stretches)
+    sample_summary = (
+        pluralize(len(kept_stretches), "sample")
+        + f", {num_for_training} for training" * (num_for_training < len(kept_stretches))
+        if kept_stretches
+        else "no sample"
+    )
+    yield Text(f"{clip['source_key']}: {sample_summary}", style="bold")
+
     if outcome["outcome"] == "failed":
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")
     if outcome["outcome"] == "unknown":
         yield Text("It breaks no rule under these settings, but must be curated again.")
     if outcome["outcome"] != "failed" or len(story.stretches) > 1:
-        yield from _list_stretches(story, config, asked)
-    if why := story.left_out.get(clip["clip_id"]) if clip["clip_id"] not in {each["sample"] for each in kept} else None:
-        yield Text(f"left out of exports and training: {why}")
-    rejected = [each for each in story.stretches if each["outcome"] == "rejected" and each["value"] is not None]
-    if rejected:
-        whole = clip["of_clip"] or clip["clip_id"]
-        marked = find_watermarked(dataset, story.part, whole, rejected) if config.overlays.watermarks else []
-        yield from map(Text, _advise([each for each in rejected if each not in marked], config, dataset, bool(marked)))
-        yield Text(f"pictures: {format_command('inspect', dataset, *escape_positional(asked))}")
+        yield from _render_stretches(story, config, clip_name)
+    if (
+        left_out_reason := story.left_out.get(clip["clip_id"])
+        if clip["clip_id"] not in {stretch["sample"] for stretch in kept_stretches}
+        else None
+    ):
+        yield Text(f"left out of exports and training: {left_out_reason}")
+
+    rejected_stretches = [
+        stretch for stretch in story.stretches if stretch["outcome"] == "rejected" and stretch["value"] is not None
+    ]
+    if rejected_stretches:
+        manifest_clip_id = clip["of_clip"] or clip["clip_id"]
+        watermarked_stretches = (
+            find_watermarked(dataset, story.part, manifest_clip_id, rejected_stretches)
+            if config.overlays.watermarks
+            else []
+        )
+        yield from map(
+            Text,
+            _iter_advice(
+                [stretch for stretch in rejected_stretches if stretch not in watermarked_stretches],
+                config,
+                dataset,
+                bool(watermarked_stretches),
+            ),
+        )
+        yield Text(f"pictures: {format_command('inspect', dataset, *escape_positional(clip_name))}")
     yield Text("every rule and statistic: add --all")
 
 
-def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterator[RenderableType]:
-    def rank(each: _Stretch) -> tuple[bool, float]:
-        return each["sample"] != asked, each["t0_s"] - each["t1_s"]
+def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> Iterator[RenderableType]:
+    """Yield a table of the clip's longest stretches, and a line that counts the omitted ones, if any.
 
-    shown = sorted(story.stretches, key=rank)[:_MOST_ROWS]
+    If ``clip_name`` is the id of a sample, that sample's stretch is always listed, in bold.
+    """
+
+    def rank(stretch: _Stretch) -> tuple[bool, float]:
+        return stretch["sample"] != clip_name, stretch["t0_s"] - stretch["t1_s"]
+
+    listed_stretches = sorted(story.stretches, key=rank)[:_MAX_LISTED_STRETCHES]
+
     table = Table.grid(padding=(0, 2))
     table.add_column(no_wrap=True)
     table.add_column(overflow="fold")
-    several = len({each["lane"] for each in story.stretches} - {None}) > 1
-    for each in filter(shown.__contains__, story.stretches):
-        lane = f"lane {each['lane']}" if several and each["lane"] is not None else None
-        who = each.get("person_name") or (lane and each.get("person")) or lane
-        when = f"  {'about ' * each['estimated']}{format_video_time(each['t0_s'])} to {format_video_time(each['t1_s'])}"
+    has_several_lanes = len({stretch["lane"] for stretch in story.stretches} - {None}) > 1
+    for stretch in filter(listed_stretches.__contains__, story.stretches):
+        lane_label = f"lane {stretch['lane']}" if has_several_lanes and stretch["lane"] is not None else None
+        person_label = stretch.get("person_name") or (lane_label and stretch.get("person")) or lane_label
+        time_range = (
+            f"  {'about ' * stretch['estimated']}{format_video_time(stretch['t0_s'])} "
+            f"to {format_video_time(stretch['t1_s'])}"
+        )
         table.add_row(
-            when,
-            Text(f"{who}: " * bool(who) + _describe(each, story, config)),
-            style="bold" * (each["sample"] == asked),
+            time_range,
+            Text(f"{person_label}: " * bool(person_label) + _describe_stretch(stretch, story, config)),
+            style="bold" * (stretch["sample"] == clip_name),
         )
     yield table
-    if more := len(story.stretches) - len(shown):
-        yield Text(f"  and {pluralize(more, 'shorter stretch', 'shorter stretches')}")
+    if num_omitted := len(story.stretches) - len(listed_stretches):
+        yield Text(f"  and {pluralize(num_omitted, 'shorter stretch', 'shorter stretches')}")
 
 
-def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
+def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
+    """Describe the outcome of a stretch: the sample that it became, or why it did not become one."""
     outcome = stretch["outcome"]
     rule = stretch["rule"]
     sample = stretch["sample"]
@@ -94,61 +142,89 @@ def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
         return f"rejected, {label_outcome(outcome, rule, config)} ({rule}): {describe_stretch_outcome(stretch, config)}"
     if outcome != "kept":
         return f"{outcome}: {describe_stretch_outcome(stretch, config)}"
-    cut = ", cut by a reviewer" * bool(story.clip.get(CUT_COLUMN) and sample == story.clip["clip_id"])
-    why = story.left_out.get(sample)
-    if differs := story.export.get(sample):
-        return f"kept as {sample}{cut}" + f"; {why}" * bool(why) + f"; {differs}"
-    return f"kept as {sample}{cut}" + f"; left out of exports and training: {why}" * bool(why)
+    cut_note = ", cut by a reviewer" * bool(story.clip.get(CUT_COLUMN) and sample == story.clip["clip_id"])
+    left_out_reason = story.left_out.get(sample)
+    if export_note := story.export.get(sample):
+        return f"kept as {sample}{cut_note}" + f"; {left_out_reason}" * bool(left_out_reason) + f"; {export_note}"
+    return f"kept as {sample}{cut_note}" + f"; left out of exports and training: {left_out_reason}" * bool(
+        left_out_reason
+    )
 
 
-def _advise(
-    rejected: Sequence[_Stretch], config: CurationConfig, dataset: Path, has_watermark: bool = False
+def _iter_advice(
+    rejected_stretches: Sequence[_Stretch], config: CurationConfig, dataset: Path, has_watermark: bool = False
 ) -> Iterator[str]:
-    """A setting for each rule, and the command that tries them all."""
+    """Yield advice for each rule that rejected a stretch, and then a ``what-if`` command that tries all suggested
+    settings.
+
+    Args:
+        has_watermark: Also advise switching off the watermark check. The caller leaves the stretches that this concerns
+            out of ``rejected_stretches``.
+    """
     changes = []
-    words = ["--set", WITHOUT_WATERMARKS] if has_watermark else []
+    arguments = ["--set", WITHOUT_WATERMARKS] if has_watermark else []
     if has_watermark:
-        yield f"to pass overlay: {' '.join(words)} (a watermark was found on the face)"
-    for name in dict.fromkeys(each["rule"] for each in rejected):
-        if rule := find_rule(name, config):
-            found = _suggest(rule, [each["value"] for each in rejected if each["rule"] == name], config)
-            if not isinstance(found, str):
-                changes.append(found)
-                path, value = found
-                found = f"--set {path}={value:g}{_warn_if_off(rule, value, config)}"
-            yield f"to pass {name}: {found}"
-    # Of two values for one setting, the looser one is further from today's.
-    loosest = dict(sorted(changes, key=lambda each: abs(each[1] - (read_setting(config, each[0]) or 0))))
-    words += (word for path, value in loosest.items() for word in ("--set", f"{path}={value:g}"))
-    if words:
-        yield f"Another rule may still reject it. To try: {format_command('what-if', dataset, *words)}"
+        yield f"to pass overlay: {' '.join(arguments)} (a watermark was found on the face)"
+
+    for rule_name in dict.fromkeys(stretch["rule"] for stretch in rejected_stretches):
+        if rule := find_rule(rule_name, config):
+            suggestion = _suggest_setting(
+                rule, [stretch["value"] for stretch in rejected_stretches if stretch["rule"] == rule_name], config
+            )
+            if not isinstance(suggestion, str):
+                changes.append(suggestion)
+                path, value = suggestion
+                suggestion = f"--set {path}={value:g}{_describe_disabling_limit(rule, value, config)}"
+            yield f"to pass {rule_name}: {suggestion}"
+
+    # If two rules suggest values for the same setting, keep the looser one, which is further from the current value.
+    loosest_values = dict(sorted(changes, key=lambda change: abs(change[1] - (read_setting(config, change[0]) or 0))))
+    arguments += (argument for path, value in loosest_values.items() for argument in ("--set", f"{path}={value:g}"))
+    if arguments:
+        yield f"Another rule may still reject it. To try: {format_command('what-if', dataset, *arguments)}"
 
 
-def _suggest(rule: Rule, values: Sequence[float], config: CurationConfig) -> tuple[str, float] | str:
-    """The setting and its value with which ``rule`` passes these ``values``, or else advice in words."""
-    value = rounded(max(values), math.ceil) if rule.at_most else rounded(min(values), math.floor)
-    paths = sorted(settings_in(rule.threshold) or settings_in(rule.value))
-    if "window.min_frames" in paths:
-        if max(values) < (_SHORTEST_EXPORT_S if config.export.frames else _SHORTEST_S):
+def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: CurationConfig) -> tuple[str, float] | str:
+    """Suggest a setting that lets rejected footage pass ``rule``.
+
+    Args:
+        rejected_values: The rule's value in each stretch that it rejected.
+
+    Returns:
+        The dotted name of a setting and its new value, with which at least one of the stretches passes. If there is no
+        such setting, advice as text.
+    """
+    value = rounded(max(rejected_values), math.ceil) if rule.at_most else rounded(min(rejected_values), math.floor)
+    setting_paths = sorted(settings_in(rule.threshold) or settings_in(rule.value))
+
+    # For a rule on the minimum length, the values are durations in seconds. Suggest the frames of the longest one.
+    if "window.min_frames" in setting_paths:
+        if max(rejected_values) < (_MIN_EXPORT_CLIP_S if config.export.frames else _MIN_SAMPLE_S):
             return "no setting helps"
         if config.export.frames:
             return "a shorter --frames, or --frames auto"
-        paths = ["window.min_frames"]
-        value = int(max(values) * config.video.fps + 1e-6) + 1
+        setting_paths = ["window.min_frames"]
+        value = int(max(rejected_values) * config.video.fps + 1e-6) + 1
         if rule.name == "too_short" and not config.export.seconds:
             return "window.min_take_frames", value
-    for path in reversed(paths):
-        with suppress(UserError):  # the setting cannot have that value
-            limit = float(evaluate(rule.threshold, {}, reconfigured(config, None, [f"{path}={value:g}"])))
-            if any(each <= limit if rule.at_most else each >= limit for each in values):
+
+    for path in reversed(setting_paths):
+        with suppress(UserError):  # The value is invalid for this setting.
+            new_threshold = float(evaluate(rule.threshold, {}, reconfigured(config, None, [f"{path}={value:g}"])))
+            if any(
+                rejected_value <= new_threshold if rule.at_most else rejected_value >= new_threshold
+                for rejected_value in rejected_values
+            ):
                 return path, value
-    return f"loosen {', '.join(paths)}" if len(paths) > 1 else "no setting helps"
+    return f"loosen {', '.join(setting_paths)}" if len(setting_paths) > 1 else "no setting helps"
 
 
-def _warn_if_off(rule: Rule, limit: float, config: CurationConfig) -> str:
-    """A remark if no window can break ``rule`` with this ``limit``."""
-    known = statistics_under(config)
-    units = {known[name].unit for name in statistics_in(rule.value)}
+def _describe_disabling_limit(rule: Rule, limit: float, config: CurationConfig) -> str:
+    """Return a remark if ``limit`` is so loose that it switches ``rule`` off, for all windows or for short ones, or
+    else "".
+    """
+    statistics = statistics_under(config)
+    units = {statistics[name].unit for name in statistics_in(rule.value)}
     if units == {"share"} and limit == (1 if rule.at_most else 0):
         return " (this switches the rule off)"
     if units == {"s"} and rule.at_most and rule.scope == "window":

@@ -1,4 +1,8 @@
-"""What ``explain`` says of a still, and of the frames or the photo of a source that were tried as stills."""
+"""Look up and describe stills for ``faceloom explain``.
+
+A *still* is a single image of a person for training, taken from a photo or a video frame. The dataset's table of stills
+has a row for each *attempt*, which is an image that was considered, whether or not it was kept.
+"""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -16,31 +20,38 @@ from faceloom.shards._decisions.stills import (
 
 
 def find_still_attempts(dataset: Path, name: str) -> list[StillRow]:
-    """The rows with this id or source key, by time. The kept ones are as :func:`resolve_still_decisions` gives them."""
+    """Return the attempts whose still id or source key is ``name``, ordered by their time in the source.
+
+    The rows of kept stills include the reviewers' decisions, as applied by :func:`resolve_still_decisions`.
+    """
     stills = read_stills(dataset)
     rows = (
         stills.filter((pc.field("still_id") == name) | (pc.field("source_key") == name)).sort_by("time_s").to_pylist()
     )
-    judged = {row["still_id"]: row for row in resolve_still_decisions(dataset, stills=stills)} if rows else {}
+    resolved_by_id = {row["still_id"]: row for row in resolve_still_decisions(dataset, stills=stills)} if rows else {}
     for row in rows:
-        row |= {key: value for key, value in judged.get(row["still_id"], {}).items() if key not in ("drops", "fine")}
+        row |= {
+            key: value for key, value in resolved_by_id.get(row["still_id"], {}).items() if key not in ("drops", "fine")
+        }
         del row["look"]
         row["statistics"] = dict(row["statistics"] or ())
     return list(rows)
 
 
-def describe_still_attempts(dataset: Path, tries: Sequence[StillRow]) -> Iterator[str]:
-    """A line for each. A single one also gets its details."""
-    for row in tries:
-        when = "" if row["time_s"] is None else f" at {format_video_time(row['time_s'])}"
-        fate = f"{row['outcome']} ({row['rule']}): {row['reason']}"
+def describe_still_attempts(dataset: Path, attempts: Sequence[StillRow]) -> Iterator[str]:
+    """Yield one line with the outcome of each attempt. If there is only one attempt, also yield its details."""
+    for row in attempts:
+        time_text = "" if row["time_s"] is None else f" at {format_video_time(row['time_s'])}"
+        outcome_text = f"{row['outcome']} ({row['rule']}): {row['reason']}"
         if row["outcome"] == "kept":
-            fate = row.get("left_out") or f"kept, {row['width']}×{row['height']}"
-            fate += f" (by a reviewer, although {row['reason']})" if row["rule"] and not row.get("left_out") else ""
+            outcome_text = row.get("left_out") or f"kept, {row['width']}×{row['height']}"
+            outcome_text += (
+                f" (by a reviewer, although {row['reason']})" if row["rule"] and not row.get("left_out") else ""
+            )
         elif row["outcome"] == UNUSED_OUTCOME:
-            fate = "was not tried, because others came first; raise --stills"
-        yield f"still {row['still_id']} of {row['source_key']}{when}: {fate}"
-        if len(tries) == 1:
+            outcome_text = "was not tried, because others came first; raise --stills"
+        yield f"still {row['still_id']} of {row['source_key']}{time_text}: {outcome_text}"
+        if len(attempts) == 1:
             details = {"file": row["file"] and dataset / STILLS_FOLDER / row["file"]}
             details |= {name: row.get(name) for name in ("person", "caption", "crop")}
             details |= {name: f"{value:.3g}" for name, value in row["statistics"].items()}

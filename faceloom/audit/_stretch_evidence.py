@@ -1,4 +1,12 @@
-"""What a rule saw in one stretch. A rule without a curve of its own gets its values in the windows there."""
+"""Collect the per-frame evidence for the rejection of one stretch, for the sheets of ``faceloom inspect``.
+
+Many rules (filters) have no value per frame, only one per window. For those, the windows in the stretch are evaluated,
+and each frame gets the best value of any window that contains it.
+
+- A *stretch* is a time span with one outcome. It is stored in the *ledger*, the table of per-clip results.
+- A *lane* is one face tracked through one shot. A ``Span`` is a half-open range of a lane's analysed frames.
+- A *window* is a range of frames that can become a sample, and a *measure* is a plug-in that scores windows.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -24,14 +32,23 @@ from faceloom.errors import UserError
 from faceloom.shards._side_tables import analysis
 
 Row = Mapping[str, Any]
-_MOST_WINDOWS = _MOST_LOOKS = 60
-_ROUNDING_S = 0.002
+"""A row of a table, such as a ledger row or a stretch."""
+_MAX_WINDOWS = 60
+"""The maximum number of windows that are evaluated in one stretch."""
+_MAX_OCCLUSION_FRAMES = 60
+"""The maximum number of frames of one stretch that are checked for a covered face."""
+_TIME_TOLERANCE_S = 0.002
+"""The tolerance for comparing frame times with the rounded times of stretches."""
 
 
 def read_measure_results(dataset: Path, part: int | None, clip_id: str) -> list[Row]:
-    """What measures gave for each window of a clip that was tried; nothing without a stored analysis.
+    """Return the stored results of the measures for the windows of a clip that were tried, or nothing if none can be
+    read.
 
-    They are not run again, because a dataset does not have their code.
+    The measures are not run again, because a dataset does not contain their code.
+
+    Args:
+        part: The number of the dataset's block that holds the clip, or None if it is unknown.
     """
     with suppress(analysis.AnalysisError):
         if part is not None and MEASURES_TABLE.name in (record := analysis.read_record(dataset, part)).tables:
@@ -43,17 +60,24 @@ def read_measure_results(dataset: Path, part: int | None, clip_id: str) -> list[
 
 
 def locate_stretch(stretch: Row, lanes: Sequence[AnalysedLane]) -> tuple[AnalysedLane, Span] | None:
-    """The lane that has most of ``stretch``, and its frames there."""
-    found = []
+    """Return the lane that has the most frames within a stretch, and the span of those frames.
+
+    Only lanes with the stretch's lane number are considered. Returns None if none of them overlaps it.
+    """
+    overlaps = []
     for lane in lanes:
-        times_s = lane.sampling.times_s - lane.part.probed.pts_s[0] + _ROUNDING_S
+        times_s = lane.sampling.times_s - lane.part.probed.pts_s[0] + _TIME_TOLERANCE_S
         start, stop = np.searchsorted(times_s, [stretch["t0_s"], stretch["t1_s"]]).tolist()
-        found += [(lane, (start, stop))] * (lane.number == stretch["lane"] and start < stop)
-    return max(found, key=lambda each: each[1][1] - each[1][0], default=None)
+        overlaps += [(lane, (start, stop))] * (lane.number == stretch["lane"] and start < stop)
+    return max(overlaps, key=lambda overlap: overlap[1][1] - overlap[1][0], default=None)
 
 
 def evaluate_span_as_window(lane: AnalysedLane, span: Span, config: CurationConfig) -> Candidate | None:
-    """The frames ``span`` as a window, as far as they are in one shot; None where the face was not followed."""
+    """Build a window, with its statistics, from the part of ``span`` that lies in one shot.
+
+    The first shot is used that shares at least three frames with the span, and has the face in one of them. Returns
+    None if there is no such shot, or if the face was not tracked.
+    """
     clip = lane.followed
     for shot in clip.shots(config.character.max_gap) if clip else ():
         start = max(shot[0], span[0])
@@ -63,18 +87,26 @@ def evaluate_span_as_window(lane: AnalysedLane, span: Span, config: CurationConf
     return None
 
 
-def narrow_evidence(found: Evidence, span: Span) -> Evidence:
-    """Only the frames in ``span``."""
-    own = (span[0] <= found.frames) & (found.frames < span[1])
-    return Evidence(found.frames[own], found.what, found.values[own], found.limit, found.decided[own])
+def narrow_evidence(evidence: Evidence, span: Span) -> Evidence:
+    """Return the evidence for only those frames that lie in ``span``."""
+    is_in_span = (span[0] <= evidence.frames) & (evidence.frames < span[1])
+    return Evidence(
+        evidence.frames[is_in_span],
+        evidence.what,
+        evidence.values[is_in_span],
+        evidence.limit,
+        evidence.decided[is_in_span],
+    )
 
 
 def trace_cover(
     rule: Rule, lane: AnalysedLane, span: Span, reader: FrameReader, config: CurationConfig
 ) -> Evidence | None:
-    """Look for the covered frames in ``span``, of which a dataset stores only the sum.
+    """Run the occlusion model on frames of ``span`` to find where the face is covered. A dataset stores only the total.
 
-    None for another rule, without the network, or if no frame that is looked at is covered.
+    Returns:
+        Evidence that flags the covered frames. None if ``rule`` is not ``cover_on_face``, if the measure is off or its
+        model cannot be loaded, if the face was not tracked, or if none of the checked frames is covered.
     """
     if rule.name != "cover_on_face" or Cover.name not in _list_packaged_measures(config) or lane.followed is None:
         return None
@@ -84,42 +116,56 @@ def trace_cover(
         finder = cover.load("cpu")
     except UserError:
         return None
+
     frames = span[0] + np.flatnonzero(record.found[slice(*span)])
-    frames = frames[:: len(frames) // _MOST_LOOKS + 1]
+    frames = frames[:: len(frames) // _MAX_OCCLUSION_FRAMES + 1]
     points = record.points[frames, :, :2] * [record.width, record.height]
-    covered = [*map(cover.is_covered, map(finder.estimate, reader.frames(lane.sampling.indices[frames]), points))]
-    return _make_flag_evidence(frames, "1 where mouth or eyes are hidden", covered) if any(covered) else None
+    is_covered = [*map(cover.is_covered, map(finder.estimate, reader.frames(lane.sampling.indices[frames]), points))]
+    return _make_flag_evidence(frames, "1 where mouth or eyes are hidden", is_covered) if any(is_covered) else None
 
 
 def trace_windows(
-    rule: Rule, row: Row, lane: AnalysedLane, span: Span, measured: Sequence[Row], config: CurationConfig
+    rule: Rule, row: Row, lane: AnalysedLane, span: Span, measure_results: Sequence[Row], config: CurationConfig
 ) -> Evidence:
-    """:attr:`Curve.WINDOWS` in ``span``. If no window has the statistic, the value of ``row`` stands for all frames."""
+    """Return evidence in which each frame of ``span`` has the rule's value in the best window that contains the frame.
+
+    Args:
+        row: The rejected ledger row or stretch. It supplies the threshold, and also the value of all frames if no
+            window has the rule's statistics.
+        measure_results: The clip's stored results from :func:`read_measure_results`.
+    """
     frames = np.arange(*span)
-    best = np.fmin if rule.at_most else np.fmax
+    take_best = np.fmin if rule.at_most else np.fmax
     values = np.full(len(lane.sampling.times_s), np.nan)
-    what = str(RuleCurve.WINDOWS)
-    for (start, stop), statistics in _list_windows(lane, span, measured, config):
-        values[start:stop] = best(values[start:stop], float(evaluate(rule.value, statistics, config)))
+    description = str(RuleCurve.WINDOWS)
+    for (start, stop), statistics in _iter_window_statistics(lane, span, measure_results, config):
+        values[start:stop] = take_best(values[start:stop], float(evaluate(rule.value, statistics, config)))
     if np.isnan(values[frames]).all():
         values[:] = row["value"]
-        what = "the value that the ledger has for this time"
-    return _make_limit_evidence(frames, what, values[frames], row["threshold"], rule.at_most)
+        description = "the value that the ledger has for this time"
+    return _make_limit_evidence(frames, description, values[frames], row["threshold"], rule.at_most)
 
 
-def _list_windows(
-    lane: AnalysedLane, span: Span, measured: Sequence[Row], config: CurationConfig
+def _iter_window_statistics(
+    lane: AnalysedLane, span: Span, measure_results: Sequence[Row], config: CurationConfig
 ) -> Iterator[tuple[Span, Mapping[str, float]]]:
+    """Yield the frames and the statistics of windows of a lane, or nothing if its face was not tracked.
+
+    The windows with stored measure results come first. Windows of the minimum length follow, spread evenly over ``span``.
+    """
     if lane.followed is None:
         return
-    for each in measured:
+
+    # The stored results cover all faces of the clip, so the position of the nose tells which belong to this lane.
+    for measure_result in measure_results:
         start, stop = np.searchsorted(
-            lane.sampling.times_s + 0.5 / lane.sampling.fps, [each["t0_s"], each["t1_s"]]
+            lane.sampling.times_s + 0.5 / lane.sampling.fps, [measure_result["t0_s"], measure_result["t1_s"]]
         ).tolist()
         noses = lane.followed.track.record.points[start:stop, _NOSE_LANDMARK, :2]
-        if (np.abs(noses - each["nose"]).max(axis=1) <= _MAX_NOSE_DISTANCE).any():
-            yield (start, stop), dict(each["numbers"])
+        if (np.abs(noses - measure_result["nose"]).max(axis=1) <= _MAX_NOSE_DISTANCE).any():
+            yield (start, stop), dict(measure_result["numbers"])
+
     length = config.window.min_frames
-    for start in np.unique(np.linspace(span[0], max(span[0], span[1] - length), _MOST_WINDOWS).astype(int)).tolist():
+    for start in np.unique(np.linspace(span[0], max(span[0], span[1] - length), _MAX_WINDOWS).astype(int)).tolist():
         if window := evaluate_span_as_window(lane, (start, start + length), config):
             yield (window.start, window.stop), window.statistics

@@ -1,4 +1,8 @@
-"""Tells the time that a watermark has cost from the time that other overlays have. The ledger has one rule for both."""
+"""Distinguish footage that was rejected for a watermark from footage that was rejected for other overlays.
+
+The *ledger* (the table of per-clip results) records both under the rule ``overlay``, so the stored analysis is
+consulted. A *stretch* is a time span of a clip with one outcome.
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -7,15 +11,22 @@ from typing import Any
 from faceloom.shards._side_tables.analysis import AnalysisError, read_record
 
 WITHOUT_WATERMARKS = "overlays.watermarks=false"
-"""The setting that admits such time. ``overlays.max_share`` would also admit captions."""
+"""The override that admits footage with watermarks. Loosening ``overlays.max_share`` would also admit on-screen captions.
+"""
 _Stretch = Mapping[str, Any]
 
 
-def find_watermarked(dataset: Path, part: int, clip_id: str, rejected: Sequence[_Stretch]) -> list[_Stretch]:
-    """The stretches of a clip that were lost to overlays while a face had a watermark; none without a readable analysis."""
-    if not (lost := [each for each in rejected if each["rule"] == "overlay"]):
+def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches: Sequence[_Stretch]) -> list[_Stretch]:
+    """Return the stretches of a clip that the rule ``overlay`` rejected at a time when a face had a watermark on it.
+
+    The result is empty if the clip's stored analysis cannot be read.
+
+    Args:
+        part: The number of the dataset's block that holds the clip.
+    """
+    if not (overlay_stretches := [stretch for stretch in rejected_stretches if stretch["rule"] == "overlay"]):
         return []
-    from faceloom.curation._analyse.store import iter_stored_results  # these take long to import
+    from faceloom.curation._analyse.store import iter_stored_results  # These are slow to import.
     from faceloom.curation._analyse.tables import PARTS, WATERMARKS_TABLE
     from faceloom.managing._stills.stored_rows import read_clip_analyses
 
@@ -25,10 +36,18 @@ def find_watermarked(dataset: Path, part: int, clip_id: str, rejected: Sequence[
         )[clip_id]
     except (AnalysisError, KeyError):
         return []
-    zero_s = min((float(each.probed.pts_s[0]) for _, each in iter_stored_results(tables, PARTS)), default=0.0)
-    spans = [
-        (mark.t0_s - zero_s, mark.t1_s - zero_s)
+
+    # Watermarks are timed on the file's clock, whereas stretches count from the source's first frame.
+    source_start_s = min(
+        (float(segment.probed.pts_s[0]) for _, segment in iter_stored_results(tables, PARTS)), default=0.0
+    )
+    watermark_spans = [
+        (watermark.t0_s - source_start_s, watermark.t1_s - source_start_s)
         for shot in iter_stored_results(tables, WATERMARKS_TABLE)
-        for mark in shot.sure
+        for watermark in shot.sure
     ]
-    return [each for each in lost if any(each["t0_s"] < t1_s and t0_s < each["t1_s"] for t0_s, t1_s in spans)]
+    return [
+        stretch
+        for stretch in overlay_stretches
+        if any(stretch["t0_s"] < t1_s and t0_s < stretch["t1_s"] for t0_s, t1_s in watermark_spans)
+    ]

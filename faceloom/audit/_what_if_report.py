@@ -1,4 +1,8 @@
-"""All that ``faceloom what-if`` shows, from one reading of the ledger, and a second one for the time."""
+"""Compute what ``faceloom what-if`` can tell from the ledger, the table of per-clip results.
+
+One pass over the ledger applies the new thresholds and lists the *moves*, which are the clips whose outcome or
+rejecting rule changes. A second pass computes the change in kept footage.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -16,9 +20,13 @@ from faceloom.shards.dataset import DatasetRecord
 
 @dataclass(frozen=True)
 class WhatIfReport:
-    """``result`` has no values and thresholds. ``first`` are the first clips that move.
+    """The result of :func:`make_what_if_report`.
 
-    ``time`` is None unless every second was tried.
+    Attributes:
+        result: The old and new decisions. To save memory, their ``value`` and ``threshold`` arrays are empty.
+        first: The first few moves, in the order of the ledger.
+        time: The change in samples and kept footage. It is None if the dataset has only the best windows of each clip,
+            because not every second was tried then.
     """
 
     result: WhatIf
@@ -29,29 +37,37 @@ class WhatIfReport:
 def make_what_if_report(
     dataset: Path, source: str | None, overrides: Sequence[str], limit: int, out: Path | None
 ) -> WhatIfReport:
-    """Like :func:`what_if_of`, with the first ``limit`` clips that move. All of them are written to ``out``, if it is given.
+    """Apply other settings to a dataset's ledger, and report what would change.
 
-    Raises :class:`UserError` like :func:`what_if_of` and :func:`write_moves`.
+    Args:
+        source: The configuration to start from, or None for the dataset's own.
+        overrides: Changes to it, in the format of ``--set``.
+        limit: The maximum number of moves in the report.
+        out: A CSV file to which all moves are written, or None.
+
+    Raises:
+        UserError: If the dataset or the configuration is missing or invalid, or if ``out`` cannot be written.
     """
-    was = recorded_config(DatasetRecord.load(dataset).config)
-    config = reconfigured(was, source, overrides)
+    old_config = recorded_config(DatasetRecord.load(dataset).config)
+    config = reconfigured(old_config, source, overrides)
     clip_table = ClipTable(dataset)
-    deciding = _WhatIfEvaluator(was, config, _iter_ledger_batches(clip_table, was), values=False)
-    time = KeptTimeAccumulator(was, config) if was._fills_shots else None
-    first: list[Move] = []
+    evaluator = _WhatIfEvaluator(old_config, config, _iter_ledger_batches(clip_table, old_config), values=False)
+    kept_time = KeptTimeAccumulator(old_config, config) if old_config._fills_shots else None
+    first_moves: list[Move] = []
 
-    def decide() -> Iterator[Iterator[Move]]:
-        for batch in _iter_ledger_batches(clip_table, was, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
-            decided = deciding.add(batch)
-            first.extend(islice(moves_of(batch, decided), limit - len(first)))
-            if time:
-                time.add(batch)
-            yield moves_of(batch, decided)
+    def evaluate_batches() -> Iterator[Iterator[Move]]:
+        """Evaluate the ledger batch by batch, and yield the moves of each batch."""
+        for batch in _iter_ledger_batches(clip_table, old_config, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
+            batch_result = evaluator.add(batch)
+            first_moves.extend(islice(moves_of(batch, batch_result), limit - len(first_moves)))
+            if kept_time:
+                kept_time.add(batch)
+            yield moves_of(batch, batch_result)
 
     if out is None:
-        for _ in decide():
+        for _ in evaluate_batches():
             pass
     else:
-        _write_moves_csv((move for moves in decide() for move in moves), out)
-    result = deciding.finish()
-    return WhatIfReport(result, first, time.compute_change(clip_table, result) if time else None)
+        _write_moves_csv((move for moves in evaluate_batches() for move in moves), out)
+    result = evaluator.finish()
+    return WhatIfReport(result, first_moves, kept_time.compute_change(clip_table, result) if kept_time else None)

@@ -1,7 +1,11 @@
-"""Applies other thresholds to a dataset: copies the samples they keep, and lists the clips that must be curated again.
+"""Apply other thresholds to a dataset, by copying the samples that still pass into a new dataset.
 
-No video is decoded. Where the ledger cannot tell what becomes of a clip (:mod:`faceloom.audit.what_if`), the clip
-is listed for another run.
+No video is decoded. The new decisions come from the statistics in the *ledger*, the table of per-clip results (see
+:mod:`faceloom.audit.what_if`). If the ledger cannot tell what becomes of a clip, the clip is listed in a new
+*manifest*, the list of clips for another run.
+
+The ledger has one row for each clip of the manifest, and one for each *further window*, which is an additional sample
+from the same clip.
 """
 
 import copy
@@ -44,7 +48,13 @@ logger = getLogger("faceloom.curation.audit.apply")
 
 @dataclass(frozen=True)
 class Recompute:
-    """The clips that must be curated again: how many, their manifest, and the command that curates them."""
+    """The clips that must be curated again.
+
+    Attributes:
+        clips: Their number.
+        manifest: The file that lists them.
+        command: The shell command that curates them.
+    """
 
     clips: int
     manifest: Path
@@ -53,7 +63,13 @@ class Recompute:
 
 @dataclass(frozen=True)
 class Applied:
-    """The new dataset, the decisions behind it, and the clips to curate again, if any."""
+    """The result of :func:`apply`.
+
+    Attributes:
+        made: A summary of the new dataset.
+        result: The old and new decision for each ledger row.
+        recompute: The clips that must be curated again, or None if there are none.
+    """
 
     made: Repacked
     result: WhatIf
@@ -61,49 +77,60 @@ class Applied:
 
 
 def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> Applied:
-    """Write ``out``: ``dataset`` as other thresholds would have made it. ``dataset`` itself is never changed.
+    """Write a copy of a dataset as other thresholds would have made it. The original is never changed.
 
-    The settings are those of ``source``, or else of ``dataset``, with the ``overrides`` on top. ``out`` has a row for every
-    row of ``dataset``, with its new decision. Clips that must be curated again have no sample in ``out``. The manifest
-    ``OUT.recompute.parquet`` beside ``out`` lists them, and ``OUT.recompute.yaml`` has the settings for that run.
+    The copy has a ledger row for every row of the original, with its new decision. Clips that must be curated again
+    have no sample in it. The manifest ``OUT.recompute.parquet`` beside ``out`` lists them, and ``OUT.recompute.yaml``
+    has the settings for that run.
 
-    Raises :class:`UserError` if no threshold differs, if a setting differs that changes the samples themselves, if nothing
-    would be kept, or if ``dataset`` or ``out`` cannot be used.
+    Args:
+        out: The folder of the new dataset.
+        source: The configuration to start from, or None for the dataset's own.
+        overrides: Changes to it, in the format of ``--set``.
+
+    Raises:
+        UserError: If no threshold differs, if a setting differs that changes the samples themselves, if nothing would
+            be kept, or if ``dataset`` or ``out`` cannot be used.
     """
     dataset = find_dataset(dataset)
     out = location(out)
     record, _ = open_source(dataset, out)
-    was = recorded_config(record.config)
-    now = reconfigured(was, source, overrides)
-    whole = read_ledger(dataset)
-    refuse_put_back(dataset, whole)
-    replaced = ReplacedRows(dataset, record)
-    ledger = replaced.drop_replaced(whole)
-    result = what_if(ledger, was, now)
-    _refuse(dataset, result)
-    decided = redecided(ledger, result)
-    if "kept" not in decided["outcome"].unique().to_pylist():
+    old_config = recorded_config(record.config)
+    new_config = reconfigured(old_config, source, overrides)
+
+    full_ledger = read_ledger(dataset)
+    refuse_put_back(dataset, full_ledger)
+    replaced_rows = ReplacedRows(dataset, record)
+    ledger = replaced_rows.drop_replaced(full_ledger)
+    result = what_if(ledger, old_config, new_config)
+    _check_changes(dataset, result)
+    new_ledger = redecided(ledger, result)
+    if "kept" not in new_ledger["outcome"].unique().to_pylist():
         raise UserError(
             f"no sample of {dataset} would be kept, and {pluralize(result.count(result.recompute), 'clip')} would have to "
             "be curated again; run `faceloom what-if` to see why"
         )
-    # Written before the dataset: once the dataset exists, the work counts as done.
-    recompute = _write_recompute(MovedSources(dataset).update_paths(ledger), result, now, out, kept_out(dataset))
-    if replaced:  # their rows stay as they are, and the new record lists them too
-        decided = pa.concat_tables([decided, whole.filter(replaced.is_replaced(whole))])
-        decided = decided.take(pc.index_in(whole["clip_id"], decided["clip_id"]))
-    return Applied(rewrite(dataset, out, decided, _with_changes(record.config, result)), result, recompute)
+
+    # Write the manifest first, because the work counts as done as soon as the new dataset exists.
+    recompute = _write_recompute(MovedSources(dataset).update_paths(ledger), result, new_config, out, kept_out(dataset))
+
+    # Rows that a later revision has replaced are copied unchanged, because the new dataset's record lists them too.
+    if replaced_rows:
+        new_ledger = pa.concat_tables([new_ledger, full_ledger.filter(replaced_rows.is_replaced(full_ledger))])
+        new_ledger = new_ledger.take(pc.index_in(full_ledger["clip_id"], new_ledger["clip_id"]))
+    return Applied(rewrite(dataset, out, new_ledger, _update_recorded_config(record.config, result)), result, recompute)
 
 
-def _refuse(dataset: Path, result: WhatIf) -> None:
-    kinds = {each.change.effect.kind: each.change for each in result.affected}
-    if "sample" in kinds:
-        change = kinds["sample"]
+def _check_changes(dataset: Path, result: WhatIf) -> None:
+    """Raise :class:`UserError` if a changed setting alters the samples themselves, or if no change affects any decision."""
+    changes_by_kind = {affected.change.effect.kind: affected.change for affected in result.affected}
+    if "sample" in changes_by_kind:
+        change = changes_by_kind["sample"]
         raise UserError(
             f"{change.setting}: {change.before} → {change.now} changes the samples themselves; curate the manifest again "
             f"with the new value, or keep the value of {dataset}: --set {change.setting}={change.before}"
         )
-    if not kinds.keys() - {"nothing"}:
+    if not changes_by_kind.keys() - {"nothing"}:
         raise UserError(
             f"{dataset} was already decided under these thresholds; change at least one, "
             "for example with --set motion.max_yaw_deg=35"
@@ -111,81 +138,95 @@ def _refuse(dataset: Path, result: WhatIf) -> None:
 
 
 def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
-    """The ledger with the decisions of ``result``, and with null for statistics that are stale.
+    """Return the ledger with the new decisions of ``result``, and with null for the statistics that the changes make
+    stale.
 
     If a clip must be curated again, none of its rows keeps a sample, so that no sample exists in two datasets.
     """
-    now = result.now
-    rows = len(ledger)
-    outcome = np.where((now.outcome == KEPT) & result.recompute, UNKNOWN, now.outcome)
-    decided = now.rule != NO_RULE
+    decisions = result.now
+    num_rows = len(ledger)
+    outcome = np.where((decisions.outcome == KEPT) & result.recompute, UNKNOWN, decisions.outcome)
+    has_rule = decisions.rule != NO_RULE
     columns: dict[str, pa.Array] = {
         "outcome": pa.array(OUTCOMES).take(pa.array(outcome)),
-        "rule": pa.array([rule.name for rule in rules_under(result.config)]).take(pa.array(now.rule, mask=~decided)),
-        "value": pa.array(now.value, mask=~decided),
-        "threshold": pa.array(now.threshold, mask=~decided),
+        "rule": pa.array([rule.name for rule in rules_under(result.config)]).take(
+            pa.array(decisions.rule, mask=~has_rule)
+        ),
+        "value": pa.array(decisions.value, mask=~has_rule),
+        "threshold": pa.array(decisions.threshold, mask=~has_rule),
     }
-    stale = {name for each in result.affected for name in each.change.effect.stale}
-    for name in stale.intersection(ledger.column_names):
-        gone = np.zeros(rows, bool)
-        for each in result.affected:
-            if name in each.change.effect.stale:
-                gone |= each.rows
-        columns[name] = null_unless(pa.array(~gone), ledger[name])
+
+    stale_statistics = {name for affected in result.affected for name in affected.change.effect.stale}
+    for name in stale_statistics.intersection(ledger.column_names):
+        is_stale = np.zeros(num_rows, bool)
+        for affected in result.affected:
+            if name in affected.change.effect.stale:
+                is_stale |= affected.rows
+        columns[name] = null_unless(pa.array(~is_stale), ledger[name])
+
     for name, column in columns.items():
         field = ledger.schema.field(name)
         ledger = ledger.set_column(ledger.schema.get_field_index(name), field, column.cast(field.type))
     return update_stretch_outcomes(ledger)
 
 
-def _with_changes(config: Mapping[str, Any], result: WhatIf) -> dict[str, Any]:
-    """The recorded configuration with the changed settings, except those that affect no decision."""
-    tree: dict[str, Any] = copy.deepcopy(dict(config))
-    for each in result.affected:
-        if each.change.effect.kind != "nothing":
-            set_leaf(tree, each.change.setting, each.change.now)
-    return tree
+def _update_recorded_config(config: Mapping[str, Any], result: WhatIf) -> dict[str, Any]:
+    """Return a copy of the recorded configuration with the changed settings, except those that affect no decision."""
+    new_config: dict[str, Any] = copy.deepcopy(dict(config))
+    for affected in result.affected:
+        if affected.change.effect.kind != "nothing":
+            set_leaf(new_config, affected.change.setting, affected.change.now)
+    return new_config
 
 
 def _write_recompute(
     ledger: pa.Table, result: WhatIf, config: CurationConfig, out: Path, taken_down: KeptOut
 ) -> Recompute | None:
-    """Write manifest and settings of the clips to curate again. If there are none, write nothing and return None."""
-    rows = ledger.filter(pa.array(result.recompute & _of_themselves(ledger)))
-    # The next run writes another dataset, where no receipt keeps out a track that was taken down.
-    closed = np.fromiter((is_clip_taken_down(clip, taken_down) for clip in _clips(rows)), bool, len(rows))
-    if closed.any():
+    """Write the manifest and the settings for the clips that must be curated again, beside the folder ``out``.
+
+    Clips that a takedown covers are not listed. If no clip remains, write nothing and return None.
+    """
+    rows = ledger.filter(pa.array(result.recompute & _mark_standalone_rows(ledger)))
+    # The next run writes another dataset, which has no record of the takedowns and would let that footage back in.
+    is_taken_down = np.fromiter((is_clip_taken_down(clip, taken_down) for clip in _iter_clips(rows)), bool, len(rows))
+    if is_taken_down.any():
         logger.warning(
-            "not listed, because a track was taken down from the source: %s", pluralize(int(closed.sum()), "clip")
+            "not listed, because a track was taken down from the source: %s",
+            pluralize(int(is_taken_down.sum()), "clip"),
         )
-    rows = rows.filter(pa.array(~closed))
+    rows = rows.filter(pa.array(~is_taken_down))
     if not len(rows):
         return None
-    manifest, settings = (out.with_name(f"{out.name}.recompute.{kind}") for kind in ("parquet", "yaml"))
+
+    manifest, settings_file = (out.with_name(f"{out.name}.recompute.{extension}") for extension in ("parquet", "yaml"))
     refuse_foreign(manifest, is_manifest)
-    refuse_foreign(settings, begins_with(b"curate:"))
+    refuse_foreign(settings_file, begins_with(b"curate:"))
     try:
         make_folder(out.absolute().parent)
-        write_manifest(_clips(rows), manifest)
-        write_atomic(settings, yaml.safe_dump({"curate": other_than_default(config)}, sort_keys=False).encode())
+        write_manifest(_iter_clips(rows), manifest)
+        write_atomic(settings_file, yaml.safe_dump({"curate": other_than_default(config)}, sort_keys=False).encode())
     except OSError as error:
         raise UserError(
             f"cannot write {manifest}: {error.strerror}; choose another --out, or free some space"
         ) from None
-    again = ["--manifest", manifest, "--config", settings, "--out", out.with_name(f"{out.name}-recomputed")]
-    return Recompute(len(rows), manifest, format_command("curate", *again))
+    arguments = ["--manifest", manifest, "--config", settings_file, "--out", out.with_name(f"{out.name}-recomputed")]
+    return Recompute(len(rows), manifest, format_command("curate", *arguments))
 
 
-def _of_themselves(ledger: pa.Table) -> npt.NDArray[np.bool_]:
-    """Marks the rows of the manifest, and further windows whose clip has no row of its own in a repacked dataset."""
+def _mark_standalone_rows(ledger: pa.Table) -> npt.NDArray[np.bool_]:
+    """Return a mask of the rows that stand for a clip of their own.
+
+    These are the clips of the manifest, and the further windows whose clip has no row, as happens in a repacked dataset.
+    """
     if "of_clip" not in ledger.column_names:
         return np.ones(len(ledger), bool)
-    present = pc.is_in(ledger["of_clip"], ledger["clip_id"].combine_chunks(), skip_nulls=True)
-    return np.asarray(pc.invert(present).to_numpy(), bool)
+    has_parent_row = pc.is_in(ledger["of_clip"], ledger["clip_id"].combine_chunks(), skip_nulls=True)
+    return np.asarray(pc.invert(has_parent_row).to_numpy(), bool)
 
 
-def _clips(rows: pa.Table) -> Iterator[Clip]:
-    names = [field.name for field in fields(Clip) if field.name in rows.column_names]
-    for batch in rows.select(names).to_batches():
+def _iter_clips(rows: pa.Table) -> Iterator[Clip]:
+    """Yield a manifest clip for each ledger row."""
+    columns = [field.name for field in fields(Clip) if field.name in rows.column_names]
+    for batch in rows.select(columns).to_batches():
         for row in batch.to_pylist():
             yield Clip(**row)

@@ -1,7 +1,12 @@
-"""Shows how the statistics of a corpus are spread, judges the rules by a person's reviews, and proposes other thresholds.
+"""Calibrate the thresholds of a dataset's rules (filters), for ``faceloom calibrate``.
 
-Each clip of the manifest counts once, with the window that was judged. Further windows are left out, because the ledger
-has only those that passed.
+A calibration shows the distribution of each statistic, scores the rules against a person's reviews, and proposes other
+thresholds. A *limit* is the threshold that a rule sets on a single statistic, and a *cut* is a proposed value for it. A
+*mark* is a review that was matched to the dataset.
+
+The statistics come from the *ledger*, the table of per-clip results. Each clip of the manifest counts once, with the
+*window* (range of frames) that its own row describes. A clip's further windows are left out, because the ledger has
+only those that passed, which would bias the distribution.
 """
 
 import difflib
@@ -31,16 +36,18 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
 
 PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)
-_FEW = 100
-_FAILURE = "a failure"
-_STALE = "changed settings"
-_ALIKE = "these statistics have no limits that are on, or do not vary between clips"
-_CONTENT = "the reviews do not ask for other limits"
-_NO_REASON = (
+"""The percentiles that are reported for each statistic."""
+_MIN_RELIABLE_CLIPS = 100
+"""With fewer clips than this, a note warns that the outer percentiles are single clips."""
+_FAILURE_CAUSE = "a failure"
+_STALE_CAUSE = "changed settings"
+_NO_VARIATION_MESSAGE = "these statistics have no limits that are on, or do not vary between clips"
+_REVIEWS_AGREE_MESSAGE = "the reviews do not ask for other limits"
+_NO_REVIEWS_MESSAGE = (
     "no lower limit is within the noise, and percentiles do not say what good footage is; mark clips with `faceloom review`, "
     "or on the audit page and give the saved table with --labels"
 )
-_QUANTILE = "the requested quantile, regardless of quality"
+_QUANTILE_REASON = "the requested quantile, regardless of quality"
 
 
 Judged = tuple[str, str | None, Review]
@@ -49,21 +56,32 @@ Judged = tuple[str, str | None, Review]
 
 @dataclass(frozen=True)
 class Calibrated:
-    """One statistic: for how many clips it is known, its percentiles, and its limits."""
+    """The distribution of one statistic, and the limits on it.
+
+    Attributes:
+        clips: The number of clips for which the statistic is known.
+        percentiles: Its value at each of the :data:`PERCENTILES`. It is empty if no clip has the statistic.
+    """
 
     statistic: Statistic
     clips: int
     percentiles: Mapping[int, float]
     limits: tuple[tuple[Limit, float, float | None], ...]
-    """Each limit with the share of clips that currently pass it, and the cut at the quantile that was asked for, if any."""
+    """Each limit, the fraction of clips that currently pass it, and the threshold at the requested quantile, if any."""
 
 
 @dataclass(frozen=True)
 class Calibration:
-    """The result for ``clips`` decided clips of the manifest.
+    """The result of :func:`calibrate`.
 
-    ``cuts`` has the proposed settings by dotted name, and ``reasons`` says why. ``scores`` judge the rules by the
-    ``reviewed`` clips.
+    Attributes:
+        clips: The number of processed clips on which it is based.
+        cuts: The proposed values, by the dotted names of their settings.
+        config: The configuration with which the dataset was curated.
+        notes: Caveats and hints for the user.
+        reasons: The reason for each proposed value, by the name of its setting.
+        scores: How well each rule agrees with the reviews.
+        reviewed: The outcome, the rejecting rule and the review of each reviewed clip.
     """
 
     clips: int
@@ -75,12 +93,12 @@ class Calibration:
     scores: tuple[RuleScore, ...] = ()
     reviewed: tuple[Judged, ...] = ()
     nothing: str = ""
-    """Why there are no ``cuts``, if there are none."""
+    """The explanation to show if ``cuts`` is empty."""
     unnamed: int = 0
-    """How many clips a table calls wrongly kept without naming a rule."""
+    """The number of clips that a table of reviews calls wrongly kept, without naming the rule that should reject them."""
 
     def fragment(self) -> dict[str, Any]:
-        """The cuts in the structure of a configuration file."""
+        """Return the proposed settings, nested as in a configuration file."""
         tree: dict[str, Any] = {}
         for path, value in self.cuts.items():
             set_leaf(tree, path, value)
@@ -90,126 +108,164 @@ class Calibration:
 def calibrate(
     dataset: AnyPath, names: Sequence[str] = (), quantile: float | None = None, labels: AnyPath | None = None
 ) -> Calibration:
-    """Compute the percentiles of the statistics ``names``, or of all, and propose thresholds where there is a reason.
+    """Compute the percentiles of a dataset's statistics, and propose other thresholds where there is a reason.
 
-    A reason is noise that reaches a lower limit, or reviewed clips that another limit decides better: those of the
-    dataset's decisions, and those of the table ``labels``.
-    If ``quantile`` is given, it takes their place: lower limits then reject that share of the clips, but are never below
-    ``NOISE_MARGIN`` times the noise, and upper limits reject a tenth of it. Raises :class:`UserError` for an unknown
-    statistic, a ``quantile`` outside 0 to 0.5, a dataset without decided clips, or labels that cannot be used.
+    There are two such reasons: noise alone may reach a lower limit, or another limit agrees better with the reviews.
+    The reviews come from the dataset's stored decisions and from ``labels``.
+
+    Args:
+        names: The statistics to calibrate. If empty, all of them.
+        quantile: Propose thresholds by this quantile instead. Lower limits then reject this fraction of the clips, but
+            are never below ``NOISE_MARGIN`` times the noise. Upper limits reject a tenth of this fraction.
+        labels: A table of reviews, as the audit page saves it.
+
+    Raises:
+        UserError: If a statistic is unknown, if ``quantile`` is not between 0 and 0.5, if the dataset has no processed
+            clips, or if the labels cannot be used.
     """
     dataset = find_dataset(dataset)
     labels = None if labels is None else location(labels)
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
-    known = statistics_under(config)
-    unknown = [name for name in names if name not in known]
-    if unknown:
-        nearest = difflib.get_close_matches(unknown[0], known, n=1, cutoff=0.0)
-        raise UserError(f"unknown statistic {unknown[0]!r}; the nearest is {nearest[0]}")
+    known_statistics = statistics_under(config)
+    unknown_names = [name for name in names if name not in known_statistics]
+    if unknown_names:
+        nearest_names = difflib.get_close_matches(unknown_names[0], known_statistics, n=1, cutoff=0.0)
+        raise UserError(f"unknown statistic {unknown_names[0]!r}; the nearest is {nearest_names[0]}")
     if quantile is not None and not 0 < quantile < 0.5:
         raise UserError(
             f"--quantile {quantile:g} must be between 0 and 0.5: it is the share of clips that a lower limit rejects"
         )
-    chosen = [statistic for statistic in known.values() if not names or statistic.name in names]
-    rows = ClipTable(dataset).read(["of_clip", "outcome", "rule", *(statistic.name for statistic in chosen)])
-    own = np.ones(len(rows), bool) if record.repacked else rows_of_manifest(rows)
-    ledger = rows.filter(pa.array(own))
+
+    # Compute the distributions.
+    statistics = [statistic for statistic in known_statistics.values() if not names or statistic.name in names]
+    rows = ClipTable(dataset).read(["of_clip", "outcome", "rule", *(statistic.name for statistic in statistics)])
+    is_counted = np.ones(len(rows), bool) if record.repacked else rows_of_manifest(rows)
+    ledger = rows.filter(pa.array(is_counted))
     if not len(ledger):
         raise UserError(f"{dataset} has no decided clips yet; try again when `faceloom curate` has decided some")
-    chosen = [statistic for statistic in chosen if statistic.name in ledger.column_names]
-    everywhere = {statistic.name: np.asarray(rows[statistic.name].to_numpy(), np.float64) for statistic in chosen}
-    columns = {name: column[own] for name, column in everywhere.items()}
+    statistics = [statistic for statistic in statistics if statistic.name in ledger.column_names]
+    all_row_columns = {
+        statistic.name: np.asarray(rows[statistic.name].to_numpy(), np.float64) for statistic in statistics
+    }
+    columns = {name: column[is_counted] for name, column in all_row_columns.items()}
     limits = list(limits_under(config))
-    calibrated = tuple(_calibrated(statistic, columns[statistic.name], limits, quantile) for statistic in chosen)
-    notes = [*_notes(ledger, record, calibrated, columns)]
-    if quantile is not None:
-        cuts = _cuts(calibrated)
-        reasons = dict.fromkeys(cuts, _QUANTILE)
-        return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_ALIKE)
-    decisions = merge_spot_check_marks(read_decisions(dataset))
-    kept = pc.equal(rows["outcome"], "kept").to_numpy()
-    marks, missing = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
-    asked_for, learnt = propose_limits_from_marks(
-        marks, limits, {name: column[kept] for name, column in everywhere.items()}
+    calibrated = tuple(
+        _calibrate_statistic(statistic, columns[statistic.name], limits, quantile) for statistic in statistics
     )
-    notes += [*missing, *describe_mark_caveats(marks, decisions, int(kept.sum())), *learnt]
-    proposals = [*against_noise([limit for limit in limits if limit.statistic in columns]), *asked_for]
+    notes = [*_iter_coverage_notes(ledger, record, calibrated, columns)]
+    if quantile is not None:
+        cuts = _collect_cuts(calibrated)
+        reasons = dict.fromkeys(cuts, _QUANTILE_REASON)
+        return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_NO_VARIATION_MESSAGE)
+
+    # Without a quantile, propose limits from the reviews and from the noise.
+    decisions = merge_spot_check_marks(read_decisions(dataset))
+    is_kept = pc.equal(rows["outcome"], "kept").to_numpy()
+    marks, missing_notes = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
+    mark_proposals, proposal_notes = propose_limits_from_marks(
+        marks, limits, {name: column[is_kept] for name, column in all_row_columns.items()}
+    )
+    notes += [*missing_notes, *describe_mark_caveats(marks, decisions, int(is_kept.sum())), *proposal_notes]
+    proposals = [*against_noise([limit for limit in limits if limit.statistic in columns]), *mark_proposals]
     notes += [
-        f"{each.setting}={each.value:g} is not proposed, because only {each.corrects} reviewed "
-        f"{'clip asks' if each.corrects == 1 else 'clips ask'} for it; {LEAST_CORRECTED} are needed"
-        for each in proposals
-        if not each.is_supported
+        f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.corrects} reviewed "
+        f"{'clip asks' if proposal.corrects == 1 else 'clips ask'} for it; {LEAST_CORRECTED} are needed"
+        for proposal in proposals
+        if not proposal.is_supported
     ]
-    proposals = [each for each in proposals if each.is_supported]
-    judged = tuple((mark.outcome, mark.rule, mark.review) for mark in marks)
+    proposals = [proposal for proposal in proposals if proposal.is_supported]
+    reviewed = tuple((mark.outcome, mark.rule, mark.review) for mark in marks)
     return Calibration(
         len(ledger),
         calibrated,
-        {each.setting: each.value for each in proposals},
+        {proposal.setting: proposal.value for proposal in proposals},
         config,
         tuple(notes),
-        {each.setting: each.reason for each in proposals},
-        tuple(score(judged, config)),
-        judged,
-        nothing=_CONTENT if judged else _NO_REASON,
+        {proposal.setting: proposal.reason for proposal in proposals},
+        tuple(score(reviewed, config)),
+        reviewed,
+        nothing=_REVIEWS_AGREE_MESSAGE if reviewed else _NO_REVIEWS_MESSAGE,
         unnamed=sum(mark.table is not None and mark.lacks_rule for mark in marks),
     )
 
 
-def _calibrated(statistic: Statistic, column: Values, limits: Sequence[Limit], quantile: float | None) -> Calibrated:
+def _calibrate_statistic(
+    statistic: Statistic, column: Values, limits: Sequence[Limit], quantile: float | None
+) -> Calibrated:
+    """Compute the percentiles of one statistic, and evaluate those of ``limits`` that apply to it.
+
+    Args:
+        column: The statistic's value for each clip, NaN where it is unknown.
+    """
     values = column[~np.isnan(column)]
     if not len(values):
         return Calibrated(statistic, 0, {}, ())
-    found = np.percentile(values, PERCENTILES)
-    # Without duplicates: a setting may appear more than once in an expression.
-    own = dict.fromkeys(limit for limit in limits if limit.statistic == statistic.name)
+    percentiles = np.percentile(values, PERCENTILES)
+    # Remove duplicates, because a setting may appear more than once in a rule's expression.
+    statistic_limits = dict.fromkeys(limit for limit in limits if limit.statistic == statistic.name)
     return Calibrated(
         statistic,
         len(values),
-        dict(zip(PERCENTILES, map(float, found), strict=True)),
+        dict(zip(PERCENTILES, map(float, percentiles), strict=True)),
         tuple(
             (limit, limit.pass_share(values), limit.cut(values, quantile) if limit.setting and quantile else None)
-            for limit in own
+            for limit in statistic_limits
         ),
     )
 
 
-def _cuts(calibrated: Sequence[Calibrated]) -> dict[str, float]:
-    """One value per setting. If a setting limits several statistics, the cut that rejects least."""
+def _collect_cuts(calibrated: Sequence[Calibrated]) -> dict[str, float]:
+    """Return the proposed value of each setting. If a setting limits several statistics, take the most lenient value."""
     cuts: dict[str, float] = {}
     for row in calibrated:
         for limit, _, cut in row.limits:
             if limit.setting is not None and cut is not None:
-                before = cuts.get(limit.setting, cut)
-                cuts[limit.setting] = max(before, cut) if limit.at_most else min(before, cut)
+                previous_cut = cuts.get(limit.setting, cut)
+                cuts[limit.setting] = max(previous_cut, cut) if limit.at_most else min(previous_cut, cut)
     return cuts
 
 
-def _notes(
+def _iter_coverage_notes(
     ledger: pa.Table, record: DatasetRecord, calibrated: Sequence[Calibrated], columns: Mapping[str, Values]
 ) -> Iterator[str]:
-    clips = len(ledger)
-    fewest = min((row.clips for row in calibrated if row.clips and row.statistic.scope != "flow"), default=_FEW)
-    if fewest < _FEW:
-        some = pluralize(fewest, "clip")
-        yield f"some statistics are based on {some}; with fewer than {_FEW}, the outer percentiles are single clips"
-    measured_all = bool(record.config.get("run", {}).get("all_statistics"))
-    because = pc.if_else(pc.equal(ledger["outcome"], "failed"), _FAILURE, ledger["rule"])
-    because = pc.if_else(pc.equal(ledger["outcome"], "unknown"), _STALE, because)
-    # Kept clips were measured in full. Statistics that they lack, such as identity_similarity by default, were not requested.
-    ended_early = pc.is_valid(because).to_numpy()
-    scopes: dict[str, dict[str, int]] = {}
+    """Yield notes on statistics that are known for few clips, or that are missing for some clips, with the causes.
+
+    Missing statistics are reported once per *scope*, which is the step that measures them.
+    """
+    num_clips = len(ledger)
+    min_clips = min(
+        (row.clips for row in calibrated if row.clips and row.statistic.scope != "flow"), default=_MIN_RELIABLE_CLIPS
+    )
+    if min_clips < _MIN_RELIABLE_CLIPS:
+        clips_text = pluralize(min_clips, "clip")
+        yield (
+            f"some statistics are based on {clips_text}; "
+            f"with fewer than {_MIN_RELIABLE_CLIPS}, the outer percentiles are single clips"
+        )
+
+    # A clip lacks statistics if a rule rejected it before they were measured, if it failed, or if they became stale.
+    has_all_statistics = bool(record.config.get("run", {}).get("all_statistics"))
+    causes = pc.if_else(pc.equal(ledger["outcome"], "failed"), _FAILURE_CAUSE, ledger["rule"])
+    causes = pc.if_else(pc.equal(ledger["outcome"], "unknown"), _STALE_CAUSE, causes)
+    # Kept clips were measured in full. The statistics that they lack, such as `identity_similarity` by default, were
+    # not requested.
+    ended_early = pc.is_valid(causes).to_numpy()
+    cause_counts_by_scope: dict[str, dict[str, int]] = {}
     for row in calibrated:
-        if row.statistic.scope not in scopes and row.clips < clips and row.statistic.scope != "flow":
-            missing = because.filter(pa.array(np.isnan(columns[row.statistic.name]) & ended_early))
-            counts = {each["values"]: each["counts"] for each in missing.value_counts().to_pylist()}
+        if row.statistic.scope not in cause_counts_by_scope and row.clips < num_clips and row.statistic.scope != "flow":
+            missing_causes = causes.filter(pa.array(np.isnan(columns[row.statistic.name]) & ended_early))
+            counts = {entry["values"]: entry["counts"] for entry in missing_causes.value_counts().to_pylist()}
             if counts:
-                scopes[row.statistic.scope] = dict(sorted(counts.items(), key=lambda item: -item[1]))
-    for scope, ended in scopes.items():
-        told = ", ".join(f"{rule} ({count})" for rule, count in ended.items())
-        known = clips - sum(ended.values())
-        note = f"{scope} statistics are known for {known} of {clips} clips; missing for the others because of {told}"
-        if not measured_all and {*ended} - {_FAILURE, _STALE}:
+                cause_counts_by_scope[row.statistic.scope] = dict(sorted(counts.items(), key=lambda item: -item[1]))
+
+    for scope, cause_counts in cause_counts_by_scope.items():
+        causes_text = ", ".join(f"{rule} ({count})" for rule, count in cause_counts.items())
+        num_known = num_clips - sum(cause_counts.values())
+        note = (
+            f"{scope} statistics are known for {num_known} of {num_clips} clips; "
+            f"missing for the others because of {causes_text}"
+        )
+        if not has_all_statistics and {*cause_counts} - {_FAILURE_CAUSE, _STALE_CAUSE}:
             note += "; to measure rejected clips in full, curate with --all-statistics"
         yield note

@@ -1,4 +1,7 @@
-"""Formats a calibration: as text with a table and a configuration file, or as JSON."""
+"""Format the result of ``faceloom calibrate``, as text or as JSON.
+
+A *limit* is the threshold that a rule (filter) sets on a single statistic, and a *cut* is a proposed value for it.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -12,57 +15,69 @@ from faceloom.host._plural import pluralize
 
 
 def calibration_lines(calibration: Calibration) -> Iterator[str]:
-    """The table, notes on it, and the proposed cuts as a file for ``faceloom curate --config``."""
-    heads = "".join(f"{f'p{p}':>9}" for p in PERCENTILES)
-    yield f"{'statistic':<26}{'unit':<9}{'clips':>8}{heads}{'noise':>9}  current limit: share of clips that pass"
+    """Yield the text report: a table of statistics, notes, review scores, and the proposals for
+    ``faceloom curate --config``.
+    """
+    percentile_headings = "".join(f"{f'p{p}':>9}" for p in PERCENTILES)
+    yield (
+        f"{'statistic':<26}{'unit':<9}{'clips':>8}{percentile_headings}{'noise':>9}  "
+        "current limit: share of clips that pass"
+    )
     for row in calibration.statistics:
-        yield _row(row)
+        yield _format_statistic_row(row)
     yield ""
     yield f"based on {pluralize(calibration.clips, 'decided clip')} of the manifest, each with the window that was judged"
     for note in calibration.notes:
         yield f"note: {note}"
     yield ""
     if calibration.reviewed:
-        yield from _review_lines(calibration)
+        yield from _format_review_scores(calibration)
         yield ""
-    yield from _proposal_lines(calibration)
+    yield from _format_proposals(calibration)
 
 
 def _format_brief_calibration(calibration: Calibration) -> Iterator[str]:
-    """The same, without the statistics whose limits reject nothing and stay as they are."""
+    """Yield the text report, omitting the statistics whose limits reject no clip and have no proposed cut."""
     rows = calibration.statistics
-    shown = tuple(
-        row for row in rows if any(row.clips and (share < 1 or cut is not None) for _, share, cut in row.limits)
+    shown_rows = tuple(
+        row
+        for row in rows
+        if any(row.clips and (pass_fraction < 1 or cut is not None) for _, pass_fraction, cut in row.limits)
     )
-    if hidden := len(rows) - len(shown):
-        note = f"no clip fails on {pluralize(hidden, 'other statistic')}; --statistic NAME shows one, and --json all"
-        calibration = replace(calibration, statistics=shown, notes=(*calibration.notes, note))
+    if num_hidden := len(rows) - len(shown_rows):
+        note = (
+            f"no clip fails on {pluralize(num_hidden, 'other statistic')}; --statistic NAME shows one, and --json all"
+        )
+        calibration = replace(calibration, statistics=shown_rows, notes=(*calibration.notes, note))
     yield from calibration_lines(calibration)
 
 
-def _review_lines(calibration: Calibration) -> Iterator[str]:
-    """What the reviews say of the kept and rejected clips, and of each rule."""
-    keep = [review.keep for outcome, _, review in calibration.reviewed if outcome == "kept"]
-    drop = [not review.keep for outcome, _, review in calibration.reviewed if outcome == "rejected"]
+def _format_review_scores(calibration: Calibration) -> Iterator[str]:
+    """Yield how many reviewed clips were classified correctly, and a table with each rule's precision and recall."""
+    is_rightly_kept = [review.keep for outcome, _, review in calibration.reviewed if outcome == "kept"]
+    is_rightly_rejected = [not review.keep for outcome, _, review in calibration.reviewed if outcome == "rejected"]
     yield f"reviewed: {pluralize(len(calibration.reviewed), 'clip')}"
-    kept = pluralize(len(keep), "kept clip")
-    rejected = pluralize(len(drop), "rejected clip")
-    yield f"{sum(keep)} of {kept} and {sum(drop)} of {rejected} were classified correctly"
+    kept_text = pluralize(len(is_rightly_kept), "kept clip")
+    rejected_text = pluralize(len(is_rightly_rejected), "rejected clip")
+    yield f"{sum(is_rightly_kept)} of {kept_text} and {sum(is_rightly_rejected)} of {rejected_text} were classified correctly"
     yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'meant':>7}{'caught':>8}{'recall':>8}"
-    for each in calibration.scores:
-        precision, recall = ("" if share is None else f"{share:.2f}" for share in (each.precision, each.recall))
+    for score in calibration.scores:
+        precision, recall = (
+            "" if fraction is None else f"{fraction:.2f}" for fraction in (score.precision, score.recall)
+        )
         yield (
-            f"{each.rule:<26}{each.rejected:>9}{each.rightly:>9}{precision:>11}{each.meant:>7}{each.caught:>8}{recall:>8}"
+            f"{score.rule:<26}{score.rejected:>9}{score.rightly:>9}{precision:>11}"
+            f"{score.meant:>7}{score.caught:>8}{recall:>8}"
         ).rstrip()
-    if unnamed := calibration.unnamed:
+    if num_unnamed := calibration.unnamed:
         yield (
-            f"note: {pluralize(unnamed, 'clip')} should not have been kept, but no rule is named for them; "
+            f"note: {pluralize(num_unnamed, 'clip')} should not have been kept, but no rule is named for them; "
             "begin their notes with its name, such as `yaw: in profile`"
         )
 
 
-def _proposal_lines(calibration: Calibration) -> Iterator[str]:
-    """The proposed settings as a configuration file, each with its reason, or why there are none."""
+def _format_proposals(calibration: Calibration) -> Iterator[str]:
+    """Yield the proposed settings as a YAML file with the reasons in comments, or a line that says why there are none."""
     if not calibration.cuts:
         yield f"nothing to propose: {calibration.nothing}"
         return
@@ -72,13 +87,13 @@ def _proposal_lines(calibration: Calibration) -> Iterator[str]:
         yield f"  {section}:"
         for name, value in cuts.items():
             path = f"{section}.{name}"
-            now = read_setting(calibration.config, path)
-            yield f"    # now {'off' if now is None else f'{now:.4g}'}; {calibration.reasons[path]}"
+            current_value = read_setting(calibration.config, path)
+            yield f"    # now {'off' if current_value is None else f'{current_value:.4g}'}; {calibration.reasons[path]}"
             yield f"    {name}: {value:g}"
 
 
 def calibration_json(calibration: Calibration) -> dict[str, Any]:
-    """The whole calibration; ``config`` has the proposed cuts."""
+    """Return the calibration as a JSON object. Its key ``config`` has the proposed settings."""
     return {
         "clips": calibration.clips,
         "statistics": [
@@ -94,10 +109,10 @@ def calibration_json(calibration: Calibration) -> dict[str, Any]:
                         "threshold": limit.threshold,
                         "at_most": limit.at_most,
                         "absolute": limit.absolute,
-                        "pass_share": share,
+                        "pass_share": pass_fraction,
                         "proposed": cut,
                     }
-                    for limit, share, cut in row.limits
+                    for limit, pass_fraction, cut in row.limits
                 ],
             }
             for row in calibration.statistics
@@ -110,17 +125,19 @@ def calibration_json(calibration: Calibration) -> dict[str, Any]:
     }
 
 
-def _row(row: Calibrated) -> str:
+def _format_statistic_row(row: Calibrated) -> str:
+    """Format the table row of one statistic: its percentiles, its noise, and the fraction of clips that pass each limit."""
     statistic = row.statistic
-    figures = (
+    percentile_cells = (
         "".join(f"{row.percentiles[p]:>9.4g}" for p in PERCENTILES) if row.clips else f"{'':>{9 * len(PERCENTILES)}}"
     )
     noise = "" if statistic.noise is None else f"{statistic.noise:.3g}"
-    limits = ", ".join(f"{_condition(limit)}: {share:.1%}" for limit, share, _ in row.limits)
-    return f"{statistic.name:<26}{statistic.unit:<9}{row.clips:>8}{figures}{noise:>9}  {limits}".rstrip()
+    limits = ", ".join(f"{_format_limit(limit)}: {pass_fraction:.1%}" for limit, pass_fraction, _ in row.limits)
+    return f"{statistic.name:<26}{statistic.unit:<9}{row.clips:>8}{percentile_cells}{noise:>9}  {limits}".rstrip()
 
 
-def _condition(limit: Limit) -> str:
+def _format_limit(limit: Limit) -> str:
+    """Format a limit as a condition such as ``|x| ≤ 30``, or as ``off``."""
     if limit.threshold is None:
         return "off"
     return f"{'|x| ' if limit.absolute else ''}{'≤' if limit.at_most else '≥'} {limit.threshold:.4g}"

@@ -1,4 +1,8 @@
-"""Fits the comparison of lips and sound to the samples of a dataset, without labels."""
+"""Fit the lip-sync model to the samples of a dataset, for ``faceloom calibrate --sync``.
+
+The model estimates the delay between lips and audio. Fitting it needs no labels, because the samples are assumed to be
+in sync. A *talk* holds the lip and audio features of one sample in which somebody speaks.
+"""
 
 import tempfile
 from collections.abc import Callable, Iterator
@@ -30,20 +34,29 @@ from faceloom.storage.overwriting import begins_with, refuse_foreign
 from faceloom.weights.node_models import bring_to_node
 
 ENOUGH_S = 260.0
-"""Seconds of speech from which on a fit is good; measured with ``bench.sync``."""
+"""The seconds of speech that a good fit needs, as measured with ``bench.sync``."""
 WANTED_BY = "faceloom calibrate --sync"
+"""The command that is named as needing the models, when they are fetched."""
 _LEAST_S = 60.0
-_MOST_TALKS = 1000
-_LEAST_SPEECH = 0.5
-_FOLDS = 5
+"""With fewer seconds of speech in total, no fit is attempted."""
+_MAX_TALKS = 1000
+"""The maximum number of samples with speech that are used."""
+_MIN_SPEECH_FRACTION = 0.5
+"""A sample is used only if at least this fraction of it has speech."""
+_NUM_FOLDS = 5
+"""The number of folds for cross-validation."""
 
 
 @dataclass(frozen=True)
 class SyncCalibration:
-    """The fit to ``talks`` samples with ``speech_s`` seconds of speech.
+    """The result of :func:`calibrate_sync`.
 
-    ``found`` is the share of known delays that a fit finds to within 80 ms in samples that it was not made from, and
-    ``found_before`` that of Faceloom's own.
+    Attributes:
+        fit: The fitted model.
+        talks: The number of samples to which it was fitted.
+        speech_s: The seconds of speech in them.
+        found: The fraction of artificial delays that a fit recovers to within 80 ms, estimated by cross-validation.
+        found_before: That fraction for Faceloom's built-in model, on the same samples.
     """
 
     fit: LipSync
@@ -56,22 +69,28 @@ class SyncCalibration:
 def calibrate_sync(
     dataset: AnyPath, out: AnyPath, report: Callable[[str], None] = lambda _line: None
 ) -> SyncCalibration:
-    """Fit to the samples of ``dataset`` in which people talk (of a large one, to some of them), and write ``out``.
+    """Fit the lip-sync model to the samples in which people talk, and save it. Of a large dataset, only a subset is used.
 
-    ``sound.sync_fit`` takes that file. Raises :class:`UserError` if there is too little speech, and instead of overwriting a
-    file that is no fit.
+    Args:
+        out: The file to write. Pass it to the setting ``sound.sync_fit``.
+        report: Called with a line of progress after each sample.
+
+    Raises:
+        UserError: If there is too little speech, if a sample is damaged, or if ``out`` is an existing file of another
+            kind.
     """
     dataset = find_dataset(dataset)
     out = location(out)
     refuse_foreign(out, begins_with(MARK))
-    speech = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
+    speech_finder = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
     canonical = read_geometry(landmarker_file(WANTED_BY))
+
     talks: list[Talk] = []
-    for seen, talk in enumerate(_talks(dataset, speech, canonical), 1):
+    for num_seen, talk in enumerate(_iter_talks(dataset, speech_finder, canonical), 1):
         if talk is not None:
             talks.append(talk)
-        report(f"{seen} samples, {len(talks)} of them with speech")
-        if len(talks) == _MOST_TALKS:
+        report(f"{num_seen} samples, {len(talks)} of them with speech")
+        if len(talks) == _MAX_TALKS:
             break
     speech_s = sum(talk.speech_s for talk in talks)
     if speech_s < _LEAST_S:
@@ -79,54 +98,65 @@ def calibrate_sync(
             f"the samples of {dataset} have {speech_s:.0f} s of speech, but a fit needs {_LEAST_S:.0f} s, and is good from "
             f"{ENOUGH_S:.0f} s on; curate more footage of people who talk, or use Faceloom's own fit"
         )
-    found = []
-    for fold in range(_FOLDS):
-        others = fit([talk for i, talk in enumerate(talks) if i % _FOLDS != fold])
-        found.append(found_share(others, talks[fold::_FOLDS]))
+
+    # Score the fit by cross-validation, and the built-in model for comparison.
+    fold_accuracies = []
+    for fold in range(_NUM_FOLDS):
+        fold_model = fit([talk for i, talk in enumerate(talks) if i % _NUM_FOLDS != fold])
+        fold_accuracies.append(found_share(fold_model, talks[fold::_NUM_FOLDS]))
     version = _read_weight_versions(DatasetRecord.load(dataset).config).lip_sync
-    before = found_share(LipSync.read(version=version), talks)
-    made = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(found)), before)
-    made_from = {"dataset": str(dataset), "samples": made.talks, "speech_s": round(speech_s)}
-    write_atomic(out, made.fit.to_json(made_from).encode())
-    return made
+    builtin_accuracy = found_share(LipSync.read(version=version), talks)
+
+    calibration = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(fold_accuracies)), builtin_accuracy)
+    provenance = {"dataset": str(dataset), "samples": calibration.talks, "speech_s": round(speech_s)}
+    write_atomic(out, calibration.fit.to_json(provenance).encode())
+    return calibration
 
 
-def _talks(dataset: Path, speech: SpeechFinder, canonical: CanonicalFace) -> Iterator[Talk | None]:
-    """Each sample; None if nobody speaks."""
+def _iter_talks(dataset: Path, speech_finder: SpeechFinder, canonical: CanonicalFace) -> Iterator[Talk | None]:
+    """Yield the features of each kept sample, or None for a sample that has no usable audio or too little speech."""
     clips = list(kept_clips(dataset, None))
-    # Evenly over the dataset, whose order may be that of its sources.
-    rounds = -(-len(clips) // _MOST_TALKS)
-    clips = [clip for first in range(rounds) for clip in clips[first::rounds]]
+    # The caller may stop early, and the dataset may be ordered by source, so visit it in evenly spaced passes.
+    stride = -(-len(clips) // _MAX_TALKS)
+    clips = [clip for offset in range(stride) for clip in clips[offset::stride]]
     try:
         for part, key in clips:
-            index, tar = read_index(index_path(dataset, part)), tar_path(dataset, part)
+            index = read_index(index_path(dataset, part))
+            tar = tar_path(dataset, part)
             fields = {
                 name: read_field(tar, index.entry(key, name))
                 for name in ("video.mp4", "landmarks.u16.npy", "meta.json")
             }
-            yield _talk(fields, speech, canonical)
+            yield _extract_talk(fields, speech_finder, canonical)
     except (DamageError, LookupError, ValueError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
 
 
-def _talk(fields: dict[str, bytes], speech: SpeechFinder, canonical: CanonicalFace) -> Talk | None:
+def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonical: CanonicalFace) -> Talk | None:
+    """Compute the lip and audio features of a sample, or return None if it has no usable audio or too little speech.
+
+    Args:
+        fields: The sample's encoded video, landmarks and metadata, by field name.
+    """
     meta = decode_field("meta.json", fields["meta.json"])
-    valid = meta["n_valid"]
+    num_valid_frames = meta["n_valid"]
     with tempfile.NamedTemporaryFile(suffix=".mp4") as file:
         file.write(fields["video.mp4"])
         file.flush()
         try:
-            sound = read_sound(file.name, 0.0, valid / meta["fps"], rate=SOUND_RATE, most_channels=1)
+            audio = read_sound(file.name, 0.0, num_valid_frames / meta["fps"], rate=SOUND_RATE, most_channels=1)
         except (av.FFmpegError, ValueError):
             return None
-    if sound is None:
+    if audio is None:
         return None
-    heard = sound_features(sound[0])
-    spoken = speech_in_steps(speech.probabilities([sound]), len(heard))
-    if spoken.mean() < _LEAST_SPEECH:
+
+    audio_features = sound_features(audio[0])
+    is_speech = speech_in_steps(speech_finder.probabilities([audio]), len(audio_features))
+    if is_speech.mean() < _MIN_SPEECH_FRACTION:
         return None
-    points = dequantise(decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))[:valid]
+
+    points = dequantise(decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))[:num_valid_frames]
     width, height = meta["source_wh"]
-    shape = lip_shape(metric_landmarks(points, width, height, canonical).points)
-    times_s = np.array(meta["pts_s"][:valid])
-    return Talk(lip_features(shape, times_s, times_s[0], len(heard)), heard, spoken)
+    lip_shapes = lip_shape(metric_landmarks(points, width, height, canonical).points)
+    times_s = np.array(meta["pts_s"][:num_valid_frames])
+    return Talk(lip_features(lip_shapes, times_s, times_s[0], len(audio_features)), audio_features, is_speech)

@@ -1,4 +1,10 @@
-"""Formats the audit's findings: as tables for people, and as JSON for programs."""
+"""Format the results of ``faceloom what-if`` and ``faceloom explain``, as tables and as JSON.
+
+- The *ledger* is the table of per-clip results, and a *story* is everything that a dataset knows about one of its rows.
+- A *funnel* counts the clips by outcome and rejecting rule (filter). A *move* is a clip for which either changes.
+- A *window* is a range of frames that can become a sample.
+- A *stretch* is a time span with one outcome, usually of one *lane*, which is one face tracked through one shot.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -20,31 +26,32 @@ from faceloom.host._plural import pluralize
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards.dataset import LEDGER_FOLDER, part_name
 
-_MOST_MOVES = 12
-_MOST_WINDOWS = 8
-"""More windows are only listed among the stretches."""
+_MAX_MOVE_GROUPS = 12
+"""How many pairs of old and new outcome get a table row of their own. Smaller groups are summed up in one row."""
+_MAX_LISTED_WINDOWS = 8
+"""If a clip has more other windows than this, they appear only in the table of stretches."""
 
 
 def what_if_as_json(result: WhatIf) -> dict[str, Any]:
-    """The whole result, counted in clips of the manifest."""
+    """Return a what-if result as a JSON object. Its counts are clips of the manifest, not samples."""
     return {
         "clips": result.count(result.clip),
         "changes": [
             {
-                "setting": each.change.setting,
-                "before": each.change.before,
-                "now": each.change.now,
-                "does": each.change.effect.kind,
-                "why": each.change.effect.why,
-                "clips_to_measure_anew": result.count(each.rows),
+                "setting": affected.change.setting,
+                "before": affected.change.before,
+                "now": affected.change.now,
+                "does": affected.change.effect.kind,
+                "why": affected.change.effect.why,
+                "clips_to_measure_anew": result.count(affected.rows),
             }
-            for each in result.affected
+            for affected in result.affected
         ],
-        "before": _nested(result.funnel(result.before)),
-        "now": _nested(result.funnel(result.now)),
+        "before": _funnel_to_json(result.funnel(result.before)),
+        "now": _funnel_to_json(result.funnel(result.now)),
         "moves": [
-            {"from": _nested_label(was), "to": _nested_label(now), "clips": clips}
-            for (was, now), clips in result.moves().items()
+            {"from": _label_to_json(old_label), "to": _label_to_json(new_label), "clips": num_clips}
+            for (old_label, new_label), num_clips in result.moves().items()
         ],
         "unknown": {
             "would_be_kept": result.count(result.would_be_kept),
@@ -56,131 +63,161 @@ def what_if_as_json(result: WhatIf) -> dict[str, Any]:
 
 
 def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
-    """The changed settings, the funnel before and after, how clips move between outcomes, and what the ledger cannot tell."""
-    changed = Table(title="changes", title_justify="left")
+    """Yield tables of the changed settings, the old and new funnel and the moves, and notes on what the ledger cannot
+    tell.
+    """
+    changes_table = Table(title="changes", title_justify="left")
     for column in ("setting", "before", "after", "effect"):
-        changed.add_column(column, overflow="fold")
-    for each in result.affected:
-        change = each.change
+        changes_table.add_column(column, overflow="fold")
+    for affected in result.affected:
+        change = affected.change
         notes = [change.effect.why]
         if change.effect.kind == "measurement":
-            notes.append(f"up to {pluralize(result.count(each.rows), 'clip')} must be measured again")
-        changed.add_row(change.setting, _plain(change.before), _plain(change.now), "; ".join(notes))
+            notes.append(f"up to {pluralize(result.count(affected.rows), 'clip')} must be measured again")
+        changes_table.add_row(change.setting, _format_cell(change.before), _format_cell(change.now), "; ".join(notes))
     if result.affected:
-        yield changed
+        yield changes_table
 
-    then = result.funnel(result.before)
-    now = result.funnel(result.now)
-    funnel = Table(title="clips", title_justify="left")
+    old_funnel = result.funnel(result.before)
+    new_funnel = result.funnel(result.now)
+    funnel_table = Table(title="clips", title_justify="left")
     for column in ("outcome", "rule"):
-        funnel.add_column(column)
+        funnel_table.add_column(column)
     for column in ("before", "after", "change"):
-        funnel.add_column(column, justify="right")
-    for label in [*then, *(label for label in now if label not in then)]:
-        before = then.get(label, 0)
-        after = now.get(label, 0)
-        if before or after:
-            funnel.add_row(*label, str(before), str(after), f"{after - before:+d}" if before != after else "")
-    yield funnel
+        funnel_table.add_column(column, justify="right")
+    for label in [*old_funnel, *(label for label in new_funnel if label not in old_funnel)]:
+        num_before = old_funnel.get(label, 0)
+        num_after = new_funnel.get(label, 0)
+        if num_before or num_after:
+            funnel_table.add_row(
+                *label,
+                str(num_before),
+                str(num_after),
+                f"{num_after - num_before:+d}" if num_before != num_after else "",
+            )
+    yield funnel_table
 
     moves = result.moves()
     if moves:
-        moved = Table(title="clips whose outcome changes", title_justify="left")
+        moved_table = Table(title="clips whose outcome changes", title_justify="left")
         for column in ("before", "after"):
-            moved.add_column(column)
-        moved.add_column("clips", justify="right")
-        for (was, would_be), clips in list(moves.items())[:_MOST_MOVES]:
-            moved.add_row(_words(was), _words(would_be), str(clips))
-        if len(moves) > _MOST_MOVES:
-            moved.add_row(
-                f"{len(moves) - _MOST_MOVES} smaller groups", "", str(sum(list(moves.values())[_MOST_MOVES:]))
+            moved_table.add_column(column)
+        moved_table.add_column("clips", justify="right")
+        for (old_label, new_label), num_clips in list(moves.items())[:_MAX_MOVE_GROUPS]:
+            moved_table.add_row(_format_label(old_label), _format_label(new_label), str(num_clips))
+        if len(moves) > _MAX_MOVE_GROUPS:
+            moved_table.add_row(
+                f"{len(moves) - _MAX_MOVE_GROUPS} smaller groups", "", str(sum(list(moves.values())[_MAX_MOVE_GROUPS:]))
             )
-        yield moved
-    yield from map(Text, _what_is_not_known(result))
+        yield moved_table
+
+    yield from map(Text, _iter_uncertainty_notes(result))
 
 
 def moves_table(moves: Sequence[Move], clips: int, config: CurationConfig | None = None) -> RenderableType:
-    """The first ``moves`` of ``clips`` clips whose outcome changes, with what the deciding rule compared."""
-    some = f", the first {len(moves)} of {clips}" if len(moves) < clips else ""
-    table = Table(title=f"clips that move{some}", title_justify="left")
+    """Return a table of clips whose outcome changes, with the value and threshold of the rule that rejects each.
+
+    Args:
+        moves: The moves to list.
+        clips: The total number of moves. The title mentions it if not all are listed.
+    """
+    title_suffix = f", the first {len(moves)} of {clips}" if len(moves) < clips else ""
+    table = Table(title=f"clips that move{title_suffix}", title_justify="left")
     for column in ("source", "clip", "before", "after"):
         table.add_column(column, overflow="fold")
     for move in moves:
         source = source_text(move.source, move.start_s, move.end_s)
-        table.add_row(source, move.clip_id, _with_numbers(move.before, config), _with_numbers(move.now, config))
+        table.add_row(source, move.clip_id, _format_verdict(move.before, config), _format_verdict(move.now, config))
     return table
 
 
-def _with_numbers(verdict: Verdict, config: CurationConfig | None) -> str:
+def _format_verdict(verdict: Verdict, config: CurationConfig | None) -> str:
+    """Format a verdict as its rule with the value and threshold in words, or as its outcome if no rule rejected the clip."""
     if verdict.rule is None or verdict.value is None or verdict.threshold is None:
         return verdict.outcome
     return f"{verdict.rule}: {in_words(verdict.rule, verdict.value, verdict.threshold, config)}"
 
 
 def story_as_json(story: Story) -> dict[str, Any]:
-    """The whole story."""
+    """Return a story as a JSON object. The fields ``texts``, ``left_out`` and ``export`` are omitted if they are empty."""
     return {
         name: value for name, value in asdict(story).items() if name not in ("texts", "left_out", "export") or value
     }
 
 
 def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator[RenderableType]:
-    """The clip and its outcome, every rule's verdict, the statistics, and the cost."""
-    yield _pairs("clip", _headlines(story, config))
+    """Yield the tables of ``explain --all``: the clip, its stretches, every rule's verdict, its measurements and its
+    cost.
+    """
+    yield _make_key_value_table("clip", _iter_clip_facts(story, config))
     if len(story.stretches) > 1:
-        yield _stretches_table(story, config)
-    rules = Table(
+        yield _make_stretches_table(story, config)
+
+    rules_table = Table(
         title="rules, for this row's own window only" if len(story.stretches) > 1 else "rules", title_justify="left"
     )
     for column in ("rule", "scope", "verdict"):
-        rules.add_column(column)
+        rules_table.add_column(column)
     for column in ("value", "threshold", "margin"):
-        rules.add_column(column, justify="right")
-    for asked in story.rules:
-        style = "bold" if asked.rule == story.outcome["rule"] else None
-        sign = "≤" if asked.at_most else "≥"
-        threshold = "off" if asked.verdict == "off" else f"{sign} {_plain(asked.threshold)}"
-        numbers = (_plain(asked.value), threshold, _plain(asked.margin))
-        rules.add_row(asked.rule, asked.stage, asked.verdict, *numbers, style=style)
-    yield rules
+        rules_table.add_column(column, justify="right")
+    for rule_check in story.rules:
+        style = "bold" if rule_check.rule == story.outcome["rule"] else None
+        sign = "≤" if rule_check.at_most else "≥"
+        threshold = "off" if rule_check.verdict == "off" else f"{sign} {_format_cell(rule_check.threshold)}"
+        rules_table.add_row(
+            rule_check.rule,
+            rule_check.stage,
+            rule_check.verdict,
+            _format_cell(rule_check.value),
+            threshold,
+            _format_cell(rule_check.margin),
+            style=style,
+        )
+    yield rules_table
+
     if story.statistics:
-        measured = Table(title="measured", title_justify="left")
-        measured.add_column("statistic")
-        measured.add_column("value", justify="right")
-        measured.add_column("unit")
-        measured.add_column("meaning", overflow="fold")
+        statistics_table = Table(title="measured", title_justify="left")
+        statistics_table.add_column("statistic")
+        statistics_table.add_column("value", justify="right")
+        statistics_table.add_column("unit")
+        statistics_table.add_column("meaning", overflow="fold")
         for name, value in story.statistics.items():
             statistic = statistics_under(config)[name]
-            measured.add_row(name, _plain(value), statistic.unit, statistic.meaning)
-        yield measured
+            statistics_table.add_row(name, _format_cell(value), statistic.unit, statistic.meaning)
+        yield statistics_table
     if story.texts:
-        yield _pairs("text", story.texts)
+        yield _make_key_value_table("text", story.texts)
     if story.wall_s:
         cost = {stage: f"{wall:.3f} s, {story.cpu_s[stage]:.3f} s of CPU" for stage, wall in story.wall_s.items()}
-        yield _pairs("cost", cost)
+        yield _make_key_value_table("cost", cost)
 
 
-def _stretches_table(story: Story, config: CurationConfig | None) -> Table:
+def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
+    """Return a table of the clip's stretches. The stretch of the explained sample is bold."""
     table = Table(title="stretches", title_justify="left")
     for column in ("from", "to", "lane"):
         table.add_column(column, justify="right", no_wrap=True)
-    who = ["person"] if "person" in story.stretches[0] else []
-    for column in (*who, "outcome", "sample or reason"):
+    person_columns = ["person"] if "person" in story.stretches[0] else []
+    for column in (*person_columns, "outcome", "sample or reason"):
         table.add_column(column, overflow="fold")
-    for each in story.stretches:
-        said = [each["sample"], describe_stretch_outcome(each, config) if each["outcome"] != "kept" else None]
-        said.append("its place in the clip is a guess" if each["estimated"] else None)
+    for stretch in story.stretches:
+        details = [
+            stretch["sample"],
+            describe_stretch_outcome(stretch, config) if stretch["outcome"] != "kept" else None,
+        ]
+        details.append("its place in the clip is a guess" if stretch["estimated"] else None)
         table.add_row(
-            *(format_video_time(each["t0_s"]), format_video_time(each["t1_s"]), _plain(each["lane"])),
-            *(Text(each["person_name"] or each[name] or "") for name in who),
-            Text(_words((each["outcome"], each["rule"] or ""))),
-            Text(": ".join(filter(None, said))),
-            style="bold" if each["sample"] == story.clip["clip_id"] else None,
+            *(format_video_time(stretch["t0_s"]), format_video_time(stretch["t1_s"]), _format_cell(stretch["lane"])),
+            *(Text(stretch["person_name"] or stretch[name] or "") for name in person_columns),
+            Text(_format_label((stretch["outcome"], stretch["rule"] or ""))),
+            Text(": ".join(filter(None, details))),
+            style="bold" if stretch["sample"] == story.clip["clip_id"] else None,
         )
     return table
 
 
-def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
+def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
+    """Yield ``(label, text)`` rows on a clip's source, its outcome, where it is stored, and what produced it."""
     clip = story.clip
     outcome = story.outcome
     yield "clip", clip["clip_id"]
@@ -203,32 +240,43 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     ):
         if clip.get(name) is not None:
             yield name, str(clip[name])
-    words = {
-        "rejected": f": {outcome['rule']}, value {_plain(outcome['value'])}, threshold {_plain(outcome['threshold'])}",
+
+    outcome_details = {
+        "rejected": (
+            f": {outcome['rule']}, value {_format_cell(outcome['value'])}, "
+            f"threshold {_format_cell(outcome['threshold'])}"
+        ),
         "failed": f" in {outcome['stage']}: {outcome['error']}: {outcome['message']}",
         "unknown": ": breaks no rule under these settings, but has no sample; it must be curated again",
     }
-    yield "outcome", outcome["outcome"] + words.get(outcome["outcome"], "")
-    if any(asked.rule == outcome["rule"] for asked in story.rules) and outcome["value"] is not None:
+    yield "outcome", outcome["outcome"] + outcome_details.get(outcome["outcome"], "")
+    if any(rule_check.rule == outcome["rule"] for rule_check in story.rules) and outcome["value"] is not None:
         yield "reason", describe_rejection({**clip, **outcome, "stretches": story.stretches}, config)
-    if cut := clip.get(CUT_COLUMN):
-        yield "cut by", f"a reviewer, so no rule applies (decision {cut})"
+    if cut_id := clip.get(CUT_COLUMN):
+        yield "cut by", f"a reviewer, so no rule applies (decision {cut_id})"
     if revision := clip.get("revision"):
         yield "revision", f"{revision}: it was decided again, and its earlier rows no longer count"
-    if why := story.left_out.get(clip["clip_id"]):
-        yield "left out", f"of {'exports and ' * (clip['clip_id'] not in story.export)}training: {why}"
-    if differs := story.export.get(clip["clip_id"]):
-        yield "export", differs
-    others = Counter(why for name, why in story.left_out.items() if name != clip["clip_id"])
-    for why, windows in sorted(others.items()):
-        yield "other windows", f"{windows} left out: {why}"
+    if left_out_reason := story.left_out.get(clip["clip_id"]):
+        yield "left out", f"of {'exports and ' * (clip['clip_id'] not in story.export)}training: {left_out_reason}"
+    if export_note := story.export.get(clip["clip_id"]):
+        yield "export", export_note
+    other_window_reasons = Counter(
+        left_out_reason for name, left_out_reason in story.left_out.items() if name != clip["clip_id"]
+    )
+    for left_out_reason, num_windows in sorted(other_window_reasons.items()):
+        yield "other windows", f"{num_windows} left out: {left_out_reason}"
+
     yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
-    for lies in story.sample:
-        yield lies.layer, f"{lies.file}, sample {lies.position}: {lies.nbytes} bytes at offset {lies.offset}"
-    for window in story.windows if len(story.windows) <= _MOST_WINDOWS else ():
-        ends = "the end" if window["t1_s"] is None else f"{window['t1_s']:g} s"
+    for location in story.sample:
+        yield (
+            location.layer,
+            f"{location.file}, sample {location.position}: {location.nbytes} bytes at offset {location.offset}",
+        )
+    for window in story.windows if len(story.windows) <= _MAX_LISTED_WINDOWS else ():
+        end_text = "the end" if window["t1_s"] is None else f"{window['t1_s']:g} s"
         text = (
-            f"{window['clip_id']}, {window['t0_s']:g} s to {ends}: {_words((window['outcome'], window['rule'] or ''))}"
+            f"{window['clip_id']}, {window['t0_s']:g} s to {end_text}: "
+            f"{_format_label((window['outcome'], window['rule'] or ''))}"
         )
         yield f"window {window['window']}", text
     if story.decoder:
@@ -242,7 +290,8 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
             yield name, str(story.made_by[name]["base"])
 
 
-def _pairs(title: str, rows: Iterator[tuple[str, str]] | Mapping[str, str]) -> Table:
+def _make_key_value_table(title: str, rows: Iterator[tuple[str, str]] | Mapping[str, str]) -> Table:
+    """Return a two-column table without a header, from names and their values."""
     table = Table(title=title, show_header=False, title_justify="left")
     table.add_column()
     table.add_column(overflow="fold")
@@ -251,40 +300,48 @@ def _pairs(title: str, rows: Iterator[tuple[str, str]] | Mapping[str, str]) -> T
     return table
 
 
-def _what_is_not_known(result: WhatIf) -> Iterator[str]:
-    kept = result.count(result.would_be_kept)
-    unmeasured = result.count(result.not_measured)
-    if kept:
-        yield f"unknown: {pluralize(kept, 'clip passes', 'clips pass')} every rule and would be kept, once curated again"
-    if unmeasured:
-        yield f"unknown: {pluralize(unmeasured, 'clip was', 'clips were')} not fully measured, with no rule failed so far"
-    others = result.count(result.other_window)
-    if others:
-        some = pluralize(others, "rejected clip has", "rejected clips have")
-        yield f"{some} other windows, which the ledger does not record and which may pass"
+def _iter_uncertainty_notes(result: WhatIf) -> Iterator[str]:
+    """Yield a note for each group of clips whose new outcome the ledger alone cannot settle."""
+    num_would_be_kept = result.count(result.would_be_kept)
+    num_unmeasured = result.count(result.not_measured)
+    if num_would_be_kept:
+        yield (
+            f"unknown: {pluralize(num_would_be_kept, 'clip passes', 'clips pass')} every rule and would be kept, "
+            "once curated again"
+        )
+    if num_unmeasured:
+        yield f"unknown: {pluralize(num_unmeasured, 'clip was', 'clips were')} not fully measured, with no rule failed so far"
+    num_with_other_windows = result.count(result.other_window)
+    if num_with_other_windows:
+        subject = pluralize(num_with_other_windows, "rejected clip has", "rejected clips have")
+        yield f"{subject} other windows, which the ledger does not record and which may pass"
 
 
-def _nested(funnel: dict[Label, int]) -> dict[str, Any]:
+def _funnel_to_json(funnel: dict[Label, int]) -> dict[str, Any]:
+    """Return a funnel's counts by outcome, with those of ``rejected`` nested by rule."""
     nested: dict[str, Any] = {"kept": 0, "rejected": {}, "failed": 0, "unknown": 0}
-    for (outcome, rule), clips in funnel.items():
+    for (outcome, rule), num_clips in funnel.items():
         if outcome == "rejected":
-            nested["rejected"][rule] = clips
+            nested["rejected"][rule] = num_clips
         else:
-            nested[outcome] = clips
+            nested[outcome] = num_clips
     return nested
 
 
-def _nested_label(label: Label) -> dict[str, str | None]:
+def _label_to_json(label: Label) -> dict[str, str | None]:
+    """Return an outcome and its rule as a JSON object. The rule is None if there is none."""
     outcome, rule = label
     return {"outcome": outcome, "rule": rule or None}
 
 
-def _words(label: Label) -> str:
+def _format_label(label: Label) -> str:
+    """Format an outcome and its rule as ``outcome: rule``, or as the outcome alone if there is no rule."""
     outcome, rule = label
     return f"{outcome}: {rule}" if rule else outcome
 
 
-def _plain(value: object) -> str:
+def _format_cell(value: object) -> str:
+    """Format a value for a table cell. Floats get six significant digits, and None becomes an empty cell."""
     if value is None:
         return ""
     return f"{value:.6g}" if isinstance(value, float) else str(value)

@@ -1,4 +1,13 @@
-"""What a rule saw: the number behind its statistic in each frame, and the frames that decided."""
+"""Compute the per-frame evidence for a rejection: the quantity that a rule (filter) depends on, and the frames that
+fail it.
+
+The sheets of ``faceloom inspect`` plot this evidence. How it is computed depends on the rule's *scope*, the step that
+measures its statistics:
+
+- ``census``: sparse face detection, on a few frames per second.
+- ``track``: tracking one face through a shot, which gives a *lane*.
+- ``window``: judging a range of frames that can become a sample.
+"""
 
 from dataclasses import dataclass
 from typing import Final
@@ -27,12 +36,20 @@ from faceloom.shards.schema import HEIGHT
 Flags = npt.NDArray[np.bool_]
 Values = npt.NDArray[np.float64]
 
-_AXES: Final = {RuleCurve.YAW: 0, RuleCurve.PITCH: 1, RuleCurve.NOD: 1, RuleCurve.ROLL: 2}
+_POSE_AXES: Final = {RuleCurve.YAW: 0, RuleCurve.PITCH: 1, RuleCurve.NOD: 1, RuleCurve.ROLL: 2}
+"""For each curve of a head angle, its column in the result of :func:`head_pose_deg`."""
 
 
 @dataclass
 class Trace:
-    """What the steps found on the way to a decision, for those who want to see it. None where a step was not reached."""
+    """The intermediate results of processing one lane, kept for inspection. A field is None if its step was not reached.
+
+    Attributes:
+        reader: Decodes the frames of the source.
+        sampling: The frames that were analysed.
+        census: The faces that sparse detection found.
+        followed: The tracked face.
+    """
 
     reader: FrameReader | None = None
     sampling: Sampling | None = None
@@ -44,10 +61,14 @@ class Trace:
 
 @dataclass(frozen=True)
 class Evidence:
-    """``frames[N]`` are positions in the sampled frames, ascending. ``values[N]`` is what was measured there, NaN if nothing.
+    """The values behind a rule's verdict, in N frames.
 
-    ``what`` says in words what the values are, "" if there are none. ``limit`` is on each value, None if only their summary
-    is limited. ``decided[N]`` marks the frames that speak against the clip.
+    Attributes:
+        frames: Ascending indices into the analysed frames, ``[N]``.
+        what: A description of the values for the user, or "" if there are none.
+        values: The value in each frame, ``[N]``. It is NaN where nothing was measured.
+        limit: The threshold for each value, or None if the rule limits only a summary of the values.
+        decided: True for the frames that count against the clip, ``[N]``.
     """
 
     frames: npt.NDArray[np.int64]
@@ -60,113 +81,154 @@ class Evidence:
 def evidence(
     rule: str, threshold: float, trace: Trace, config: CurationConfig, hands: HandFinder | None
 ) -> Evidence | None:
-    """What ``rule``, which rejected a clip at its ``threshold``, saw in it; None if the ``trace`` ended before that."""
-    declared = find_rule(rule, config)
+    """Return the per-frame evidence for a rule that rejected a clip.
+
+    Args:
+        rule: The name of the rule.
+        threshold: The threshold with which it rejected the clip.
+        hands: The hand detector. Without it, the rule ``hand`` is treated like any other rule on windows.
+
+    Returns:
+        The evidence. It has no values if the rule has no per-frame quantity, or if ``trace`` ends before the rule's
+        step. None if ``trace`` lacks the sampling that is needed to list the frames.
+    """
+    definition = find_rule(rule, config)
     sampling = trace.sampling
-    scope, curve = (declared.scope, declared.told.curve) if declared else ("window", RuleCurve.WINDOWS)
+    scope, curve = (definition.scope, definition.told.curve) if definition else ("window", RuleCurve.WINDOWS)
+
     if scope == "census" and trace.census is not None and sampling is not None:
-        at = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
-        found = _of_census(curve, threshold, trace.census, at, config)
-        # The census is of a whole shot, and a person's lane may be only a part of it.
-        own = (trace.census.cast.times_s >= sampling.times_s[0]) & (at < len(sampling.times_s))
-        return Evidence(at[own], found.what, found.values[own], found.limit, found.decided[own])
+        census_frames = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
+        census_evidence = _make_census_evidence(curve, threshold, trace.census, census_frames, config)
+        # The census covers a whole shot, but a person's lane may cover only a part of it.
+        is_in_lane = (trace.census.cast.times_s >= sampling.times_s[0]) & (census_frames < len(sampling.times_s))
+        return Evidence(
+            census_frames[is_in_lane],
+            census_evidence.what,
+            census_evidence.values[is_in_lane],
+            census_evidence.limit,
+            census_evidence.decided[is_in_lane],
+        )
     if scope == "track" and trace.followed is not None:
-        return _of_track(curve, trace.followed)
+        return _make_track_evidence(curve, trace.followed)
     if scope == "window" and trace.followed is not None and trace.window is not None:
         if rule == "hand" and hands is not None:
-            return _of_hands(trace, trace.window, hands)
-        return _of_window(curve, threshold, trace.followed, trace.window, config)
-    return None if sampling is None else _nothing(np.arange(len(sampling.indices)))
+            return _make_hand_evidence(trace, trace.window, hands)
+        return _make_window_evidence(curve, threshold, trace.followed, trace.window, config)
+    return None if sampling is None else _make_empty_evidence(np.arange(len(sampling.indices)))
 
 
-def _nothing(frames: npt.NDArray[np.int64]) -> Evidence:
+def _make_empty_evidence(frames: npt.NDArray[np.int64]) -> Evidence:
+    """Return evidence that lists the frames, but has no values."""
     return Evidence(frames, "", np.full(len(frames), np.nan), None, np.zeros(len(frames), bool))
 
 
 def _make_limit_evidence(
-    frames: npt.NDArray[np.int64], what: str, values: npt.ArrayLike, limit: float, at_most: bool = True
+    frames: npt.NDArray[np.int64], description: str, values: npt.ArrayLike, limit: float, at_most: bool = True
 ) -> Evidence:
-    numbers = np.asarray(values, np.float64)
-    beyond = np.greater(numbers, limit) if at_most else np.less(numbers, limit)
-    return Evidence(frames, what, numbers, limit, np.asarray(beyond, bool))
+    """Return evidence in which the frames with a value beyond ``limit`` count against the clip.
+
+    Args:
+        at_most: Whether the limit is a maximum. Otherwise it is a minimum.
+    """
+    value_array = np.asarray(values, np.float64)
+    exceeds_limit = np.greater(value_array, limit) if at_most else np.less(value_array, limit)
+    return Evidence(frames, description, value_array, limit, np.asarray(exceeds_limit, bool))
 
 
-def _make_flag_evidence(frames: npt.NDArray[np.int64], what: str, flags: npt.ArrayLike) -> Evidence:
-    decided = np.asarray(flags, bool)
-    return Evidence(frames, what, decided.astype(np.float64), None, decided)
+def _make_flag_evidence(frames: npt.NDArray[np.int64], description: str, flags: npt.ArrayLike) -> Evidence:
+    """Return evidence in which the flagged frames have the value 1 and count against the clip. The others have 0."""
+    is_flagged = np.asarray(flags, bool)
+    return Evidence(frames, description, is_flagged.astype(np.float64), None, is_flagged)
 
 
-def _of_census(
-    curve: RuleCurve, threshold: float, census: Census, at: npt.NDArray[np.int64], config: CurationConfig
+def _make_census_evidence(
+    curve: RuleCurve, threshold: float, census: Census, frames: npt.NDArray[np.int64], config: CurationConfig
 ) -> Evidence:
-    main = census.cast.main
+    """Return the evidence for a rule on the census, with one entry per census frame.
+
+    Args:
+        frames: The index of each census frame among the analysed frames.
+    """
+    main_faces = census.cast.main
     (width, height) = census.size
     if curve is RuleCurve.NO_FACE:
-        return _make_flag_evidence(at, curve, [face is None for face in main])
+        return _make_flag_evidence(frames, curve, [face is None for face in main_faces])
     if curve is RuleCurve.SECOND_FACE:
-        return _make_flag_evidence(at, curve, census.contest)
-    px = np.array([np.nan if face is None else face_height_px(face.points, width, height) for face in main], np.float64)
+        return _make_flag_evidence(frames, curve, census.contest)
+
+    face_heights_px = np.array(
+        [np.nan if face is None else face_height_px(face.points, width, height) for face in main_faces], np.float64
+    )
     match curve:
         case RuleCurve.FACE_PX:
-            return _make_limit_evidence(at, curve, px, threshold, at_most=False)
+            return _make_limit_evidence(frames, curve, face_heights_px, threshold, at_most=False)
         case RuleCurve.FACE_IN_CROP:
-            return _make_limit_evidence(at, curve, px * config.crop.max_upscale / HEIGHT, threshold, at_most=False)
+            return _make_limit_evidence(
+                frames, curve, face_heights_px * config.crop.max_upscale / HEIGHT, threshold, at_most=False
+            )
         case RuleCurve.FACE_SHARE:
-            return _make_limit_evidence(at, curve, px / census.content[3], threshold)
-    return _nothing(at)
+            return _make_limit_evidence(frames, curve, face_heights_px / census.content[3], threshold)
+    return _make_empty_evidence(frames)
 
 
-def _of_track(curve: RuleCurve, clip: FollowedClip) -> Evidence:
-    lost = ~clip.track.record.found
-    frames = np.arange(len(lost))
+def _make_track_evidence(curve: RuleCurve, clip: FollowedClip) -> Evidence:
+    """Flag the frames in which the face was lost and, depending on ``curve``, those at a cut or near a second person."""
+    is_lost = ~clip.track.record.found
+    frames = np.arange(len(is_lost))
     if curve is RuleCurve.LOST:
-        return _make_flag_evidence(frames, curve, lost)
+        return _make_flag_evidence(frames, curve, is_lost)
     if curve is RuleCurve.LOST_OR_CUT:
-        return _make_flag_evidence(frames, curve, lost | clip.track.starts)
-    return _make_flag_evidence(frames, curve, lost | clip.track.starts | ~clip.clear)
+        return _make_flag_evidence(frames, curve, is_lost | clip.track.starts)
+    return _make_flag_evidence(frames, curve, is_lost | clip.track.starts | ~clip.clear)
 
 
-def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
+def _make_hand_evidence(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
+    """Run the hand detector on sampled frames of a window, and flag those with a hand in front of the face."""
     assert trace.sampling is not None
     assert trace.reader is not None
-    looks = _sample_frame_indices(window.start, window.stop, trace.sampling.fps)
-    points = window.record.points[looks - window.start]
-    pictures = trace.reader.frames(trace.sampling.indices[looks])
-    seen = [hand_before(picture, face, hands) for picture, face in zip(pictures, points, strict=True)]
-    return _make_flag_evidence(looks, "1 where a hand is in front of the face", seen)
+    frames = _sample_frame_indices(window.start, window.stop, trace.sampling.fps)
+    points = window.record.points[frames - window.start]
+    images = trace.reader.frames(trace.sampling.indices[frames])
+    has_hand = [hand_before(image, face_points, hands) for image, face_points in zip(images, points, strict=True)]
+    return _make_flag_evidence(frames, "1 where a hand is in front of the face", has_hand)
 
 
-def _of_window(
+def _make_window_evidence(
     curve: RuleCurve, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig
 ) -> Evidence:
+    """Return the evidence for a rule on windows. It has no values if ``curve`` is not measured per frame."""
     frames = np.arange(window.start, window.stop)
-    part = slice(window.start, window.stop)
+    window_slice = slice(window.start, window.stop)
     track = clip.track
-    record = clip.track.record.frames(part)
+    record = clip.track.record.frames(window_slice)
     span = window.start, window.stop
-    view = WindowTrial(clip, span, span, config)
-    if curve in _AXES:
-        angles = head_pose_deg(view.pose)[:, _AXES[curve]]
-        level = np.nanmedian(angles) if curve is RuleCurve.NOD else 0.0
-        return _make_limit_evidence(frames, curve, np.abs(angles - level), threshold)
+    trial = WindowTrial(clip, span, span, config)
+
+    if curve in _POSE_AXES:
+        angles = head_pose_deg(trial.pose)[:, _POSE_AXES[curve]]
+        baseline_deg = np.nanmedian(angles) if curve is RuleCurve.NOD else 0.0
+        return _make_limit_evidence(frames, curve, np.abs(angles - baseline_deg), threshold)
     match curve:
         case RuleCurve.POSE:
-            return _make_limit_evidence(frames, curve, pose_ratio(view.pose), threshold)
+            return _make_limit_evidence(frames, curve, pose_ratio(trial.pose), threshold)
         case RuleCurve.SPEED:
-            speed = np.append([np.nan], angular_speed_deg_s(view.pose, clip.sampling.fps))
+            speed = np.append([np.nan], angular_speed_deg_s(trial.pose, clip.sampling.fps))
             return _make_limit_evidence(frames, curve, speed, threshold)
         case RuleCurve.COVERED:
-            covered = occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose)
-            return _make_flag_evidence(frames, curve, covered)
+            is_covered = occluded(track.skin[window_slice], track.forehead[window_slice], config.occlusion, trial.pose)
+            return _make_flag_evidence(frames, curve, is_covered)
         case RuleCurve.OUTSIDE:
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
-            away = np.zeros(len(frames), bool)
-            away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), view.judged_region)
-            return _make_flag_evidence(frames, curve, away)
+            is_outside = np.zeros(len(frames), bool)
+            is_outside[record.found] = outside(
+                np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes]), trial.judged_region
+            )
+            return _make_flag_evidence(frames, curve, is_outside)
         case RuleCurve.CHANGE:
-            change = np.where(np.isfinite(view.change), view.change, np.nan)
-            still = np.nextafter(config.quality.still_change, np.inf)  # a repeat may change by just that much
-            return _make_limit_evidence(frames, curve, change, float(still), at_most=False)
+            change = np.where(np.isfinite(trial.change), trial.change, np.nan)
+            # A frame that changes by exactly `still_change` is still a repeat, so the limit lies just above that.
+            min_change = np.nextafter(config.quality.still_change, np.inf)
+            return _make_limit_evidence(frames, curve, change, float(min_change), at_most=False)
         case RuleCurve.SHARPNESS:
-            return _make_limit_evidence(frames, curve, track.sharpness[part], threshold, at_most=False)
-    return _nothing(frames)
+            return _make_limit_evidence(frames, curve, track.sharpness[window_slice], threshold, at_most=False)
+    return _make_empty_evidence(frames)

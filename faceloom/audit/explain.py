@@ -1,4 +1,13 @@
-"""Everything a dataset knows about one clip: its source, every rule's verdict, its cost, and where its sample lies."""
+"""Collect everything that a dataset knows about one clip, for ``faceloom explain``.
+
+The result is a *story*: the clip's source, the verdict of every rule (filter), its cost, and where its sample is stored.
+
+- The *manifest* lists the clips to process. A clip's *source key* is the name of its video.
+- The *ledger* is the table of results. It has a row for each clip of the manifest, and one for each *further window*,
+  which is an additional sample from the same clip.
+- A *stretch* is a time span of a clip with one outcome.
+- A *part* holds the files of one block of clips. It has a tar file for each *layer*, or group of sample fields.
+"""
 
 import os
 import unicodedata
@@ -40,17 +49,21 @@ from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._reading_once import cache_reads
 from faceloom.storage.location import AnyPath
 
-_WINDOW = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
-_OUTCOME = ("outcome", "rule", "value", "threshold", "stage", "error", "message")
+_WINDOW_COLUMNS = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
+_OUTCOME_COLUMNS = ("outcome", "rule", "value", "threshold", "stage", "error", "message")
 
 
 @dataclass(frozen=True)
 class Asked:
-    """One rule, applied to the clip.
+    """The result of applying one rule to a clip.
 
-    ``verdict`` is ``passed``, ``failed``, ``not reached`` or ``off``. ``not reached`` means that the statistics were not
-    measured; ``value`` and ``margin`` are then None. If the rule is ``off``, ``threshold`` and ``margin`` are None.
-    ``margin`` is the distance between value and threshold, negative if the rule failed.
+    Attributes:
+        stage: The rule's scope, which is the step after which it can be evaluated.
+        verdict: ``passed``, ``failed``, ``off``, or ``not reached`` if the rule's statistics were not measured.
+        value: The value that the rule compares, or None if it was not measured.
+        at_most: Whether the threshold is a maximum. Otherwise it is a minimum.
+        threshold: The threshold, or None if the rule is off or the threshold needs a statistic that was not measured.
+        margin: The distance between value and threshold, negative if the rule failed. It is None if either is None.
     """
 
     rule: str
@@ -64,7 +77,14 @@ class Asked:
 
 @dataclass(frozen=True)
 class Lies:
-    """Where a layer's part of the sample lies: ``nbytes`` bytes from ``offset`` in the tar ``file``, tar headers included."""
+    """The location of one layer of a sample in a tar file.
+
+    Attributes:
+        file: The tar file, relative to the dataset.
+        position: The index of the sample in that file.
+        offset: The byte at which the sample begins, including the tar header of its first field.
+        nbytes: The number of bytes from there to its end, including tar headers and padding.
+    """
 
     layer: str
     file: str
@@ -75,10 +95,20 @@ class Lies:
 
 @dataclass(frozen=True)
 class Story:
-    """Everything a dataset knows about one row of its ledger. Unknown values are None or empty.
+    """Everything that a dataset knows about one row of its ledger. Unknown values are None or empty.
 
-    ``wall_s`` and ``cpu_s`` are seconds per step. ``windows`` has the clip's other windows. ``made_by`` has the fingerprints
-    of configuration and fields, the sha256 of the manifest and, if the dataset was repacked or decided again, its origin.
+    Attributes:
+        clip: The row's manifest columns, its place among the clip's windows, and the person whom it shows.
+        outcome: The row's outcome, with the rule that rejected it or the error with which it failed.
+        part: The number of the block that holds the row.
+        rules: The result of every rule.
+        statistics: The statistics that were measured, by name.
+        wall_s: The elapsed seconds of each processing step.
+        cpu_s: The CPU seconds of each processing step.
+        sample: The location of each layer of the sample.
+        windows: The other rows of the same manifest clip.
+        made_by: The fingerprints of the configuration and the fields, and the sha256 of the manifest. If the dataset
+            was repacked or had other thresholds applied, also its origin.
     """
 
     clip: Mapping[str, Any]
@@ -93,50 +123,61 @@ class Story:
     windows: tuple[Mapping[str, Any], ...]
     made_by: Mapping[str, Any]
     texts: Mapping[str, str] = field(default_factory=dict)
-    """What measures have returned as text, by column."""
+    """The texts that measures (scoring plug-ins) have returned, by column."""
     stretches: tuple[Mapping[str, Any], ...] = ()
-    """What became of each second of the clip of the manifest, person by person. ``cuts_s`` has the times of cuts."""
+    """The outcome of every second of the manifest clip, for each person. The optional key ``cuts_s`` has the times of
+    cuts.
+    """
     left_out: Mapping[str, str] = field(default_factory=dict)
-    """For those of the clip and its other windows that exports and training leave out: the reason."""
+    """The reason why exports and training leave out this row or one of the clip's other windows, by clip id."""
     export: Mapping[str, str] = field(default_factory=dict)
-    """For those that only the build's export lacks, or only it has: a mark and the reason."""
+    """A note with the reason for each sample that only the build's export lacks, or that only it has, by clip id."""
 
 
 def explain(dataset: AnyPath, clip: str) -> Story:
-    """The story of the clip with the id, the source key or the path ``clip``.
+    """Return everything that a dataset knows about one clip.
 
-    A source key finds the clip of the manifest; an id also finds a further window. Raises :class:`UserError` if no clip
-    matches, or if several do, and then lists their ids.
+    Args:
+        clip: A clip id, a source key or the path of a video. A source key or path finds the clip of the manifest,
+            whereas an id can also name a further window.
+
+    Raises:
+        UserError: If no clip matches, or if several do. In that case the message lists their ids.
     """
     with cache_reads():
-        return _tell(find_dataset(dataset), clip)
+        return _build_story(find_dataset(dataset), clip)
 
 
-def _tell(dataset: Path, clip: str) -> Story:
+def _build_story(dataset: Path, clip_name: str) -> Story:
+    """Find the ledger row that ``clip_name`` refers to, and assemble its story from the dataset's tables."""
     record = DatasetRecord.load(dataset)
     finder = ClipFinder(dataset, record, SCHEMA)
-    replaced = set(read_replaced(dataset).ids.to_pylist())
-    row, part = _row(finder, dataset, clip, replaced)
+    replaced_ids = set(read_replaced(dataset).ids.to_pylist())
+    row, part = _find_single_row(finder, dataset, clip_name, replaced_ids)
     config = recorded_config(record.config)
+
     statistics = {
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
     }
-    cost = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
-    of_clip = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
-    left_out = finder.find_left_out(of_clip["clip_id"].to_pylist())
-    samples = of_clip.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
+    telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
+    clip_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
+    left_out = finder.find_left_out(clip_rows["clip_id"].to_pylist())
+    sample_ids = clip_rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
+
     return Story(
         clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window", CUT_COLUMN)}
-        | _person(dataset, row),
-        outcome={name: row[name] for name in _OUTCOME},
+        | _read_person_columns(dataset, row),
+        outcome={name: row[name] for name in _OUTCOME_COLUMNS},
         part=part,
-        rules=tuple(_asked(statistics, config)),
+        rules=tuple(_evaluate_rules(statistics, config)),
         statistics=statistics,
         decoder=row["decoder"],
-        wall_s={each["stage"]: each["wall_s"] for each in cost},
-        cpu_s={each["stage"]: each["cpu_s"] for each in cost},
-        sample=tuple(_lies(dataset, part, row["clip_id"])),
-        windows=tuple(each for each in of_clip.select(_WINDOW).to_pylist() if each["clip_id"] != row["clip_id"]),
+        wall_s={step["stage"]: step["wall_s"] for step in telemetry_rows},
+        cpu_s={step["stage"]: step["cpu_s"] for step in telemetry_rows},
+        sample=tuple(_locate_sample(dataset, part, row["clip_id"])),
+        windows=tuple(
+            window for window in clip_rows.select(_WINDOW_COLUMNS).to_pylist() if window["clip_id"] != row["clip_id"]
+        ),
         made_by={
             "config": record.config_fingerprint,
             "fields": dict(record.fingerprints),
@@ -144,27 +185,27 @@ def _tell(dataset: Path, clip: str) -> Story:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
-        stretches=tuple(_stretches(dataset, config, get_window_frames(record), of_clip, part)),
-        left_out=left_out | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED_REASON),
-        export=describe_differences(dataset, record, part, {*samples} - replaced, left_out),
+        stretches=tuple(_list_stretches(dataset, config, get_window_frames(record), clip_rows, part)),
+        left_out=left_out | dict.fromkeys(replaced_ids & {row["clip_id"]}, REPLACED_REASON),
+        export=describe_differences(dataset, record, part, {*sample_ids} - replaced_ids, left_out),
     )
 
 
 def span(row: Mapping[str, Any]) -> str:
-    """The time span of a ledger row within its source, as text."""
+    """Format the time span of a ledger row within its source, such as ``3 s to the end``."""
     end = "the end" if row["t1_s"] is None else f"{row['t1_s']:g} s"
     return f"{row['t0_s']:g} s to {end}"
 
 
 def source_text(source_key: str, t0_s: float, t1_s: float | None) -> str:
-    """A clip's source as text: its key, and the time span unless it is the whole file."""
+    """Format a clip's source as its key, followed by the time span unless the clip is the whole file."""
     if not t0_s and t1_s is None:
         return source_key
     return f"{source_key} [{t0_s:.6g} s to {'the end' if t1_s is None else f'{t1_s:.6g} s'}]"
 
 
 def _resolve_name(dataset: Path, name: str) -> str:
-    """The source key of the video whose path is ``name``. Any other name stays as it is."""
+    """Return the source key of the dataset's video with the path ``name``. Any other name is returned unchanged."""
     if "/" not in name and not os.path.lexists(name):
         return name
     rows = _find_rows(ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA), dataset, name)
@@ -173,62 +214,91 @@ def _resolve_name(dataset: Path, name: str) -> str:
 
 
 def _find_rows(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
-    """The rows with this id or source key, or else those of the video with this path."""
+    """Return the ledger rows whose id or source key is ``name``, or else the rows of the video with that path."""
     if rows := finder.find_rows([name], "clip_id", "source_key").to_pylist():
         return list(rows)
-    absolute = Path(name).absolute()
-    real = os.path.realpath(name)
-    parts = unicodedata.normalize("NFC", os.fsencode(absolute).decode(errors="replace")).split("/")
-    near = finder.find_rows(["/".join(parts[at:]) for at in range(len(parts))], "source_key").to_pylist()
-    if (same := [row for row in near if os.path.realpath(row["path"] or "") == real]) or not os.path.lexists(name):
-        return same
-    # A list may give its videos any key.
-    is_named = pc.field("path").isin(["/".join(parts), os.fsencode(real).decode(errors="replace")])
+
+    # A source key is usually a relative path, so try every suffix of the given path as a key.
+    absolute_path = Path(name).absolute()
+    real_path = os.path.realpath(name)
+    components = unicodedata.normalize("NFC", os.fsencode(absolute_path).decode(errors="replace")).split("/")
+    suffix_matches = finder.find_rows(
+        ["/".join(components[start:]) for start in range(len(components))], "source_key"
+    ).to_pylist()
+    if (
+        same_file_rows := [row for row in suffix_matches if os.path.realpath(row["path"] or "") == real_path]
+    ) or not os.path.lexists(name):
+        return same_file_rows
+
+    # A user's list may give its videos any key, so search the ledger's column of paths as well.
+    has_path = pc.field("path").isin(["/".join(components), os.fsencode(real_path).decode(errors="replace")])
     blocks = ClipTable(dataset).iter_blocks(["clip_id", "path"])
-    if ids := [clip_id for _, block in blocks for clip_id in block.filter(is_named)["clip_id"].to_pylist()]:
-        return list(finder.find_rows(ids, "clip_id").to_pylist())
-    longest = max((row["source_key"] for row in near), key=len, default=None)  # the footage may have moved
-    return [row for row in near if row["source_key"] == longest and not os.path.lexists(row["path"] or "")]
+    if clip_ids := [clip_id for _, block in blocks for clip_id in block.filter(has_path)["clip_id"].to_pylist()]:
+        return list(finder.find_rows(clip_ids, "clip_id").to_pylist())
+
+    # The footage may have moved. Accept the longest matching key if its recorded file no longer exists.
+    longest_key = max((row["source_key"] for row in suffix_matches), key=len, default=None)
+    return [
+        row for row in suffix_matches if row["source_key"] == longest_key and not os.path.lexists(row["path"] or "")
+    ]
 
 
-def _row(finder: ClipFinder, dataset: Path, clip: str, replaced: set[str]) -> tuple[dict[str, Any], int]:
-    rows = _find_rows(finder, dataset, clip)
-    found = [row for row in rows if row["clip_id"] == clip] or [row for row in rows if row.get("of_clip") is None]
-    found = [row for row in found if row["clip_id"] not in replaced] or found
-    if not found:
+def _find_single_row(
+    finder: ClipFinder, dataset: Path, clip_name: str, replaced_ids: set[str]
+) -> tuple[dict[str, Any], int]:
+    """Return the one ledger row that ``clip_name`` refers to, and the number of its part.
+
+    A row with that id is preferred to the manifest clips of a source, and a current row to one that was replaced.
+
+    Raises:
+        UserError: If no row matches, or if several do.
+    """
+    rows = _find_rows(finder, dataset, clip_name)
+    matches = [row for row in rows if row["clip_id"] == clip_name] or [
+        row for row in rows if row.get("of_clip") is None
+    ]
+    matches = [row for row in matches if row["clip_id"] not in replaced_ids] or matches
+    if not matches:
         raise UserError(
-            f"{dataset} has no decided clip with the id or source key {clip}; to list its clips, run: "
+            f"{dataset} has no decided clip with the id or source key {clip_name}; to list its clips, run: "
             f"faceloom status {quote_path(dataset)} --clips"
         )
-    if len(found) > 1:
-        spans = ", ".join(f"{row['clip_id']} ({span(row)})" for row in found)
-        raise UserError(f"{clip} is the source of {len(found)} clips in {dataset}; choose one by its id: {spans}")
-    return found[0], found[0]["part"]
+    if len(matches) > 1:
+        spans = ", ".join(f"{row['clip_id']} ({span(row)})" for row in matches)
+        raise UserError(
+            f"{clip_name} is the source of {len(matches)} clips in {dataset}; choose one by its id: {spans}"
+        )
+    return matches[0], matches[0]["part"]
 
 
-def _person(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
-    """What ``people.parquet`` says of the track of ``row``; nothing if it does not have it."""
+def _read_person_columns(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the columns of ``people.parquet`` that say whom a ledger row shows. They are empty if its track is not
+    listed.
+    """
     track = pa.array([row.get("track") or row.get("of_clip") or row["clip_id"]])
     lanes = read_matching_lanes(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
     return dict(lanes[0]) if lanes else {}
 
 
-def _read_rows(dataset: Path, file: str, column: str, clip: str) -> list[dict[str, Any]]:
-    """The rows of ``file`` that have ``clip`` in ``column``; none if there is no such file."""
+def _read_rows(dataset: Path, file: str, column: str, clip_id: str) -> list[dict[str, Any]]:
+    """Return the rows of a dataset's Parquet file that have ``clip_id`` in ``column``, or none if the file does not
+    exist.
+    """
     try:
         if (source := open_if_exists(dataset, file)) is None:
             return []
-        with pq.ParquetFile(source) as opened:
-            rows = opened.read(use_threads=False)
+        with pq.ParquetFile(source) as parquet_file:
+            rows = parquet_file.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
             f"{dataset / file} cannot be read ({error}); see what is damaged: faceloom verify {quote_path(dataset)}"
         ) from None
-    return list(rows.filter(pc.equal(rows[column], clip)).to_pylist())
+    return list(rows.filter(pc.equal(rows[column], clip_id)).to_pylist())
 
 
-def _asked(statistics: Mapping[str, float], config: CurationConfig) -> list[Asked]:
-    answers = []
+def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> list[Asked]:
+    """Apply every rule to a clip's statistics, including the rules after the first one that fails."""
+    results = []
     for rule in rules_under(config):
         value = float(evaluate(rule.value, statistics, config))
         threshold = float(evaluate(rule.threshold, statistics, config))
@@ -236,39 +306,54 @@ def _asked(statistics: Mapping[str, float], config: CurationConfig) -> list[Aske
         verdict = "passed" if margin >= 0 else "failed"
         if isnan(margin):
             verdict = "off" if isnan(threshold) and not statistics_in(rule.threshold) else "not reached"
-        answers.append(
-            Asked(rule.name, rule.scope, verdict, _known(value), rule.at_most, _known(threshold), _known(margin))
+        results.append(
+            Asked(
+                rule.name,
+                rule.scope,
+                verdict,
+                _nan_to_none(value),
+                rule.at_most,
+                _nan_to_none(threshold),
+                _nan_to_none(margin),
+            )
         )
-    return answers
+    return results
 
 
-def _lies(dataset: Path, part: int, clip: str) -> list[Lies]:
-    places = []
+def _locate_sample(dataset: Path, part: int, clip_id: str) -> list[Lies]:
+    """Return the location of a sample in the tar file of each layer that contains it."""
+    locations = []
     for layer in sorted({BASE_LAYER, *layer_names(dataset)}):
-        if not (own := _read_rows(dataset, index_path("", part, layer).as_posix(), "key", clip)):
+        if not (members := _read_rows(dataset, index_path("", part, layer).as_posix(), "key", clip_id)):
             continue
-        start = min(member["offset"] for member in own) - BLOCK
-        end = max(member["offset"] + member["nbytes"] + len(padding(member["nbytes"])) for member in own)
+        start = min(member["offset"] for member in members) - BLOCK
+        end = max(member["offset"] + member["nbytes"] + len(padding(member["nbytes"])) for member in members)
         file = str(tar_path(dataset, part, layer).relative_to(dataset))
-        places.append(Lies(layer, file, own[0]["sample"], start, end - start))
-    return places
+        locations.append(Lies(layer, file, members[0]["sample"], start, end - start))
+    return locations
 
 
-def _stretches(
-    dataset: Path, config: CurationConfig, frames: int, of_clip: pa.Table, part: int
+def _list_stretches(
+    dataset: Path, config: CurationConfig, window_frames: int, clip_rows: pa.Table, part: int
 ) -> list[dict[str, Any]]:
-    rows = of_clip.select(list(dict.fromkeys([*COLUMNS, "track"])))
+    """Return the stretches of a manifest clip, with their people and, for short shots, the times of the cuts.
+
+    Args:
+        clip_rows: The ledger rows of the clip and of its further windows.
+    """
+    rows = clip_rows.select(list(dict.fromkeys([*COLUMNS, "track"])))
     table = build_stretch_table(
-        rows, frames, read_part_sample_spans(dataset, part, rows, list_clips_without_span(rows), frames)
+        rows, window_frames, read_part_sample_spans(dataset, part, rows, list_clips_without_span(rows), window_frames)
     )
     table = add_person_columns(dataset, table, rows)
     stretches = table.drop_columns(["dataset", "source_key", "seconds", "person_seconds"]).to_pylist()
-    if any(each["rule"] == SHORT_SHOT_RULE for each in stretches):
-        from faceloom.audit._cuts import add_cut_times  # slow to import
+    if any(stretch["rule"] == SHORT_SHOT_RULE for stretch in stretches):
+        from faceloom.audit._cuts import add_cut_times  # This is slow to import.
 
-        stretches = add_cut_times(dataset, config, stretches, of_clip.to_pylist())
-    return [{name: value for name, value in each.items() if name != "clip_id"} for each in stretches]
+        stretches = add_cut_times(dataset, config, stretches, clip_rows.to_pylist())
+    return [{name: value for name, value in stretch.items() if name != "clip_id"} for stretch in stretches]
 
 
-def _known(value: float) -> float | None:
+def _nan_to_none(value: float) -> float | None:
+    """Return the value, or None if it is NaN."""
     return None if isnan(value) else value

@@ -1,4 +1,8 @@
-"""The limits that rules set on single statistics, with their thresholds under a configuration."""
+"""Extract the limits on single statistics from the rules (filters), so that they can be calibrated.
+
+A rule compares two expressions, which may involve several statistics and settings. A *limit* is the simple case within
+it: a minimum or maximum for one statistic.
+"""
 
 import math
 from collections.abc import Callable, Iterator
@@ -12,18 +16,23 @@ from faceloom.curation.rules.expressions import Applied, Expression, Measured, S
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
 from faceloom.curation.rules.table import Rule, rules_under
 
-_DIGITS = 3
-"""Significant digits of a proposed limit."""
+_SIGNIFICANT_DIGITS = 3
+"""The number of significant digits of a proposed threshold."""
 
 Values = npt.NDArray[np.float64]
 
 
 @dataclass(frozen=True)
 class Limit:
-    """What a rule currently requires of a single statistic: at least ``threshold``, or at most that with ``at_most``.
+    """The minimum or maximum that a rule currently sets for one statistic.
 
-    With ``absolute``, the limit is on the absolute value. ``setting`` is the setting that holds the threshold, or None if the
-    threshold is computed from other settings. ``threshold`` is None if the rule is off. ``rule`` is the name of the rule.
+    Attributes:
+        setting: The dotted name of the setting that holds the threshold, or None if the threshold is not simply one
+            setting.
+        threshold: The current threshold, or None if the rule is off.
+        at_most: Whether the threshold is a maximum. Otherwise it is a minimum.
+        absolute: Whether the limit applies to the statistic's absolute value.
+        rule: The name of the rule.
     """
 
     statistic: str
@@ -35,69 +44,82 @@ class Limit:
 
     @property
     def noise(self) -> float:
-        """How much noise alone moves the statistic; 0 if that is not known."""
+        """How much noise alone changes the statistic, or 0 if that is unknown."""
         return (STATISTICS[self.statistic].noise or 0.0) if self.statistic in STATISTICS else 0.0
 
     def judged(self, values: Values) -> Values:
-        """The values as the rule compares them."""
+        """Return the values as the rule compares them, which is their magnitude if the limit is ``absolute``."""
         return np.abs(values) if self.absolute else values
 
     def pass_share(self, values: Values) -> float:
-        """Share of ``values[N]``, N > 0, that pass."""
+        """Return the fraction of the values that pass. There must be at least one value."""
         if self.threshold is None:
             return 1.0
-        judged = self.judged(values)
-        return float(np.mean(judged <= self.threshold if self.at_most else judged >= self.threshold))
+        compared_values = self.judged(values)
+        return float(np.mean(compared_values <= self.threshold if self.at_most else compared_values >= self.threshold))
 
     def cut(self, values: Values, quantile: float) -> float | None:
-        """The threshold that rejects the lowest ``quantile`` of ``values[N]``; an upper limit, the highest ``quantile / 10``.
+        """Return a threshold that rejects a given fraction of the values.
 
-        A lower limit is at least ``NOISE_MARGIN`` times the noise. None if the values hardly differ, because then no
-        quantile means anything, and None if the rule is off.
+        A lower limit rejects the lowest ``quantile`` of them, but is at least ``NOISE_MARGIN`` times the noise, before
+        rounding. An upper limit rejects the highest ``quantile / 10``.
+
+        Returns:
+            The threshold, rounded towards the lenient side. None if the rule is off, or if the values hardly differ,
+            because no quantile is meaningful then.
         """
         if self.threshold is None:
             return None
-        judged = self.judged(values)
-        low, high = np.percentile(judged, [1, 99])
-        if low == high:
+        compared_values = self.judged(values)
+        p1, p99 = np.percentile(compared_values, [1, 99])
+        if p1 == p99:
             return None
         if self.at_most:
-            return rounded(float(np.quantile(judged, 1 - quantile / 10)), math.ceil)
-        return rounded(max(float(np.quantile(judged, quantile)), NOISE_MARGIN * self.noise), math.floor)
+            return rounded(float(np.quantile(compared_values, 1 - quantile / 10)), math.ceil)
+        return rounded(max(float(np.quantile(compared_values, quantile)), NOISE_MARGIN * self.noise), math.floor)
 
 
 def limits_under(config: CurationConfig) -> Iterator[Limit]:
-    """Every limit that a rule sets on a single statistic, in the order of the rules."""
+    """Yield every limit that the rules of ``config`` set on a single statistic, in the order of the rules."""
     for rule in rules_under(config):
-        yield from _limits_of(rule, config)
+        yield from _iter_rule_limits(rule, config)
 
 
-def _limits_of(rule: Rule, config: CurationConfig) -> Iterator[Limit]:
+def _iter_rule_limits(rule: Rule, config: CurationConfig) -> Iterator[Limit]:
+    """Yield the limits within one rule.
+
+    A rule that compares a statistic with a fixed threshold has one. A rule that sets a minimum for an expression has
+    one for each term of the form ``statistic / setting``.
+    """
     value = rule.value
-    absolute = False
+    is_absolute = False
     if isinstance(value, Applied) and value.operation == "abs":
         (value,) = value.operands
-        absolute = True
+        is_absolute = True
     if isinstance(value, Measured):
         if not statistics_in(rule.threshold):
             setting = rule.threshold.path if isinstance(rule.threshold, Setting) else None
-            yield Limit(value.name, setting, _threshold(rule.threshold, config), rule.at_most, absolute, rule.name)
+            yield Limit(
+                value.name, setting, _evaluate_threshold(rule.threshold, config), rule.at_most, is_absolute, rule.name
+            )
         return
+
     for node in nodes(value):
-        # The rule requires enough of ``statistic / setting``, so the setting is a lower limit on that statistic.
-        ratio = _ratio(node)
+        # The rule sets a minimum for `statistic / setting`, so the setting is a lower limit on that statistic.
+        ratio = _match_ratio(node)
         if ratio is not None and not rule.at_most:
             statistic, path = ratio
-            yield Limit(statistic, path, _threshold(Setting(path), config), False, False, rule.name)
+            yield Limit(statistic, path, _evaluate_threshold(Setting(path), config), False, False, rule.name)
 
 
-def _threshold(expression: Expression, config: CurationConfig) -> float | None:
+def _evaluate_threshold(expression: Expression, config: CurationConfig) -> float | None:
+    """Return the value of a threshold that depends on no statistic, or None if it is switched off."""
     threshold = float(evaluate(expression, {}, config))
     return None if math.isnan(threshold) else threshold
 
 
-def _ratio(node: Expression) -> tuple[str, str] | None:
-    """Statistic and setting, if the node is ``statistic / setting``."""
+def _match_ratio(node: Expression) -> tuple[str, str] | None:
+    """Return the names of the statistic and the setting if the expression is ``statistic / setting``, or else None."""
     match node:
         case Applied("/", (Measured(name), Setting(path))):
             return name, path
@@ -105,9 +127,13 @@ def _ratio(node: Expression) -> tuple[str, str] | None:
 
 
 def rounded(value: float, towards: Callable[[float], int]) -> float:
-    """The value rounded to three significant digits, ``towards`` what ``math.floor`` or ``math.ceil`` says."""
+    """Round a value to three significant digits, in a given direction.
+
+    Args:
+        towards: ``math.floor`` to round down, or ``math.ceil`` to round up.
+    """
     if value == 0:
         return 0.0
-    unit = 10.0 ** (math.floor(math.log10(abs(value))) - _DIGITS + 1)
-    # Formatted as well, because the multiplication can add digits.
-    return float(f"{towards(round(value / unit, 6)) * unit:.{_DIGITS + 3}g}")
+    unit = 10.0 ** (math.floor(math.log10(abs(value))) - _SIGNIFICANT_DIGITS + 1)
+    # Format the result as well, because the multiplication can add spurious digits.
+    return float(f"{towards(round(value / unit, 6)) * unit:.{_SIGNIFICANT_DIGITS + 3}g}")

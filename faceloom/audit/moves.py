@@ -1,4 +1,8 @@
-"""Lists the clips whose outcome other thresholds change: for a screen, for programs, and as a table for spreadsheets."""
+"""List the clips whose outcome changes under other thresholds, and write them as JSON or CSV.
+
+Such a clip is a *move*. The old and new decisions come from :mod:`faceloom.audit.what_if`, which evaluates the
+*ledger*, the table of per-clip results.
+"""
 
 import codecs
 import csv
@@ -18,18 +22,20 @@ from faceloom.inputs.cell_values import guarded
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-_HEADER = (
+_CSV_HEADER = (
     *("clip_id", "source", "start", "end"),
     *("outcome", "reason", "value", "threshold"),
     *("new_outcome", "new_reason", "new_value", "new_threshold"),
 )
-_is_list = begins_with(",".join(_HEADER).encode())
+_is_moves_csv = begins_with(",".join(_CSV_HEADER).encode())
+"""Recognises a file that :func:`_write_moves_csv` has written, which may be overwritten."""
 _ROWS = 4096
+"""The maximum number of rows that are converted to Python objects at a time."""
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """An outcome and, where a rule decided, the rule with what it compared."""
+    """A clip's outcome. If a rule rejected the clip, the other fields hold that rule's name, value and threshold."""
 
     outcome: str
     rule: str | None
@@ -39,7 +45,12 @@ class Verdict:
 
 @dataclass(frozen=True)
 class Move:
-    """A clip whose outcome or rule changes. ``end_s`` is None at the end of the source."""
+    """A clip whose outcome or rejecting rule changes.
+
+    Attributes:
+        source: The source key, which names the clip's video.
+        end_s: The end of the clip in that video, or None if it lasts until the video ends.
+    """
 
     clip_id: str
     source: str
@@ -50,46 +61,63 @@ class Move:
 
 
 def moves_of(ledger: pa.Table, result: WhatIf | _WhatIfBatch) -> Iterator[Move]:
-    """The clips of the manifest that move, in the order of ``ledger``, of which ``result`` was computed."""
+    """Yield the clips of the manifest whose outcome or rule changes, in the order of the ledger.
+
+    Args:
+        ledger: The rows from which ``result`` was computed.
+    """
     before = result.before
     now = result.now
     rules = rules_under(result.config)
-    rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
+    moved_rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
     columns = ledger.select(["clip_id", "source_key", "t0_s", "t1_s"])
-    for part in np.array_split(rows, -(-len(rows) // _ROWS) or 1):
-        for row, clip in zip(part.tolist(), columns.take(pa.array(part)).to_pylist(), strict=True):
-            span = clip["clip_id"], clip["source_key"], clip["t0_s"], clip["t1_s"]
-            yield Move(*span, _verdict(before, row, rules), _verdict(now, row, rules))
+    for chunk in np.array_split(moved_rows, -(-len(moved_rows) // _ROWS) or 1):
+        for row, clip in zip(chunk.tolist(), columns.take(pa.array(chunk)).to_pylist(), strict=True):
+            yield Move(
+                clip["clip_id"],
+                clip["source_key"],
+                clip["t0_s"],
+                clip["t1_s"],
+                _get_verdict(before, row, rules),
+                _get_verdict(now, row, rules),
+            )
 
 
 def _write_moves_csv(moves: Iterable[Move], out: Path) -> int:
-    refuse_foreign(out, _is_list)
-    count = 0
+    """Write moves to a CSV file, and return their number.
+
+    Raises:
+        UserError: If ``out`` cannot be written, or is an existing file of another kind.
+    """
+    refuse_foreign(out, _is_moves_csv)
+    num_moves = 0
 
     def write(stream: BinaryIO) -> None:
-        nonlocal count
-        table = csv.writer(codecs.getwriter("utf-8")(stream))
-        table.writerow(_HEADER)
+        nonlocal num_moves
+        writer = csv.writer(codecs.getwriter("utf-8")(stream))
+        writer.writerow(_CSV_HEADER)
         for move in moves:
-            clip = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
-            table.writerow([*clip, *vars(move.before).values(), *vars(move.now).values()])
-            count += 1
+            clip_cells = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
+            writer.writerow([*clip_cells, *vars(move.before).values(), *vars(move.now).values()])
+            num_moves += 1
 
     try:
         write_atomic(out.absolute(), write)
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
-    return count
+    return num_moves
 
 
 def _move_to_json(move: Move) -> Mapping[str, Any]:
-    clip = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
-    return {**clip, "from": vars(move.before), "to": vars(move.now)}
+    """Return a move as a JSON object, with its old and new verdict under ``from`` and ``to``."""
+    clip_fields = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
+    return {**clip_fields, "from": vars(move.before), "to": vars(move.now)}
 
 
-def _verdict(decisions: Decisions, row: int, rules: Sequence[Rule]) -> Verdict:
-    rule = int(decisions.rule[row])
+def _get_verdict(decisions: Decisions, row: int, rules: Sequence[Rule]) -> Verdict:
+    """Return the verdict of one row of ``decisions``, whose rule indices refer to ``rules``."""
+    rule_index = int(decisions.rule[row])
     outcome = OUTCOMES[decisions.outcome[row]]
-    if rule == NO_RULE:
+    if rule_index == NO_RULE:
         return Verdict(outcome, None, None, None)
-    return Verdict(outcome, rules[rule].name, float(decisions.value[row]), float(decisions.threshold[row]))
+    return Verdict(outcome, rules[rule_index].name, float(decisions.value[row]), float(decisions.threshold[row]))

@@ -1,4 +1,8 @@
-"""Proposes limits only for a reason: noise that reaches a limit, or clips that a person wants decided otherwise."""
+"""Propose new thresholds for ``faceloom calibrate``.
+
+A *limit* is the threshold that a rule (filter) sets on a single statistic. A change is proposed for one of two reasons:
+noise alone may reach the limit, or another value agrees better with a person's reviews of the clips.
+"""
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -14,14 +18,18 @@ from faceloom.curation.rules.statistics import NOISE_MARGIN
 Values = npt.NDArray[np.float64]
 
 LEAST_CORRECTED = 3
-"""A limit is not moved for fewer reviewed clips than this."""
+"""The minimum net number of reviewed clips that a new threshold must correct."""
 
 
 @dataclass(frozen=True)
 class Proposal:
-    """A new value for ``setting``, and the reason as half a sentence.
+    """A proposed value for a setting.
 
-    ``corrects`` is how many more of the reviewed clips it decides as asked for, None if the reason is another.
+    Attributes:
+        setting: The dotted name of the setting.
+        reason: The explanation for the user, as a clause.
+        corrects: How many more reviewed clips would be classified as the reviewer wants. It is None if the proposal is
+            not based on reviews.
     """
 
     setting: str
@@ -31,21 +39,21 @@ class Proposal:
 
     @property
     def is_supported(self) -> bool:
-        """Whether more than a stray verdict or two speak for it."""
+        """Whether the proposal corrects at least :data:`LEAST_CORRECTED` reviewed clips, or is not based on reviews."""
         return self.corrects is None or self.corrects >= LEAST_CORRECTED
 
 
 def against_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
-    """Higher values for those lower limits that noise alone may reach."""
+    """Yield a higher value for each lower limit that is below ``NOISE_MARGIN`` times the noise of its statistic."""
     for limit in limits:
         noise = limit.noise
         if limit.setting is None or limit.threshold is None or limit.at_most or not noise:
             continue
-        least = rounded(NOISE_MARGIN * noise, math.ceil)
+        min_threshold = rounded(NOISE_MARGIN * noise, math.ceil)
         if limit.threshold < NOISE_MARGIN * noise:
             yield Proposal(
                 limit.setting,
-                least,
+                min_threshold,
                 f"noise alone moves a still face by {noise:g}; the limit is {NOISE_MARGIN:g} times that",
             )
 
@@ -53,18 +61,24 @@ def against_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
 def from_reviews(
     limits: Sequence[Limit], columns: Mapping[str, Values], reviews: Mapping[int, Review]
 ) -> Iterator[Proposal]:
-    """The smallest change of each limit that decides more of the reviewed clips as the reviews ask for.
+    """Yield a new value for each setting whose change would classify more of the reviewed clips as the reviewer wants.
 
-    ``columns`` are the statistics of all rows, of which ``reviews`` has some. The limits of the rule ``motion`` are left out,
-    because a clip passes if it reaches any of them.
+    Among the values with the fewest errors, the one closest to the current threshold is chosen. The limits of the rule
+    ``motion`` are left out, because a clip passes if it reaches any of them.
+
+    Args:
+        columns: The value of each statistic in every row.
+        reviews: The reviews of some of these rows, by row index.
     """
     rows = np.array(sorted(reviews), int)
-    keep = np.array([reviews[row].keep for row in rows.tolist()], bool)
-    for own, sign, worst in _group_limits_by_setting(limits, {name: column[rows] for name, column in columns.items()}):
-        rules = {limit.rule for limit in own}
-        meant = np.array([reviews[row].rule in rules for row in rows.tolist()], bool)
-        wanted, unwanted = (worst[chosen & ~np.isnan(worst)] for chosen in (keep, meant))
-        proposal = _smallest_change(own[0], sign, wanted, unwanted)
+    should_keep = np.array([reviews[row].keep for row in rows.tolist()], bool)
+    for setting_limits, sign, badness in _group_limits_by_setting(
+        limits, {name: column[rows] for name, column in columns.items()}
+    ):
+        rules = {limit.rule for limit in setting_limits}
+        should_reject = np.array([reviews[row].rule in rules for row in rows.tolist()], bool)
+        keep_badness, reject_badness = (badness[mask & ~np.isnan(badness)] for mask in (should_keep, should_reject))
+        proposal = _propose_best_threshold(setting_limits[0], sign, keep_badness, reject_badness)
         if proposal is not None:
             yield proposal
 
@@ -72,45 +86,77 @@ def from_reviews(
 def _group_limits_by_setting(
     limits: Sequence[Limit], columns: Mapping[str, Values]
 ) -> Iterator[tuple[list[Limit], float, Values]]:
-    """For each setting that reviews can move: its limits, a sign, and the value of each row times that sign.
+    """Group the limits by their setting, for those settings that reviews can change.
 
-    So larger is worse, also for a lower limit. If a setting limits several statistics, the worst one decides.
+    Yields:
+        The limits of a setting, a sign, and the *badness* of each row of ``columns``. The sign is 1 for an upper limit
+        and -1 for a lower one. The badness is the statistic times the sign, so that larger is always worse. If the
+        setting limits several statistics, it is the largest of their badnesses.
     """
-    settings: dict[str, list[Limit]] = {}
+    limits_by_setting: dict[str, list[Limit]] = {}
     for limit in limits:
         if limit.setting and limit.rule != "motion" and limit.statistic in columns:
-            settings.setdefault(limit.setting, []).append(limit)
-    for own in settings.values():
-        sign = 1.0 if own[0].at_most else -1.0
-        yield own, sign, np.fmax.reduce([sign * limit.judged(columns[limit.statistic]) for limit in own])
+            limits_by_setting.setdefault(limit.setting, []).append(limit)
+    for setting_limits in limits_by_setting.values():
+        sign = 1.0 if setting_limits[0].at_most else -1.0
+        yield (
+            setting_limits,
+            sign,
+            np.fmax.reduce([sign * limit.judged(columns[limit.statistic]) for limit in setting_limits]),
+        )
 
 
-def _smallest_change(limit: Limit, sign: float, wanted: Values, unwanted: Values) -> Proposal | None:
-    """A limit that rejects fewer of the ``wanted``, or more of the ``unwanted``, than it does now; None if there is none."""
+def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Values, reject_badness: Values) -> Proposal | None:
+    """Propose the threshold that misclassifies the fewest reviewed clips, or return None if none beats the current one.
+
+    Of equally good thresholds, the one closest to the current threshold wins.
+
+    Args:
+        sign: 1 for an upper limit, and -1 for a lower one.
+        keep_badness: The statistic times ``sign``, for the clips that should be kept.
+        reject_badness: The statistic times ``sign``, for the clips that this limit's rule should reject.
+    """
     assert limit.setting is not None
-    off = sign * math.inf
-    now_at = off if limit.threshold is None else limit.threshold
+    disabled_threshold = sign * math.inf
+    current_threshold = disabled_threshold if limit.threshold is None else limit.threshold
 
-    def errors(threshold: float) -> tuple[int, int]:
-        return int(np.sum(wanted > sign * threshold)), int(np.sum(unwanted <= sign * threshold))
+    def count_errors(threshold: float) -> tuple[int, int]:
+        """Return how many good clips the threshold rejects, and how many bad clips it passes."""
+        return int(np.sum(keep_badness > sign * threshold)), int(np.sum(reject_badness <= sign * threshold))
 
-    outward, inward = (math.ceil, math.floor) if limit.at_most else (math.floor, math.ceil)
-    values = [rounded(float(sign * value), outward) for value in wanted]
-    values += [_beyond(float(sign * value), inward) for value in unwanted]
-    noise = 0.0 if limit.at_most else NOISE_MARGIN * limit.noise
-    values = [value for value in values if value >= noise]
-    now = errors(now_at)
-    best = min(values, key=lambda value: (sum(errors(value)), abs(value - now_at), -sign * value), default=None)
-    if best is None or sum(errors(best)) >= sum(now):
+    # The candidates are the thresholds that just pass a good clip or just reject a bad one, and that stay clear of the
+    # noise.
+    round_looser, round_stricter = (math.ceil, math.floor) if limit.at_most else (math.floor, math.ceil)
+    candidates = [rounded(float(sign * value), round_looser) for value in keep_badness]
+    candidates += [_round_past(float(sign * value), round_stricter) for value in reject_badness]
+    min_threshold = 0.0 if limit.at_most else NOISE_MARGIN * limit.noise
+    candidates = [value for value in candidates if value >= min_threshold]
+
+    current_errors = count_errors(current_threshold)
+    best_threshold = min(
+        candidates,
+        key=lambda value: (sum(count_errors(value)), abs(value - current_threshold), -sign * value),
+        default=None,
+    )
+    if best_threshold is None or sum(count_errors(best_threshold)) >= sum(current_errors):
         return None
-    then = errors(best)
-    reason = f"would reject {then[0]} of {len(wanted)} reviewed clips to keep (now {now[0]})"
-    if len(unwanted):
-        reason += f", and let {then[1]} of {len(unwanted)} pass that it should reject (now {now[1]})"
-    return Proposal(limit.setting, best, reason, sum(now) - sum(then))
+    new_errors = count_errors(best_threshold)
+    reason = f"would reject {new_errors[0]} of {len(keep_badness)} reviewed clips to keep (now {current_errors[0]})"
+    if len(reject_badness):
+        reason += (
+            f", and let {new_errors[1]} of {len(reject_badness)} pass that it should reject (now {current_errors[1]})"
+        )
+    return Proposal(limit.setting, best_threshold, reason, sum(current_errors) - sum(new_errors))
 
 
-def _beyond(value: float, inward: Callable[[float], int]) -> float:
-    """A round number on the stricter side of ``value``, and not equal to it."""
-    found = rounded(value, inward)
-    return found if found != value else rounded(value + 2e-3 * abs(value) * (1 if inward is math.ceil else -1), inward)
+def _round_past(value: float, round_stricter: Callable[[float], int]) -> float:
+    """Round a value to three significant digits with ``math.floor`` or ``math.ceil``, so that the result differs from it.
+
+    A threshold that equals a clip's value would still pass that clip. Zero is the exception, and is returned unchanged.
+    """
+    rounded_value = rounded(value, round_stricter)
+    return (
+        rounded_value
+        if rounded_value != value
+        else rounded(value + 2e-3 * abs(value) * (1 if round_stricter is math.ceil else -1), round_stricter)
+    )

@@ -1,4 +1,9 @@
-"""Reads what a person thinks of a dataset's decisions, as the audit page saves it, and judges the rules by it."""
+"""Read a person's reviews of a dataset's decisions from a table, and score the rules (filters) against them.
+
+The audit page saves such a table. Each row names a clip, its *outcome* (kept or rejected), and a *verdict*, which says
+whether that outcome is right or wrong. The table may have passed through a spreadsheet. The *ledger* is the dataset's
+own table of per-clip results.
+"""
 
 import re
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -24,20 +29,29 @@ COLUMNS: tables.Columns = {
     "verdict": (),
     "note": ("notes", "comment"),
 }
-_NEEDED = ("clip_id", "source", "outcome", "verdict")
+"""The columns of a table of reviews, each with the other headings that are accepted for it."""
+_REQUIRED_COLUMNS = ("clip_id", "source", "outcome", "verdict")
 _VERDICTS = {
     **dict.fromkeys(("right", "rightly", "correct", "ok", "yes", "true"), True),
     **dict.fromkeys(("wrong", "wrongly", "incorrect", "no", "false"), False),
 }
-_NAMED = re.compile(r"\s*(\w+)\s*(:|$)")
+"""The accepted words for a verdict, and whether each means that the outcome is right."""
+_LEADING_RULE_PATTERN = re.compile(r"\s*(\w+)\s*(:|$)")
+"""Matches a word at the start of a note that may name a rule, as in ``yaw: in profile`` or just ``yaw``."""
 
 
 @dataclass(frozen=True)
 class Review:
-    """What a person says of one clip. ``start_s`` and ``end_s`` are its span, None where the source begins or ends.
+    """A person's judgement of one clip.
 
-    ``keep`` says whether the clip should be a sample. If not, ``rule`` is the one that should reject it, or None if nobody
-    said which: the reason of a right rejection, or a name that the note begins with.
+    Attributes:
+        source: The source key, which names the clip's video.
+        start_s: The start of the clip in that video, or None if it starts with the video.
+        end_s: The end of the clip, or None if it lasts until the video ends.
+        keep: Whether the clip should be a sample.
+        rule: The rule that should reject the clip, or None if it should be kept or no rule was named. For a rightly
+            rejected clip, this is the rule that rejected it. For a wrongly kept clip, it is the name with which the
+            note begins.
     """
 
     clip_id: str
@@ -50,93 +64,120 @@ class Review:
 
 
 def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig | None = None) -> list[Review]:
-    """The judged clips of a table; rows without a verdict are skipped.
+    """Read the reviews in a table. Rows without a verdict are skipped.
 
-    Raises :class:`UserError`, which names the bad row, also if there is no verdict at all or if a clip has two.
+    Args:
+        option: The command-line option that named the table, for error messages.
+        config: The configuration whose rules a review can name.
+
+    Raises:
+        UserError: If a row is invalid or contradicts an earlier one, or if no row has a verdict. The message names the
+            bad row.
     """
     path = location(path)
-    table = tables.Table(path, COLUMNS, _NEEDED, option, held=True)
-    rules = {rule.name for rule in rules_under(config)}
-    found: dict[tuple[str, str, float | None], Review] = {}
+    table = tables.Table(path, COLUMNS, _REQUIRED_COLUMNS, option, held=True)
+    rule_names = {rule.name for rule in rules_under(config)}
+    reviews: dict[tuple[str, str, float | None], Review] = {}
     for row in table:
-        right = row.read("verdict", _verdict)
-        if right is None:
+        is_right = row.read("verdict", _parse_verdict)
+        if is_right is None:
             continue
-        outcome = row.read("outcome", _outcome)
+        outcome = row.read("outcome", _parse_outcome)
         if outcome is None:
             raise row.bad("outcome", "is empty; write kept or rejected, as the dataset decided")
-        review = _review(row, outcome == "kept", right, rules)
+        review = _parse_review(row, outcome == "kept", is_right, rule_names)
         key = (review.clip_id, review.source, review.start_s)
-        if found.setdefault(key, review).keep != review.keep:
+        if reviews.setdefault(key, review).keep != review.keep:
             raise row.bad("verdict", "contradicts that of an earlier row about the same clip; remove one of them")
-    if not found:
+    if not reviews:
         raise UserError(
             f"{path} has no verdict; write right or wrong in the column verdict, or save it from the audit page"
         )
-    return list(found.values())
+    return list(reviews.values())
 
 
-def _review(row: tables.Row, kept: bool, right: bool, rules: Container[str | None]) -> Review:
-    def time(text: str) -> float:
+def _parse_review(row: tables.Row, was_kept: bool, is_right: bool, rule_names: Container[str | None]) -> Review:
+    """Convert a row of the table into a review.
+
+    Args:
+        was_kept: Whether the row's outcome is ``kept``.
+        is_right: Whether its verdict agrees with that outcome.
+    """
+
+    def parse_time(text: str) -> float:
         return seconds(text, comma_is_decimal=row.table.comma_is_decimal)
 
     note = unguarded(row.text("note"))
-    named = _NAMED.match(note)
+    rule_match = _LEADING_RULE_PATTERN.match(note)
     rule: str | None = unguarded(row.text("reason")).lower()
-    if kept:
-        rule = named[1].lower() if named else None
+    if was_kept:
+        rule = rule_match[1].lower() if rule_match else None
     return Review(
         clip_id=row.text("clip_id").lower(),
         source=unguarded(row.text("source")),
-        start_s=row.read("start", time) or None,
-        end_s=row.read("end", time),
-        keep=kept == right,
-        rule=rule if kept != right and rule in rules else None,
+        start_s=row.read("start", parse_time) or None,
+        end_s=row.read("end", parse_time),
+        keep=was_kept == is_right,
+        rule=rule if was_kept != is_right and rule in rule_names else None,
         note=note,
     )
 
 
-def _verdict(text: str) -> bool:
+def _parse_verdict(text: str) -> bool:
+    """Return whether a verdict says that the outcome is right. Raise ``ValueError`` for an unknown word."""
     if text.lower() not in _VERDICTS:
         raise ValueError("is not a verdict; write right if the clip was classified correctly, otherwise wrong")
     return _VERDICTS[text.lower()]
 
 
-def _outcome(text: str) -> str:
+def _parse_outcome(text: str) -> str:
+    """Return ``kept`` or ``rejected`` in lower case. Raise ``ValueError`` for any other outcome."""
     if text.lower() not in {"kept", "rejected"}:
         raise ValueError("is not an outcome that can be judged; write kept or rejected")
     return text.lower()
 
 
 def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Review]:
-    """The rows of ``ledger`` that the ``reviews`` are about.
+    """Match reviews to the rows of a ledger, and return them by row index. Reviews without a match are left out.
 
-    ``ledger`` needs the columns clip_id, source_key, t0_s and t1_s. A spreadsheet may have rounded an id that looks like a
-    number; then source and span find the clip, unless two people share them.
+    A review is matched by its clip id. A spreadsheet may have rounded an id that looks like a number, so the source and
+    time span serve as a fallback, unless several rows share them, as those of two people can.
+
+    Args:
+        ledger: Needs the columns ``clip_id``, ``source_key``, ``t0_s`` and ``t1_s``.
     """
-    ids = {clip_id: row for row, clip_id in enumerate(ledger["clip_id"].to_pylist())}
-    spans: dict[tuple[Any, ...], int] = {}
+    row_by_id = {clip_id: row for row, clip_id in enumerate(ledger["clip_id"].to_pylist())}
+    row_by_span: dict[tuple[Any, ...], int] = {}
     for row, span in enumerate(
         zip(*(ledger[name].to_pylist() for name in ("source_key", "t0_s", "t1_s")), strict=True)
     ):
-        key = _span(*span)
-        spans[key] = -1 if key in spans else row
-    found: dict[int, Review] = {}
+        key = _make_span_key(*span)
+        row_by_span[key] = -1 if key in row_by_span else row
+    reviews_by_row: dict[int, Review] = {}
     for review in reviews:
-        row = ids.get(review.clip_id, spans.get(_span(review.source, review.start_s, review.end_s), -1))
+        row = row_by_id.get(
+            review.clip_id, row_by_span.get(_make_span_key(review.source, review.start_s, review.end_s), -1)
+        )
         if row >= 0:
-            found[row] = review
-    return found
+            reviews_by_row[row] = review
+    return reviews_by_row
 
 
-def _span(source: str, start_s: float | None, end_s: float | None) -> tuple[str, float, float | None]:
-    """To the hundredth, because spreadsheets show no more of a time."""
+def _make_span_key(source: str, start_s: float | None, end_s: float | None) -> tuple[str, float, float | None]:
+    """Return a key for a source and time span. Times are rounded to hundredths of a second, as spreadsheets show no more."""
     return source, round(start_s or 0.0, 2), None if end_s is None else round(end_s, 2)
 
 
 @dataclass(frozen=True)
 class RuleScore:
-    """How a rule did on the reviewed clips: of ``rejected`` ones, ``rightly`` many; of those ``meant`` for it, ``caught``."""
+    """How well one rule agrees with the reviews.
+
+    Attributes:
+        rejected: The number of reviewed clips that the rule rejected.
+        rightly: How many of those should indeed not be kept.
+        meant: The number of clips that the reviews say this rule should reject.
+        caught: How many of those were rejected, by this rule or another.
+    """
 
     rule: str
     rejected: int
@@ -146,31 +187,42 @@ class RuleScore:
 
     @property
     def precision(self) -> float | None:
-        """Of the clips that it rejected, the share that should not be kept."""
+        """The fraction of the rule's rejections that are right, or None if it rejected no reviewed clip."""
         return self.rightly / self.rejected if self.rejected else None
 
     @property
     def recall(self) -> float | None:
-        """Of the clips that it should reject, the share that it or another rule did."""
+        """The fraction of the clips meant for this rule that any rule rejected, or None if there are no such clips."""
         return self.caught / self.meant if self.meant else None
 
 
 def score(decided: Iterable[tuple[str, str | None, Review]], config: CurationConfig | None = None) -> list[RuleScore]:
-    """The score of every rule that the reviews say something about, in the order of the rules.
+    """Return the score of every rule that rejected a reviewed clip or is named by a review, in the order of the rules.
 
-    ``decided`` has each clip's outcome, its rule and its review.
+    Args:
+        decided: The outcome, the rejecting rule and the review of each clip. Only kept and rejected clips count.
     """
-    clips = [each for each in decided if each[0] in {"kept", "rejected"}]
+    clips = [entry for entry in decided if entry[0] in {"kept", "rejected"}]
     scores = []
     for name in (rule.name for rule in rules_under(config)):
-        by_it = [review for _, rule, review in clips if rule == name]
-        meant = [outcome for outcome, _, review in clips if review.rule == name]
-        if by_it or meant:
-            rightly = sum(not review.keep for review in by_it)
-            scores.append(RuleScore(name, len(by_it), rightly, len(meant), meant.count("rejected")))
+        rejected_reviews = [review for _, rule, review in clips if rule == name]
+        meant_outcomes = [outcome for outcome, _, review in clips if review.rule == name]
+        if rejected_reviews or meant_outcomes:
+            num_rightly_rejected = sum(not review.keep for review in rejected_reviews)
+            scores.append(
+                RuleScore(
+                    name,
+                    len(rejected_reviews),
+                    num_rightly_rejected,
+                    len(meant_outcomes),
+                    meant_outcomes.count("rejected"),
+                )
+            )
     return scores
 
 
 def as_json(scores: Sequence[RuleScore]) -> list[Mapping[str, Any]]:
-    """For programs."""
-    return [{**vars(each), "precision": each.precision, "recall": each.recall} for each in scores]
+    """Return the scores as JSON objects, including their precision and recall."""
+    return [
+        {**vars(rule_score), "precision": rule_score.precision, "recall": rule_score.recall} for rule_score in scores
+    ]

@@ -1,7 +1,10 @@
-"""Answers SQL queries over a dataset's own tables. A query writes nothing, and reaches nothing else on the machine.
+"""Answer SQL queries over a dataset's own tables. A query cannot write anything, or reach anything else on the machine.
 
-This process reads the files, lazily through Arrow; DuckDB does not. DuckDB's access to files, extensions and variables of the
-program is switched off before it sees the query.
+This process reads the files lazily through Arrow, and DuckDB sees only the resulting tables. DuckDB's access to files,
+extensions and the program's variables is switched off before it sees the query.
+
+The *ledger* is the table of per-clip results, a *stretch* is a time span of a clip with one outcome, and a *copy* is a
+near-duplicate. The *manifest* lists the clips from which the dataset was curated.
 """
 
 import csv
@@ -39,17 +42,19 @@ from faceloom.storage.location import AnyPath, location
 
 @dataclass(frozen=True)
 class Answer:
-    """The rows of a query's result, and its column names."""
+    """The column names and the rows of a query's result."""
 
     columns: tuple[str, ...]
     rows: tuple[tuple[Any, ...], ...]
 
     def as_json(self) -> list[dict[str, Any]]:
-        """One object per row. Values that JSON cannot express become text; NaN and infinity become null."""
-        return [dict(zip(self.columns, map(_json_value, row), strict=True)) for row in self.rows]
+        """Return one JSON object per row. Values that JSON cannot express become text, and NaN and infinity become null."""
+        return [dict(zip(self.columns, map(_to_json_value, row), strict=True)) for row in self.rows]
 
     def as_csv(self) -> str:
-        """A header and one line per row; null is empty. No text is a formula to a spreadsheet."""
+        """Return the result as CSV with a header. Null is empty, and text cells are escaped so that no spreadsheet runs
+        them.
+        """
         text = io.StringIO()
         writer = csv.writer(text, lineterminator="\n")
         writer.writerow(self.columns)
@@ -58,34 +63,51 @@ class Answer:
 
 
 def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer:
-    """Answer one SELECT over the views ``ledger``, ``stretches``, ``samples``, ``telemetry``, ``copies`` and ``manifest``.
+    """Run one ``SELECT`` statement over a dataset's tables, and return all its rows.
 
-    :func:`faceloom.audit.views.views` describes them. A dataset that knows its people also has ``people``.
-    ``outcomes`` is ``ledger`` without the rows that were replaced.
-    Raises :class:`UserError` if the query is not one SELECT or fails, or if ``manifest`` does not belong to the dataset.
+    The query can use these views:
+
+    - ``ledger``, ``samples`` and ``telemetry``, which :func:`faceloom.audit.views.views` describes.
+    - ``outcomes``, which is ``ledger`` without the rows that were replaced by a later revision.
+    - ``stretches`` and ``copies``.
+    - ``people``, if the dataset's people were identified.
+    - ``manifest``, if that argument is given.
+
+    Raises:
+        UserError: If the query is not a single ``SELECT`` or fails, or if ``manifest`` does not belong to the dataset.
     """
     dataset = find_dataset(dataset)
     manifest = None if manifest is None else location(manifest)
-    with _execute_query(dataset, query, manifest) as found:
-        return Answer(tuple(str(column[0]) for column in found.description or ()), tuple(found.fetchall()))
+    with _execute_query(dataset, query, manifest) as relation:
+        return Answer(tuple(str(column[0]) for column in relation.description or ()), tuple(relation.fetchall()))
 
 
 @contextmanager
 def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
-    """The result of :func:`ask`, to be fetched within the block."""
+    """Prepare the views that :func:`ask` describes, and yield the query's result, to be fetched within the ``with``
+    block.
+
+    Errors that occur while fetching are converted to :class:`UserError` too.
+    """
     tables = views(dataset, manifest)
-    table = SampleTable(dataset, parts=list_committed_parts(dataset))
+    sample_table = SampleTable(dataset, parts=list_committed_parts(dataset))
+
+    # Some tables are costly to load, so they are prepared only if the query mentions them.
     if "copies" in query.lower():
         tables["copies"] = ds.dataset(read_copies(dataset))
     if has_people(dataset):
         tables["people"] = _open_parquet_dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
-        if table.sources.replaced and "people" in query.lower():
-            tables["people"] = ds.dataset(table.sources.replaced.drop_replaced(tables["people"].to_table()))
-    joined, selects = _join_added_columns(table, tables, query)
+        if sample_table.sources.replaced and "people" in query.lower():
+            tables["people"] = ds.dataset(sample_table.sources.replaced.drop_replaced(tables["people"].to_table()))
+    registered_tables, view_definitions = _join_added_columns(sample_table, tables, query)
     if "outcomes" in query.lower():
-        joined["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
-        selects["outcomes"] = "SELECT * FROM ledger ANTI JOIN replaced USING (clip_id)"
-    with _stretches(dataset, query) as stretches, closed_database(joined | stretches, selects) as connection:
+        registered_tables["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
+        view_definitions["outcomes"] = "SELECT * FROM ledger ANTI JOIN replaced USING (clip_id)"
+
+    with (
+        _open_stretches_table(dataset, query) as stretches,
+        closed_database(registered_tables | stretches, view_definitions) as connection,
+    ):
         try:
             statements = connection.extract_statements(query)
             if [statement.type for statement in statements] != [duckdb.StatementType.SELECT]:
@@ -93,18 +115,21 @@ def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> I
             yield connection.sql(statements[0])
         except duckdb.CatalogException as error:
             hint = ("" if "manifest" in tables else "; manifest needs --manifest FILE") + format_people_hint(
-                table, query
+                sample_table, query
             )
             raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
-            raise joined[_BESIDE_LEDGER_TABLE].error or UserError(
-                f"the query failed: {error}{format_people_hint(table, query)}"
+            raise registered_tables[_BESIDE_LEDGER_TABLE].error or UserError(
+                f"the query failed: {error}{format_people_hint(sample_table, query)}"
             ) from None
 
 
 @contextmanager
-def _stretches(dataset: Path, query: str) -> Iterator[dict[str, ds.Dataset]]:
-    """The table ``stretches``, if ``query`` names it. It lies in a temporary file, because it may not fit into memory."""
+def _open_stretches_table(dataset: Path, query: str) -> Iterator[dict[str, ds.Dataset]]:
+    """Yield ``{"stretches": table}`` if the query mentions that table, or else an empty dictionary.
+
+    The table is written to a temporary file, because it may not fit into memory.
+    """
     if "stretches" not in query.lower():
         yield {}
         return
@@ -119,11 +144,12 @@ def _stretches(dataset: Path, query: str) -> Iterator[dict[str, ds.Dataset]]:
         yield {"stretches": ds.dataset(file)}
 
 
-def _json_value(value: object) -> object:
+def _to_json_value(value: object) -> object:
+    """Convert a cell to JSON types, recursively. NaN and infinity become None, and unknown types become text."""
     if isinstance(value, float | Decimal):
         return float(value) if math.isfinite(value) else None
     if isinstance(value, list | tuple):
-        return [_json_value(each) for each in value]
+        return [_to_json_value(element) for element in value]
     if isinstance(value, dict):
-        return {str(key): _json_value(each) for key, each in value.items()}
+        return {str(key): _to_json_value(element) for key, element in value.items()}
     return value if isinstance(value, bool | int | str | None) else str(value)

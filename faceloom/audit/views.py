@@ -1,4 +1,9 @@
-"""A dataset's ledger, index and telemetry as tables over all parts. Only what a query needs is read."""
+"""Open a dataset's Parquet files as lazy Arrow tables, so that a query reads only what it needs.
+
+A dataset is stored in numbered *parts*, each with the files of one block of clips. The *ledger* is the table of
+per-clip results, and a *fragment* is its file for one part. A *layer* is a group of sample fields with its own tar
+files and indexes. The *manifest* lists the clips from which the dataset was curated.
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -27,38 +32,56 @@ from faceloom.storage._whole_files import is_temporary, parquet_source
 from faceloom.storage.location import AnyPath, is_remote, location
 
 _BESIDE_LEDGER_TABLE = "beside_ledger"
-_LEDGER = pa.schema([*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)])
+"""The name of the table with the columns that are stored outside the ledger, and joined to it."""
+_DEFAULT_LEDGER_SCHEMA = pa.schema(
+    [*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)]
+)
+"""The columns that the table ``ledger`` has even if its files lack them."""
 
 
 def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dataset]:
-    """The tables ``ledger``, ``samples``, ``telemetry`` and, if it is given, ``manifest``. Nothing is read yet.
+    """Open a dataset's tables, without reading their rows.
 
-    ``ledger`` has the rows of every fragment, with their ``part``. ``samples`` has the index of every layer, with ``part``
-    and ``layer``. ``telemetry`` has the cost of every step of every clip, with ``part``; it is empty if the dataset has none.
-    Raises :class:`UserError` if there is no dataset, or if it was not curated from ``manifest``.
+    Returns:
+        The tables by name. ``ledger`` has the rows of every fragment. ``samples`` has the index of every layer, with
+        the column ``layer``. ``telemetry`` has the cost of every step of every clip, and is empty if the dataset has
+        none. These three have the column ``part``. ``manifest`` is included if that argument is given.
+
+    Raises:
+        UserError: If there is no dataset, or if it was not curated from ``manifest``.
     """
     dataset = location(dataset)
     manifest = None if manifest is None else location(manifest)
     record = DatasetRecord.load(dataset)
-    ledger, telemetry, indexes = (_parts(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER))
-    layer = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in indexes])
+    ledger_files, telemetry_files, index_files = (
+        _list_part_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
+    )
+    layer_column = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in index_files])
     tables = {
-        "ledger": _open_parquet_dataset(ledger, _schema(ledger, _LEDGER), _part(ledger)),
-        "samples": _open_parquet_dataset(indexes, INDEX_SCHEMA, _part(indexes), layer),
-        "telemetry": _open_parquet_dataset(telemetry, TELEMETRY_SCHEMA, _part(telemetry)),
+        "ledger": _open_parquet_dataset(
+            ledger_files, _read_schema(ledger_files, _DEFAULT_LEDGER_SCHEMA), _make_part_column(ledger_files)
+        ),
+        "samples": _open_parquet_dataset(index_files, INDEX_SCHEMA, _make_part_column(index_files), layer_column),
+        "telemetry": _open_parquet_dataset(telemetry_files, TELEMETRY_SCHEMA, _make_part_column(telemetry_files)),
     }
     if manifest is not None:
-        opened = open_manifest(manifest)
-        if opened.sha256 != record.manifest.sha256:
+        manifest_file = open_manifest(manifest)
+        if manifest_file.sha256 != record.manifest.sha256:
             raise UserError(f"{manifest} is not the manifest that {dataset} was curated from; pass that one")
-        tables["manifest"] = _open_parquet_dataset([opened.file], _schema([opened.file], MANIFEST_SCHEMA))
+        tables["manifest"] = _open_parquet_dataset(
+            [manifest_file.file], _read_schema([manifest_file.file], MANIFEST_SCHEMA)
+        )
     return tables
 
 
 def joined(dataset: AnyPath, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str, Any], dict[str, str]]:
-    """The ``tables`` of :func:`views`, and a view that adds to the ledger what lies beside it, as SQL.
+    """Extend the ledger with the columns that are stored outside it, such as ``caption``, ``person`` and added measures.
 
-    These are the columns of the table of samples, such as ``caption``, ``person`` and added measures.
+    Args:
+        tables: The result of :func:`views`.
+
+    Returns:
+        The tables to register with DuckDB, and the SQL that defines the view ``ledger`` over them, both by name.
     """
     dataset = location(dataset)
     return _join_added_columns(SampleTable(dataset, parts=list_committed_parts(dataset)), tables)
@@ -67,91 +90,126 @@ def joined(dataset: AnyPath, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str
 def _join_added_columns(
     table: SampleTable, tables: Mapping[str, ds.Dataset], query: str = ""
 ) -> tuple[dict[str, Any], dict[str, str]]:
-    """DuckDB scans the fragments itself, so that a query over a large ledger needs little memory."""
-    added = [name for name in list_visible_columns(table, query) if name in table.added_columns]
-    stored = tables["ledger"].schema.names
-    replaced = ", ".join(f'b."{name}" AS "{name}"' for name in added if name in stored)
-    further = "".join(f', b."{name}"' for name in added if name not in stored)
-    select = f"SELECT f.* REPLACE ({replaced}){further} FROM fragments f LEFT JOIN {_BESIDE_LEDGER_TABLE} b USING (part, clip_id)"  # noqa: S608
-    found = {name: each for name, each in tables.items() if name != "ledger"}
-    found |= {
+    """Define the view ``ledger`` as a join of the ledger's fragments and the columns that are stored outside them.
+
+    The join is left to DuckDB, which scans the fragments itself, so that a query over a large ledger needs little memory.
+
+    Args:
+        tables: The result of :func:`views`.
+        query: The query to prepare for. If it is given, the tables ``relations`` and ``captions`` are included only if
+            it mentions them.
+
+    Returns:
+        The tables to register with DuckDB, and the SQL of the view, both by name.
+    """
+    added_columns = [name for name in list_visible_columns(table, query) if name in table.added_columns]
+    stored_columns = tables["ledger"].schema.names
+    replaced_sql = ", ".join(f'b."{name}" AS "{name}"' for name in added_columns if name in stored_columns)
+    appended_sql = "".join(f', b."{name}"' for name in added_columns if name not in stored_columns)
+    select = (
+        f"SELECT f.* REPLACE ({replaced_sql}){appended_sql} FROM fragments f "  # noqa: S608
+        f"LEFT JOIN {_BESIDE_LEDGER_TABLE} b USING (part, clip_id)"
+    )
+
+    registered_tables = {name: arrow_table for name, arrow_table in tables.items() if name != "ledger"}
+    registered_tables |= {
         "fragments": tables["ledger"],
-        _BESIDE_LEDGER_TABLE: SampleView(table, added, None, on=("part", "clip_id")),
+        _BESIDE_LEDGER_TABLE: SampleView(table, added_columns, None, on=("part", "clip_id")),
     }
     if (not query or mentions_columns(query, ["relations"])) and table.sources.relations is not None:
-        found["relations"] = table.sources.relations
+        registered_tables["relations"] = table.sources.relations
     if not query or mentions_columns(query, ["captions"]):
-        found["captions"] = _open_parquet_dataset(_parts(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA)
-    return found, {"ledger": select}
+        registered_tables["captions"] = _open_parquet_dataset(
+            _list_part_files(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA
+        )
+    return registered_tables, {"ledger": select}
 
 
 # pyarrow has this option since version 20.
-_FORGETFUL = {"cache_metadata": False} if int(pa.__version__.split(".")[0]) >= 20 else {}
+_NO_METADATA_CACHE = {"cache_metadata": False} if int(pa.__version__.split(".")[0]) >= 20 else {}
 
 
-class _Fragments(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has no types
-    """Forgets the footer of each file once it is read. Those of a million clips take more than 1 GiB."""
+class _UncachedDataset(ds.FileSystemDataset):  # type: ignore[misc]  # pyarrow has no types
+    """An Arrow dataset that does not keep the Parquet footers in memory. Those of a million clips take more than 1 GiB."""
 
     def scanner(self, **options: Any) -> ds.Scanner:
-        """What DuckDB reads from."""
-        return super().scanner(**{**options, **_FORGETFUL})
+        """Create a scanner, as DuckDB does to read the table, with the cache of footers off if pyarrow allows that."""
+        return super().scanner(**{**options, **_NO_METADATA_CACHE})
 
 
-_Constant = tuple[pa.Field, Sequence[int | str]]
+_ConstantColumn = tuple[pa.Field, Sequence[int | str]]
 """A column that is constant within each file, and its value in each file."""
 
 
-def _parts(folder: Path) -> list[Path]:
+def _list_part_files(folder: Path) -> list[Path]:
+    """Return the sorted Parquet files of all parts in a folder, without temporary files."""
     return sorted(path for path in folder.glob("part-*.parquet") if not is_temporary(path))
 
 
-def _part(paths: Sequence[Path]) -> _Constant:
+def _make_part_column(paths: Sequence[Path]) -> _ConstantColumn:
+    """Return the column ``part``, with each file's number taken from its name."""
     numbers = [int(path.name.removeprefix("part-").partition(".")[0]) for path in paths]
     return pa.field("part", pa.int32()), numbers
 
 
-def _schema(paths: Sequence[Path], default: pa.Schema) -> pa.Schema:
-    """The schema of the first file, and the columns of ``default`` that only later versions write. They are null there."""
+def _read_schema(paths: Sequence[Path], default: pa.Schema) -> pa.Schema:
+    """Return the schema of the first file, extended by the columns of ``default`` that it lacks.
+
+    Such columns are written only by later versions, and are null in older files. Without files, return ``default``.
+    """
     if not paths:
         return default
     try:
         schema = pq.read_schema(parquet_source(paths[0])).remove_metadata()
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"cannot read {paths[0]} ({error}); run `faceloom verify` to see what is damaged") from None
-    later = [field.with_nullable(True).remove_metadata() for field in default if field.name not in schema.names]
-    return pa.schema([*schema, *later])
+    missing_fields = [
+        field.with_nullable(True).remove_metadata() for field in default if field.name not in schema.names
+    ]
+    return pa.schema([*schema, *missing_fields])
 
 
-def _open_parquet_dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _Constant) -> ds.Dataset:
-    """The files as one table. ``constants`` are columns that are added to it."""
+def _open_parquet_dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _ConstantColumn) -> ds.Dataset:
+    """Open Parquet files as one lazy table.
+
+    Args:
+        constants: Additional columns, each with one value per file.
+    """
     for field, _ in constants:
         schema = schema.append(field)
     if not paths:
         return ds.dataset(schema.empty_table())
-    holds = []
-    for number in range(len(paths)):
+
+    # Arrow fills a column that a file lacks from the file's partition expression.
+    partition_expressions = []
+    for file_index in range(len(paths)):
         condition = pc.scalar(True)
         for field, values in constants:
-            condition &= pc.field(field.name) == values[number]
-        holds.append(condition)
-    form = ds.ParquetFileFormat()
-    files = _filesystem(paths[0])
-    return _Fragments(
-        [form.make_fragment(_key(path), files, held) for path, held in zip(paths, holds, strict=True)],
+            condition &= pc.field(field.name) == values[file_index]
+        partition_expressions.append(condition)
+
+    parquet_format = ds.ParquetFileFormat()
+    filesystem = _get_filesystem(paths[0])
+    return _UncachedDataset(
+        [
+            parquet_format.make_fragment(_to_filesystem_path(path), filesystem, expression)
+            for path, expression in zip(paths, partition_expressions, strict=True)
+        ],
         schema,
-        form,
-        files,
+        parquet_format,
+        filesystem,
     )
 
 
-def _key(path: Path) -> str:
-    """The path as its file system expects it."""
-    remote: Any = path
-    return str(remote.path if is_remote(path) else path.absolute())
+def _to_filesystem_path(path: Path) -> str:
+    """Return a path as its file system expects it: absolute if it is local, and without the protocol if it is remote."""
+    remote_path: Any = path
+    return str(remote_path.path if is_remote(path) else path.absolute())
 
 
-def _filesystem(path: Path) -> pyarrow.fs.FileSystem:
-    remote: Any = path
+def _get_filesystem(path: Path) -> pyarrow.fs.FileSystem:
+    """Return the Arrow file system through which a local or remote path is read."""
+    remote_path: Any = path
     if not is_remote(path):
         return pyarrow.fs.LocalFileSystem()
-    return pyarrow.fs.PyFileSystem(pyarrow.fs.FSSpecHandler(remote.fs))
+    return pyarrow.fs.PyFileSystem(pyarrow.fs.FSSpecHandler(remote_path.fs))

@@ -1,4 +1,15 @@
-"""Computes what other thresholds would have decided, from the ledger alone."""
+"""Compute what other settings would have decided, from the ledger alone.
+
+The *ledger* is the table of results, with the statistics on which the rules (filters) were evaluated. It has a row for
+each clip of the *manifest*, the list of input clips. That row describes one *window*, a range of frames that can become
+a sample. Each *further window* that became a sample has its own row.
+
+The rules are evaluated again on the stored statistics, which has three limitations:
+
+- A setting that changes how a statistic is measured makes the stored value *stale*. It then counts as not measured.
+- A row that fails no rule, but has no valid sample, gets the outcome ``unknown``. Only a new run can settle it.
+- A row that is now rejected says nothing about the clip's unrecorded windows, which may pass.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -39,17 +50,20 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
 
 Columns = Mapping[str, npt.NDArray[np.float64]]
+"""The values of statistics by name, each ``[N]``, with NaN where a value is unknown."""
 Flags = npt.NDArray[np.bool_]
 Label = tuple[str, str]
-"""An outcome and, if it is ``rejected``, the rule."""
+"""An outcome and the name of the rule that rejected the clip, or "" if there is none."""
 
-_RULE_CODES = 256  # a rule is an int8
-_CODES = len(OUTCOMES) * _RULE_CODES
+_NUM_RULE_CODES = 256
+"""The number of values that a rule's index, an int8, can take."""
+_NUM_DECISION_CODES = len(OUTCOMES) * _NUM_RULE_CODES
+"""The number of codes for the combinations of outcome and rule."""
 
 
 @dataclass(frozen=True)
 class Affected:
-    """A changed setting, and the rows ``[N]`` whose recorded statistics it makes stale."""
+    """A changed setting, and a mask ``[N]`` of the ledger rows whose recorded statistics it makes stale."""
 
     change: Change
     rows: Flags
@@ -57,14 +71,20 @@ class Affected:
 
 @dataclass(frozen=True)
 class WhatIf:
-    """A ledger's N rows as they were decided and as they would be. Counts are over the clips of the manifest.
+    """The recorded decisions for the N rows of a ledger, and the decisions under new settings.
 
-    - ``clip[N]``: the row is a clip of the manifest, not a further window.
-    - ``measured[N]``: every statistic that the rules need is known.
-    - ``other_window[N]``: the row is now rejected for its recorded window, but the clip has further windows, which the ledger
-      does not record and which may pass.
-    - ``recompute[N]``: the row's clip must be curated again, because one of its rows is ``unknown``, or because none is kept
-      and one is in ``other_window``.
+    The methods count clips of the manifest, and ignore further windows.
+
+    Attributes:
+        affected: One entry for each changed setting.
+        before: The recorded decisions.
+        now: The decisions under the new settings.
+        clip: True for the rows that are clips of the manifest rather than further windows, ``[N]``.
+        measured: True for the rows that have every statistic that the rules need, ``[N]``.
+        other_window: True for the rows whose recorded window is now rejected, although the clip has other windows that
+            the ledger does not record and that may pass, ``[N]``.
+        recompute: True for all rows of the clips that must be curated again, ``[N]``. That is the case if one of the
+            clip's rows is ``unknown``, or if none is kept and one is in ``other_window``.
     """
 
     affected: tuple[Affected, ...]
@@ -75,102 +95,145 @@ class WhatIf:
     other_window: Flags
     recompute: Flags
     config: CurationConfig | None = None
-    """The new configuration, whose rules the decisions count."""
+    """The new configuration, to whose rules the rule indices of the decisions refer."""
 
     @cached_property
     def would_be_kept(self) -> Flags:
-        """Rows that pass every rule and lack only their sample."""
+        """A mask of the rows that pass every rule and lack only their sample."""
         return np.asarray((self.now.outcome == UNKNOWN) & self.measured)
 
     @cached_property
     def not_measured(self) -> Flags:
-        """Rows that break no rule so far, but lack a statistic."""
+        """A mask of the rows that fail no rule so far, but lack a statistic."""
         return np.asarray((self.now.outcome == UNKNOWN) & ~self.measured)
 
     def count(self, rows: Flags) -> int:
-        """The number of clips of the manifest among ``rows``."""
+        """Return the number of clips of the manifest within a mask of rows."""
         return int(np.count_nonzero(rows & self.clip))
 
     def funnel(self, decisions: Decisions) -> dict[Label, int]:
-        """The number of clips by outcome and rule: kept, every rule in order, then the other outcomes that occur."""
-        found = np.bincount(self._encode_decisions(decisions)[self.clip])
-        counts = {self._decode_label(code): int(found[code]) for code in np.flatnonzero(found)}
-        rules = [("rejected", rule.name) for rule in rules_under(self.config)]
-        rest = [key for key in (("rejected", ""), ("failed", ""), ("unknown", "")) if key in counts]
-        return {key: counts.get(key, 0) for key in [("kept", ""), *rules, *rest]}
+        """Count the clips by outcome and rejecting rule.
+
+        The kept clips come first, then every rule in order, even with a count of 0, and then the other outcomes that
+        occur.
+
+        Args:
+            decisions: Either ``before`` or ``now``.
+        """
+        counts_by_code = np.bincount(self._encode_decisions(decisions)[self.clip])
+        counts = {self._decode_label(code): int(counts_by_code[code]) for code in np.flatnonzero(counts_by_code)}
+        rule_labels = [("rejected", rule.name) for rule in rules_under(self.config)]
+        other_labels = [label for label in (("rejected", ""), ("failed", ""), ("unknown", "")) if label in counts]
+        return {label: counts.get(label, 0) for label in [("kept", ""), *rule_labels, *other_labels]}
 
     def moves(self) -> dict[tuple[Label, Label], int]:
-        """The number of clips whose decision changes, by old and new label; the largest group first."""
-        was = self._encode_decisions(self.before)
-        now = self._encode_decisions(self.now)
-        moved = self.clip & (was != now)
-        pairs, counts = np.unique(was[moved].astype(np.int32) * _CODES + now[moved], return_counts=True)
-        largest = np.argsort(-counts, kind="stable")
+        """Count the clips whose outcome or rule changes, by their old and new label. The largest group comes first."""
+        old_codes = self._encode_decisions(self.before)
+        new_codes = self._encode_decisions(self.now)
+        has_moved = self.clip & (old_codes != new_codes)
+        pair_codes, counts = np.unique(
+            old_codes[has_moved].astype(np.int32) * _NUM_DECISION_CODES + new_codes[has_moved], return_counts=True
+        )
+        largest_first = np.argsort(-counts, kind="stable")
         return {
-            (self._decode_label(pairs[i] // _CODES), self._decode_label(pairs[i] % _CODES)): int(counts[i])
-            for i in largest
+            (
+                self._decode_label(pair_codes[i] // _NUM_DECISION_CODES),
+                self._decode_label(pair_codes[i] % _NUM_DECISION_CODES),
+            ): int(counts[i])
+            for i in largest_first
         }
 
     @staticmethod
     def _encode_decisions(decisions: Decisions) -> npt.NDArray[np.int16]:
-        """Outcome and rule as a single number below ``_CODES``."""
-        return decisions.outcome.astype(np.int16) * _RULE_CODES + decisions.rule - NO_RULE
+        """Combine each row's outcome and rule into one code below :data:`_NUM_DECISION_CODES`."""
+        return decisions.outcome.astype(np.int16) * _NUM_RULE_CODES + decisions.rule - NO_RULE
 
     def _decode_label(self, code: np.integer[Any]) -> Label:
-        outcome, rule = divmod(int(code), _RULE_CODES)
+        """Return the outcome and the rule name for a code from :meth:`_encode_decisions`."""
+        outcome, rule = divmod(int(code), _NUM_RULE_CODES)
         return OUTCOMES[outcome], rules_under(self.config)[rule + NO_RULE].name if rule else ""
 
 
 def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> WhatIf:
-    """Decide a ledger again under ``config``, after it was decided under ``was``.
+    """Evaluate the rules on a ledger under a new configuration.
 
-    Statistics that a changed setting makes stale (:mod:`faceloom.curation.rules.effects`) count as not measured. A kept clip
-    with stale statistics counts as one without a sample, and so does every one if a rule that was off asks for what was not
-    measured. ``ledger`` needs the columns of :func:`ledger_columns`, as far as it
-    was written with them.
+    Statistics that a changed setting makes stale (see :mod:`faceloom.curation.rules.effects`) count as not measured. A
+    kept clip with stale statistics is treated as having no sample. So is every kept clip if a rule was switched on
+    whose statistics were never measured.
+
+    Args:
+        ledger: Needs those of the :func:`ledger_columns` with which it was written.
+        was: The configuration with which the ledger was written.
+        config: The new configuration.
     """
     batches = [ledger.slice(start, _clips.BATCH_ROWS) for start in range(0, len(ledger), _clips.BATCH_ROWS)]
-    deciding = _WhatIfEvaluator(was, config, batches)
+    evaluator = _WhatIfEvaluator(was, config, batches)
     for batch in batches:
-        deciding.add(batch)
-    return deciding.finish()
+        evaluator.add(batch)
+    return evaluator.finish()
 
 
 def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> WhatIf:
-    """:func:`what_if` for a dataset folder, under the configuration ``source`` or else its own, with the ``overrides``.
+    """Read a dataset's ledger in batches, and evaluate the rules on it under other settings, as :func:`what_if`
+    describes.
 
-    An unfinished dataset is judged by the clips decided so far. Raises :class:`UserError` if the dataset or the configuration
-    does not exist.
+    Of an unfinished dataset, the clips that were processed so far are used.
+
+    Args:
+        source: The configuration to start from, or None for the dataset's own.
+        overrides: Changes to it, in the format of ``--set``.
+
+    Raises:
+        UserError: If the dataset or the configuration does not exist.
     """
     dataset = find_dataset(dataset)
-    was = recorded_config(DatasetRecord.load(dataset).config)
+    old_config = recorded_config(DatasetRecord.load(dataset).config)
     clip_table = ClipTable(dataset)
-    deciding = _WhatIfEvaluator(was, reconfigured(was, source, overrides), _iter_ledger_batches(clip_table, was))
-    for batch in _iter_ledger_batches(clip_table, was):
-        deciding.add(batch)
-    return deciding.finish()
+    evaluator = _WhatIfEvaluator(
+        old_config, reconfigured(old_config, source, overrides), _iter_ledger_batches(clip_table, old_config)
+    )
+    for batch in _iter_ledger_batches(clip_table, old_config):
+        evaluator.add(batch)
+    return evaluator.finish()
 
 
 def ledger_columns(config: CurationConfig | None = None) -> list[str]:
-    """The ledger columns that :func:`what_if` reads."""
-    asked = [effect.only for effect in EFFECTS if effect.only is not None]
-    read = statistics_of_rules(config).union(*(statistics_in(less.low) | statistics_in(less.high) for less in asked))
-    return ["clip_id", "of_clip", "outcome", "rule", "value", "threshold", "leap_marks", CUT_COLUMN, *sorted(read)]
+    """Return the names of the ledger columns that :func:`what_if` reads."""
+    stale_conditions = [effect.only for effect in EFFECTS if effect.only is not None]
+    statistics = statistics_of_rules(config).union(
+        *(statistics_in(condition.low) | statistics_in(condition.high) for condition in stale_conditions)
+    )
+    return [
+        "clip_id",
+        "of_clip",
+        "outcome",
+        "rule",
+        "value",
+        "threshold",
+        "leap_marks",
+        CUT_COLUMN,
+        *sorted(statistics),
+    ]
 
 
-def _iter_ledger_batches(clip_table: ClipTable, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
-    """Batches with the :func:`ledger_columns` and ``more``."""
-    marks = SCHEMA.field("leap_marks")
-    # A later version may have resumed the run. Then the earlier rows count as rows without marks.
-    last_has_marks = cache(lambda: marks.name in clip_table.list_columns())
-    for batch in clip_table.iter_batches([*ledger_columns(was), *more]):
-        lacking = marks.name not in batch.column_names and last_has_marks()
-        yield batch.append_column(marks, pa.nulls(len(batch), marks.type)) if lacking else batch
+def _iter_ledger_batches(clip_table: ClipTable, old_config: CurationConfig, *extra_columns: str) -> Iterator[pa.Table]:
+    """Yield the ledger in batches, with the :func:`ledger_columns` and any extra columns."""
+    leap_marks_field = SCHEMA.field("leap_marks")
+    # The column `leap_marks` records jumps between frames, and early versions did not write it. If a later version
+    # resumed the run, the earlier batches get a column of nulls.
+    ledger_has_leap_marks = cache(lambda: leap_marks_field.name in clip_table.list_columns())
+    for batch in clip_table.iter_batches([*ledger_columns(old_config), *extra_columns]):
+        needs_leap_marks = leap_marks_field.name not in batch.column_names and ledger_has_leap_marks()
+        yield (
+            batch.append_column(leap_marks_field, pa.nulls(len(batch), leap_marks_field.type))
+            if needs_leap_marks
+            else batch
+        )
 
 
 @dataclass(frozen=True)
 class _WhatIfBatch:
-    """The fields of a :class:`WhatIf` that a batch has by itself."""
+    """Those fields of a :class:`WhatIf` that can be computed from one batch of rows alone."""
 
     before: Decisions
     now: Decisions
@@ -179,180 +242,252 @@ class _WhatIfBatch:
 
 
 class _WhatIfEvaluator:
-    """Decides a ledger again, batch by batch. What depends on other rows is settled at the end.
+    """Evaluates the rules on a ledger under a new configuration, batch by batch.
 
-    ``ahead`` gives the same rows. They are read only if a rule was switched on, and only until one has its statistics.
-    Without ``values``, the result's decisions have empty values and thresholds, which saves 32 bytes per row.
+    Call :meth:`add` for every batch, and then :meth:`finish`, which computes what depends on other rows.
+
+    Args:
+        old_config: The configuration with which the ledger was written.
+        config: The new configuration.
+        lookahead_batches: The same rows that will be added. They are read only if a rule was switched on, and only
+            until each such rule has its statistics in some row.
+        values: Keep the value and threshold of every decision. Otherwise those arrays are empty in the final result,
+            which saves 32 bytes per row.
     """
 
     def __init__(
-        self, was: CurationConfig, config: CurationConfig, ahead: Iterable[pa.Table], values: bool = True
+        self,
+        old_config: CurationConfig,
+        config: CurationConfig,
+        lookahead_batches: Iterable[pa.Table],
+        values: bool = True,
     ) -> None:
-        self._was = was
+        self._old_config = old_config
         self._config = config
-        self._changes = changes(was, config)
-        self._values = values
-        self._names = sorted(statistics_of_rules(was))
-        self._recorded, self._lacking_if_kept = np.zeros((2, len(self._names)), bool)
-        self._asks_for_less = False
-        self._clips = NameFactorizer()
+        self._changes = changes(old_config, config)
+        self._keeps_values = values
+        self._names = sorted(statistics_of_rules(old_config))
+        """The names of the statistics that the rules read."""
+        # For each statistic: whether the ledger has its column, and whether any kept row lacks its value.
+        self._is_recorded, self._is_missing_in_kept_row = np.zeros((2, len(self._names)), bool)
+        self._has_looser_window_rule = False
+        self._clip_numbers = NameFactorizer()
         self._columns: defaultdict[str, list[npt.NDArray[Any]]] = defaultdict(list)
-        self._unasked = self._is_unasked(ahead)
+        """The per-row results by name, with one array per batch."""
+        self._has_unmeasured_rule = self._detect_unmeasured_rule(lookahead_batches)
 
     def add(self, batch: pa.Table) -> _WhatIfBatch:
-        """Decide the next batch."""
-        was = self._was
+        """Evaluate the next batch of ledger rows, and return its old and new decisions."""
+        old_config = self._old_config
         config = self._config
-        rows = len(batch)
-        before = recorded(batch, was)
-        statistics = statistic_columns(batch, was)
-        clip = rows_of_manifest(batch)
-        affected, fresh = self._without_stale(batch, statistics)
-        kept = before.outcome == KEPT
-        base = before.outcome.copy()
-        base[kept & np.any([np.full(rows, self._unasked), *affected], axis=0)] = UNKNOWN
-        now = redecide(_mask_reviewer_cuts(fresh, batch), base, config)
+        num_rows = len(batch)
+        before = recorded(batch, old_config)
+        statistics = statistic_columns(batch, old_config)
+        is_manifest_clip = rows_of_manifest(batch)
 
-        self._recorded |= [name in statistics for name in self._names]
-        self._lacking_if_kept |= (_lacking(statistics, self._names, rows) & kept).any(axis=1)
-        self._asks_for_less = self._asks_for_less or _asks_for_less(fresh, was, config)
-        self._clips.add(batch["clip_id"] if clip.all() else pc.coalesce(batch["of_clip"], batch["clip_id"]))
+        # A kept row with stale or unmeasured statistics no longer counts as kept, even if it fails no rule.
+        affected_masks, valid_statistics = self._mask_stale_statistics(batch, statistics)
+        was_kept = before.outcome == KEPT
+        base_outcomes = before.outcome.copy()
+        base_outcomes[was_kept & np.any([np.full(num_rows, self._has_unmeasured_rule), *affected_masks], axis=0)] = (
+            UNKNOWN
+        )
+        now = redecide(_mask_reviewer_cuts(valid_statistics, batch), base_outcomes, config)
+
+        # Record what `finish` needs.
+        self._is_recorded |= [name in statistics for name in self._names]
+        self._is_missing_in_kept_row |= (_mark_missing_statistics(statistics, self._names, num_rows) & was_kept).any(
+            axis=1
+        )
+        self._has_looser_window_rule = self._has_looser_window_rule or _is_any_window_rule_looser(
+            valid_statistics, old_config, config
+        )
+        self._clip_numbers.add(
+            batch["clip_id"] if is_manifest_clip.all() else pc.coalesce(batch["of_clip"], batch["clip_id"])
+        )
         columns: dict[str, npt.NDArray[Any]] = {
-            "clip": clip,
-            "lacking": np.packbits(_lacking(fresh, self._names, rows), axis=0).T,
-            "one_window_fails": _for_its_window(now, config) & np.greater(fresh.get("windows", np.nan), 1),
-            "all_windows_failed": _for_its_window(before, config),
-            **{f"affected {change.setting}": each for change, each in zip(self._changes, affected, strict=True)},
+            "clip": is_manifest_clip,
+            "lacking": np.packbits(_mark_missing_statistics(valid_statistics, self._names, num_rows), axis=0).T,
+            "one_window_fails": _mark_window_rejections(now, config)
+            & np.greater(valid_statistics.get("windows", np.nan), 1),
+            "all_windows_failed": _mark_window_rejections(before, config),
+            **{
+                f"affected {change.setting}": is_affected
+                for change, is_affected in zip(self._changes, affected_masks, strict=True)
+            },
         }
-        for when, decisions in (("before", before), ("now", now)):
+        for prefix, decisions in (("before", before), ("now", now)):
             for name, column in vars(decisions).items():
-                columns[f"{when} {name}"] = column if self._values or name in ("outcome", "rule") else np.zeros(0)
+                columns[f"{prefix} {name}"] = (
+                    column if self._keeps_values or name in ("outcome", "rule") else np.zeros(0)
+                )
         for name, column in columns.items():
             self._columns[name].append(column)
-        return _WhatIfBatch(before, now, clip, config)
+        return _WhatIfBatch(before, now, is_manifest_clip, config)
 
     def finish(self) -> WhatIf:
-        """The result for all batches."""
+        """Return the result for all batches that were added. Call this only once."""
         if not self._columns:
             self.add(SCHEMA.empty_table())
 
-        def whole(name: str) -> npt.NDArray[Any]:
+        def pop_column(name: str) -> npt.NDArray[Any]:
             return np.concatenate(self._columns.pop(name))
 
-        needed = np.packbits(self._recorded & ~self._lacking_if_kept)
-        measured = ~np.concatenate([(each & needed).any(axis=1) for each in self._columns.pop("lacking")])
-        before, now = (
-            Decisions(*(whole(f"{when} {name}") for name in ("outcome", "rule", "value", "threshold")))
-            for when in ("before", "now")
+        # A row is fully measured if it has every statistic that all kept rows have. The masks are packed into bits.
+        needed_bits = np.packbits(self._is_recorded & ~self._is_missing_in_kept_row)
+        is_measured = ~np.concatenate(
+            [(missing_bits & needed_bits).any(axis=1) for missing_bits in self._columns.pop("lacking")]
         )
-        # If all windows of a clip failed, that still holds, unless a rule about windows has become more lenient.
-        other_window = whole("one_window_fails") & (~whole("all_windows_failed") | self._asks_for_less)
-        clip = whole("clip")
-        clips = np.arange(len(clip), dtype=np.int32) if clip.all() else self._clips.finish()
+        before, now = (
+            Decisions(*(pop_column(f"{prefix} {name}") for name in ("outcome", "rule", "value", "threshold")))
+            for prefix in ("before", "now")
+        )
+
+        # If all windows of a clip failed before, they still do, unless a rule on windows has become more lenient.
+        other_window = pop_column("one_window_fails") & (
+            ~pop_column("all_windows_failed") | self._has_looser_window_rule
+        )
+        is_manifest_clip = pop_column("clip")
+        clip_numbers = (
+            np.arange(len(is_manifest_clip), dtype=np.int32) if is_manifest_clip.all() else self._clip_numbers.finish()
+        )
         return WhatIf(
-            tuple(Affected(change, whole(f"affected {change.setting}")) for change in self._changes),
+            tuple(Affected(change, pop_column(f"affected {change.setting}")) for change in self._changes),
             before,
             now,
-            clip=clip,
-            measured=measured & (not self._unasked),
+            clip=is_manifest_clip,
+            measured=is_measured & (not self._has_unmeasured_rule),
             other_window=other_window,
-            recompute=_recompute(now, other_window, clips),
+            recompute=_mark_rows_to_recompute(now, other_window, clip_numbers),
             config=self._config,
         )
 
-    def _without_stale(self, batch: pa.Table, statistics: Columns) -> tuple[list[Flags], Columns]:
-        """The rows that each change affects, and the ``statistics`` with NaN where they are stale."""
-        affected = [_rows_affected(change, batch, statistics, self._was, self._config) for change in self._changes]
-        fresh = dict(statistics)
-        for change, rows in zip(self._changes, affected, strict=True):
+    def _mask_stale_statistics(self, batch: pa.Table, statistics: Columns) -> tuple[list[Flags], Columns]:
+        """Return a mask of the affected rows for each changed setting, and the statistics with NaN where they are stale."""
+        affected_masks = [
+            _mark_affected_rows(change, batch, statistics, self._old_config, self._config) for change in self._changes
+        ]
+        valid_statistics = dict(statistics)
+        for change, is_affected in zip(self._changes, affected_masks, strict=True):
             for name in change.effect.stale & statistics.keys():
-                fresh[name] = np.where(rows, np.nan, fresh[name])
-        return affected, fresh
+                valid_statistics[name] = np.where(is_affected, np.nan, valid_statistics[name])
+        return affected_masks, valid_statistics
 
-    def _is_unasked(self, batches: Iterable[pa.Table]) -> bool:
-        """Whether a rule that was off asks for what nobody measured in any row."""
+    def _detect_unmeasured_rule(self, batches: Iterable[pa.Table]) -> bool:
+        """Return whether a rule was switched on whose value is unknown in every row."""
 
         def is_off(rule: Rule, config: CurationConfig) -> bool:
             return bool(np.isnan(evaluate(rule.threshold, {}, config)))
 
         config = self._config
-        rules = [rule for rule in rules_under(config) if is_off(rule, self._was) and not is_off(rule, config)]
-        for batch in batches if rules else ():
-            _, fresh = self._without_stale(batch, statistic_columns(batch, self._was))
-            rules = [rule for rule in rules if np.isnan(evaluate(rule.value, fresh, config)).all()]
-            if not rules:
+        unmeasured_rules = [
+            rule for rule in rules_under(config) if is_off(rule, self._old_config) and not is_off(rule, config)
+        ]
+        for batch in batches if unmeasured_rules else ():
+            _, valid_statistics = self._mask_stale_statistics(batch, statistic_columns(batch, self._old_config))
+            unmeasured_rules = [
+                rule for rule in unmeasured_rules if np.isnan(evaluate(rule.value, valid_statistics, config)).all()
+            ]
+            if not unmeasured_rules:
                 break
-        return bool(rules)
+        return bool(unmeasured_rules)
 
 
-def _rows_affected(
-    change: Change, ledger: pa.Table, statistics: Columns, was: CurationConfig, config: CurationConfig
+def _mark_affected_rows(
+    change: Change, ledger: pa.Table, statistics: Columns, old_config: CurationConfig, config: CurationConfig
 ) -> Flags:
+    """Return a mask of the rows in which a changed setting makes statistics stale."""
     effect = change.effect
-    rows = len(ledger)
+    num_rows = len(ledger)
     if change.setting.startswith("continuity.") and "leap_marks" in ledger.column_names:
-        # A clip that was never followed has nothing that could be stale.
-        followed = ~np.isnan(statistics["found_share"])
-        return followed & shots_differ(ledger["leap_marks"], was.continuity, config.continuity)
+        # The recorded jumps between frames tell whether the new settings would split the shots differently. A clip
+        # whose face was never tracked has nothing that could be stale.
+        was_tracked = ~np.isnan(statistics["found_share"])
+        return was_tracked & shots_differ(ledger["leap_marks"], old_config.continuity, config.continuity)
     if effect.only is None:
-        return np.full(rows, bool(effect.stale))
-    return _holds(effect.only, statistics, was, rows) | _holds(effect.only, statistics, config, rows)
+        return np.full(num_rows, bool(effect.stale))
+    return _evaluate_condition(effect.only, statistics, old_config, num_rows) | _evaluate_condition(
+        effect.only, statistics, config, num_rows
+    )
 
 
-def _holds(less: Less, statistics: Columns, config: CurationConfig, rows: int) -> Flags:
-    return np.broadcast_to(np.equal(evaluate(where(less, 1, 0), statistics, config), 1), rows)
+def _evaluate_condition(condition: Less, statistics: Columns, config: CurationConfig, num_rows: int) -> Flags:
+    """Return a mask of the rows for which a comparison is known to hold."""
+    return np.broadcast_to(np.equal(evaluate(where(condition, 1, 0), statistics, config), 1), num_rows)
 
 
 def rows_of_manifest(ledger: pa.Table) -> Flags:
-    """Marks rows that are clips of the manifest rather than further windows; bool ``[N]``."""
+    """Return a mask ``[N]`` of the ledger rows that are clips of the manifest rather than further windows."""
     if "of_clip" not in ledger.column_names:
         return np.ones(len(ledger), bool)
     return np.asarray(pc.is_null(ledger["of_clip"]).to_numpy(), bool)
 
 
-def _recompute(now: Decisions, other_window: Flags, clips: npt.NDArray[np.int32]) -> Flags:
-    """``clips[N]`` is a number below N, the same for all windows of a clip."""
+def _mark_rows_to_recompute(now: Decisions, other_window: Flags, clip_numbers: npt.NDArray[np.int32]) -> Flags:
+    """Return a mask of all rows of the clips that must be curated again.
 
-    def in_any_row(rows: Flags) -> Flags:
-        marked = np.zeros(len(clips), bool)
-        marked[clips[rows]] = True
-        return marked[clips]
+    These clips have a row that is ``unknown``, or else no kept row and a row in ``other_window``.
 
-    return in_any_row(now.outcome == UNKNOWN) | (in_any_row(other_window) & ~in_any_row(now.outcome == KEPT))
+    Args:
+        other_window: Marks the rejected rows whose clip has another window that may pass.
+        clip_numbers: A number below N for each of the N rows, which is the same for all rows of one clip.
+    """
+
+    def spread_to_clip(rows: Flags) -> Flags:
+        """Extend a mask of rows to all rows of the same clips."""
+        is_clip_marked = np.zeros(len(clip_numbers), bool)
+        is_clip_marked[clip_numbers[rows]] = True
+        return is_clip_marked[clip_numbers]
+
+    return spread_to_clip(now.outcome == UNKNOWN) | (
+        spread_to_clip(other_window) & ~spread_to_clip(now.outcome == KEPT)
+    )
 
 
 def needed_statistics(statistics: Columns, kept: Flags, config: CurationConfig | None = None) -> list[str]:
-    """The statistics that a fully measured clip has: those that rules read and that every ``kept[N]`` row has."""
-    recorded_with = (name for name in statistics_of_rules(config) if name in statistics)
-    return [name for name in recorded_with if not np.isnan(statistics[name][kept]).any()]
+    """Return the statistics that a fully measured clip has. These are the ones that rules read and that no kept row
+    lacks.
+
+    Args:
+        kept: A mask of the kept rows, ``[N]``.
+    """
+    recorded_names = (name for name in statistics_of_rules(config) if name in statistics)
+    return [name for name in recorded_names if not np.isnan(statistics[name][kept]).any()]
 
 
-def _lacking(statistics: Columns, names: Sequence[str], rows: int) -> Flags:
-    """Which rows lack each of the S ``names``; bool ``[S, N]``."""
-    return np.array([np.isnan(statistics[name]) if name in statistics else np.ones(rows, bool) for name in names])
+def _mark_missing_statistics(statistics: Columns, names: Sequence[str], num_rows: int) -> Flags:
+    """Return a mask ``[S, N]`` that is True where one of the S named statistics is unknown in one of the N rows."""
+    return np.array([np.isnan(statistics[name]) if name in statistics else np.ones(num_rows, bool) for name in names])
 
 
-def _for_its_window(decisions: Decisions, config: CurationConfig) -> Flags:
-    """Marks the rows that a rule about windows rejects."""
-    about_windows = np.array([*(rule.scope == "window" for rule in rules_under(config)), False])  # the last: NO_RULE
-    return np.asarray((decisions.outcome == REJECTED) & about_windows[decisions.rule])
+def _mark_window_rejections(decisions: Decisions, config: CurationConfig) -> Flags:
+    """Return a mask of the rows that a rule on windows rejects."""
+    # The last entry is for `NO_RULE`, which is -1.
+    is_window_rule = np.array([*(rule.scope == "window" for rule in rules_under(config)), False])
+    return np.asarray((decisions.outcome == REJECTED) & is_window_rule[decisions.rule])
 
 
-def _asks_for_less(statistics: Columns, was: CurationConfig, config: CurationConfig) -> bool:
-    """Whether any rule about windows is more lenient towards any row under ``config``."""
-    return any(rule.scope == "window" for rule in _find_looser_rules(statistics, was, config))
+def _is_any_window_rule_looser(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> bool:
+    """Return whether any rule on windows is more lenient towards any row under the new configuration."""
+    return any(rule.scope == "window" for rule in _find_looser_rules(statistics, old_config, config))
 
 
-def _find_looser_rules(statistics: Columns, was: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
-    """The rules that are more lenient towards any row under ``config``."""
-    changed = {change.setting for change in changes(was, config)}
+def _find_looser_rules(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
+    """Yield the rules that are more lenient towards at least one row under ``config`` than under ``old_config``."""
+    changed_settings = {change.setting for change in changes(old_config, config)}
     for rule in rules_under(config):
-        read = settings_in(rule.value) | settings_in(rule.threshold)
-        if changed & read and np.greater(_room(rule, statistics, config), _room(rule, statistics, was)).any():
+        rule_settings = settings_in(rule.value) | settings_in(rule.threshold)
+        if (
+            changed_settings & rule_settings
+            and np.greater(
+                _compute_margin(rule, statistics, config), _compute_margin(rule, statistics, old_config)
+            ).any()
+        ):
             yield rule
 
 
-def _room(rule: Rule, statistics: Columns, config: CurationConfig) -> Number:
+def _compute_margin(rule: Rule, statistics: Columns, config: CurationConfig) -> Number:
+    """Return how far a rule's value is from its threshold in each row. It is negative where the rule fails."""
     value = evaluate(rule.value, statistics, config)
     threshold = evaluate(rule.threshold, statistics, config)
     return threshold - value if rule.at_most else value - threshold
