@@ -1,1 +1,1 @@
-"""Reviewers' marks: drawing a spot check, and what marks say about the rules."""
+"""Work with *marks*, which are reviewers' judgements of footage: draw spot checks, import marks, and derive thresholds."""

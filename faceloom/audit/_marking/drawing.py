@@ -1,4 +1,9 @@
-"""Draws the kept clips and the rejected moments of a spot check."""
+"""Randomly draw the items of a spot check, from which the quality of a whole dataset is estimated.
+
+A reviewer judges each item without knowing whether it was kept. An item is a kept clip, or a *moment*, which is a point
+in time in rejected footage. Moments are drawn from the rejected *stretches*, the time spans with one outcome that are
+stored in the *ledger* (the table of per-clip results).
+"""
 
 import math
 from dataclasses import dataclass
@@ -19,98 +24,148 @@ from faceloom.shards._decisions.spot_checks import hash_left_out
 from faceloom.shards._format.photos import drop_photo_stretches
 from faceloom.shards.schema import FPS, FRAMES
 
-_NO_LOSS = ("duplicate", "other_person", "audio_only", "damaged")
-"""What these rules reject is not wanted however good it looks, or has no picture."""
+_EXCLUDED_RULES = ("duplicate", "other_person", "audio_only", "damaged")
+"""The rules from whose rejections no moment is drawn. That footage is unwanted however good it looks, or has no image."""
 
 
 @dataclass(frozen=True)
 class _Moment:
-    """The time ``at_s`` in a rejected ``stretch``. The footage of its source spans ``source_s``."""
+    """A point in time within a rejected stretch.
+
+    Attributes:
+        at_s: The time in the source.
+        source_s: The start and end of the footage that the dataset covers in that source.
+    """
 
     stretch: dict[str, Any]
     at_s: float
     source_s: tuple[float, float]
 
     def widen(self, length_s: float) -> tuple[float, float]:
-        """A span of this length round the moment, with as much of the stretch as it can have."""
+        """Return a time span around the moment that overlaps the stretch as much as possible, and stays within the
+        source.
+
+        It lasts ``length_s``, unless the source's footage is shorter.
+        """
         earliest_s, latest_s = sorted((self.stretch["t0_s"], self.stretch["t1_s"] - length_s))
         t0_s = min(max(self.at_s - length_s / 2, earliest_s), latest_s, self.source_s[1] - length_s)
         t0_s = max(t0_s, self.source_s[0])
         return t0_s, min(t0_s + length_s, self.source_s[1])
 
 
-def sample_spot_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list[ReviewDecision]:
-    """Draw so many ``clips`` of those that training gets, and half as many rejected moments; fewer of a small dataset.
+def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generator) -> list[ReviewDecision]:
+    """Draw ``num_clips`` of the samples that training gets, and half as many rejected moments. A small dataset gives
+    fewer.
 
-    Every clip is as likely as any other, and so is every second in which nobody is kept. Returns the lines to save.
-    Raises :class:`UserError` if there is nothing to draw, or if the ledger cannot be read.
+    Every such sample is equally likely. So is every rejected second in which nobody is kept, apart from
+    :data:`_EXCLUDED_RULES`.
+
+    Returns:
+        The lines to append to the dataset's decisions: one that describes the draw, and then the items in random order.
+
+    Raises:
+        UserError: If there is nothing to draw, or if the ledger cannot be read.
     """
-    samples, of_clips = _draw_samples(table, clips, rng)
-    spans = dict[str, tuple[float, float]]()
+    samples, num_available = _draw_samples(table, num_clips, rng)
+
+    sample_spans = dict[str, tuple[float, float]]()
     moments = dict[int, _Moment]()
     rejected_s = 0.0
     for batch in map(drop_photo_stretches, iter_stretch_batches(table.root)):
-        drawn = batch.filter(pc.field("sample").isin(samples["clip_id"].combine_chunks()) & ~pc.field("estimated"))
-        spans |= {row["sample"]: (row["t0_s"], row["t1_s"]) for row in drawn.to_pylist()}
-        lost = batch.filter((pc.field("outcome") == "rejected") & ~pc.field("rule").isin(_NO_LOSS))
-        seconds = lost["seconds"].to_numpy()
+        drawn_stretches = batch.filter(
+            pc.field("sample").isin(samples["clip_id"].combine_chunks()) & ~pc.field("estimated")
+        )
+        sample_spans |= {row["sample"]: (row["t0_s"], row["t1_s"]) for row in drawn_stretches.to_pylist()}
+        rejected_stretches = batch.filter((pc.field("outcome") == "rejected") & ~pc.field("rule").isin(_EXCLUDED_RULES))
+        seconds = rejected_stretches["seconds"].to_numpy()
         rejected_s += seconds.sum()
-        # A batch takes over each slot with its share of the seconds so far, so memory holds only the slots.
-        for slot in np.flatnonzero(rng.random(math.ceil(clips / 2)) * rejected_s < seconds.sum()).tolist():
-            (stretch,) = lost.slice(rng.choice(len(lost), p=seconds / seconds.sum()), 1).to_pylist()
+        # This is reservoir sampling, so memory holds only the slots. A batch takes over each slot with a probability
+        # equal to its fraction of the rejected seconds so far.
+        for slot in np.flatnonzero(rng.random(math.ceil(num_clips / 2)) * rejected_s < seconds.sum()).tolist():
+            (stretch,) = rejected_stretches.slice(
+                rng.choice(len(rejected_stretches), p=seconds / seconds.sum()), 1
+            ).to_pylist()
             moments[slot] = _draw_moment(stretch, batch, rng)
-    # A moment is shown for as long as a clip, or its length would give it away.
-    lengths_s = [t1_s - t0_s for t0_s, t1_s in spans.values()] or [FRAMES / FPS]
-    chosen = list(moments.values())[: math.ceil(rejected_s / np.mean(lengths_s))]
-    holders = ClipTable(table.root).find(moment.stretch["clip_id"] for moment in chosen)
-    if not (len(samples) or chosen):
+
+    # A moment is shown for as long as a kept clip, because its length would otherwise reveal that it was rejected.
+    lengths_s = [t1_s - t0_s for t0_s, t1_s in sample_spans.values()] or [FRAMES / FPS]
+    chosen_moments = list(moments.values())[: math.ceil(rejected_s / np.mean(lengths_s))]
+    ledger_rows = ClipTable(table.root).find(moment.stretch["clip_id"] for moment in chosen_moments)
+    if not (len(samples) or chosen_moments):
         raise UserError(
             f"{table.root} has neither clips for training nor rejected footage, so there is nothing to check"
         )
+
     draw = SpotCheckDraw(
-        asked=clips,
+        asked=num_clips,
         clips=len(samples),
-        of_clips=of_clips,
-        moments=len(chosen),
+        of_clips=num_available,
+        moments=len(chosen_moments),
         of_seconds=round(rejected_s, 3),
         dataset=table.record.checksum,
         left_out=hash_left_out(table.read_left_out()),
     )
-    first = ReviewDecision(action="check", check=draw)
+    header = ReviewDecision(action="check", check=draw)
 
-    def ask(row: dict[str, Any], shown_s: tuple[float, float] | None) -> ReviewDecision:
-        question = SpotCheckQuestion(draw=first.id, part=row["part"], shown_s=shown_s)
+    def make_question(row: dict[str, Any], shown_s: tuple[float, float] | None) -> ReviewDecision:
+        question = SpotCheckQuestion(draw=header.id, part=row["part"], shown_s=shown_s)
         rule = row.get("rule")
         places = (get_face_span(row, row["clip_id"]),)
         return ReviewDecision(
             action="check", of="stretch" if rule else "clip", rule=rule, places=places, check=question
         )
 
-    lines = [ask(row, spans.get(row["clip_id"])) for row in samples.to_pylist()]
+    lines = [make_question(row, sample_spans.get(row["clip_id"])) for row in samples.to_pylist()]
     lines += [
-        ask(each.stretch | holders[each.stretch["clip_id"]], each.widen(rng.choice(lengths_s))) for each in chosen
+        make_question(moment.stretch | ledger_rows[moment.stretch["clip_id"]], moment.widen(rng.choice(lengths_s)))
+        for moment in chosen_moments
     ]
-    return [first, *(lines[at] for at in rng.permutation(len(lines)))]
+    return [header, *(lines[index] for index in rng.permutation(len(lines)))]
 
 
-def _draw_samples(table: SampleTable, clips: int, rng: np.random.Generator) -> tuple[pa.Table, int]:
-    """The places of so many samples for training, and the number of all."""
+def _draw_samples(table: SampleTable, num_clips: int, rng: np.random.Generator) -> tuple[pa.Table, int]:
+    """Draw up to ``num_clips`` of the samples that training gets, without replacement.
+
+    Returns:
+        The locations of the drawn samples in their sources, and the number of samples from which they were drawn.
+    """
     ids = pa.concat_tables(iter_sample_spans(table.root, None, ["clip_id"]))["clip_id"]
     ids = ids.filter(pc.invert(pc.is_in(ids, table.read_left_out()["clip_id"])))
-    drawn = ids.take(rng.choice(len(ids), min(clips, len(ids)), replace=False))
-    places = (rows.filter(pc.is_in(rows["clip_id"], drawn)) for rows in iter_sample_spans(table.root, None))
-    return pa.concat_tables(places), len(ids)
+    drawn_ids = ids.take(rng.choice(len(ids), min(num_clips, len(ids)), replace=False))
+    location_tables = (
+        rows.filter(pc.is_in(rows["clip_id"], drawn_ids)) for rows in iter_sample_spans(table.root, None)
+    )
+    return pa.concat_tables(location_tables), len(ids)
 
 
 def _draw_moment(stretch: dict[str, Any], batch: pa.Table, rng: np.random.Generator) -> _Moment:
-    """Draw a time in ``stretch`` as its ``seconds`` count it: not where somebody is kept, and less where others lose it."""
-    own = batch.filter((pc.field("dataset") == stretch["dataset"]) & (pc.field("source_key") == stretch["source_key"]))
-    near = own.filter((pc.field("t1_s") > stretch["t0_s"]) & (pc.field("t0_s") < stretch["t1_s"]))
-    t0_s, t1_s = (near[name].to_numpy() for name in ("t0_s", "t1_s"))
+    """Draw a random time within a rejected stretch.
+
+    Times at which another person is kept are excluded. A time that several rejected stretches share is less likely in
+    proportion, which matches how the column ``seconds`` counts it.
+
+    Args:
+        batch: The stretches among which ``stretch`` and the others of its source are found.
+    """
+    source_stretches = batch.filter(
+        (pc.field("dataset") == stretch["dataset"]) & (pc.field("source_key") == stretch["source_key"])
+    )
+    overlapping_stretches = source_stretches.filter(
+        (pc.field("t1_s") > stretch["t0_s"]) & (pc.field("t0_s") < stretch["t1_s"])
+    )
+    t0_s, t1_s = (overlapping_stretches[name].to_numpy() for name in ("t0_s", "t1_s"))
+
+    # Split the stretch into intervals wherever an overlapping stretch begins or ends.
     edges = np.unique(np.clip([t0_s, t1_s], stretch["t0_s"], stretch["t1_s"]))
-    covers = (t0_s[:, None] <= edges[:-1]) & (edges[1:] <= t1_s[:, None])
-    weights = np.diff(edges) / covers.sum(axis=0) * ~covers[pc.equal(near["outcome"], "kept").to_numpy()].any(axis=0)
-    at = rng.choice(len(weights), p=weights / weights.sum())
+    covers_interval = (t0_s[:, None] <= edges[:-1]) & (edges[1:] <= t1_s[:, None])
+    weights = (
+        np.diff(edges)
+        / covers_interval.sum(axis=0)
+        * ~covers_interval[pc.equal(overlapping_stretches["outcome"], "kept").to_numpy()].any(axis=0)
+    )
+    interval_index = rng.choice(len(weights), p=weights / weights.sum())
     return _Moment(
-        stretch, rng.uniform(*edges[at : at + 2]), (pc.min(own["t0_s"]).as_py(), pc.max(own["t1_s"]).as_py())
+        stretch,
+        rng.uniform(*edges[interval_index : interval_index + 2]),
+        (pc.min(source_stretches["t0_s"]).as_py(), pc.max(source_stretches["t1_s"]).as_py()),
     )

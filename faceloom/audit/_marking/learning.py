@@ -1,4 +1,10 @@
-"""Proposes limits from marks, and says how far those marks can be trusted."""
+"""Propose thresholds from reviewers' marks, and tell the user how far those marks can be trusted.
+
+A *mark* is a reviewer's judgement that some footage should or should not be kept. It comes from a table of reviews, or
+from the dataset's stored *decisions*. It is about a row of the *ledger* (the table of per-clip results), or about a
+rejected *stretch*, which is a time span with one outcome. A *limit* is the threshold that a rule (filter) sets on a
+single statistic.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -12,76 +18,109 @@ from faceloom.audit.proposals import Proposal, _group_limits_by_setting, from_re
 from faceloom.host._plural import pluralize
 from faceloom.shards._decisions.decisions import DECISIONS_NAME, ReviewDecision
 
-_FEW = 30
+_MIN_RELIABLE_MARKS = 30
+"""With fewer marks than this, a note warns that the proposals are only hints."""
 
 
 def propose_limits_from_marks(
-    marks: Sequence[ReviewMark], limits: Sequence[Limit], samples: Mapping[str, Values]
+    marks: Sequence[ReviewMark], limits: Sequence[Limit], sample_statistics: Mapping[str, Values]
 ) -> tuple[list[Proposal], list[str]]:
-    """The limits that ``marks`` ask for, and notes on them. ``samples`` has the statistics to use, of all kept samples."""
-    columns = {name: np.array([_value(mark, name, limits) for mark in marks], np.float64) for name in samples}
-    reviews = {at: mark.review for at, mark in enumerate(marks)}
+    """Return the thresholds that would agree better with the marks, and notes on them for the user.
+
+    Args:
+        sample_statistics: The values of all kept samples, for each statistic that may be used.
+    """
+    columns = {
+        name: np.array([_get_mark_value(mark, name, limits) for mark in marks], np.float64)
+        for name in sample_statistics
+    }
+    reviews = {index: mark.review for index, mark in enumerate(marks)}
     notes = []
-    unexplained = sum(map(is_unexplained_drop, marks))
-    for limit, blamed in find_explaining_limits(marks, limits, columns):
-        reviews |= {at: replace(reviews[at], rule=limit.rule) for at in blamed}
-        unexplained -= len(blamed)
+    num_unexplained = sum(map(is_unexplained_drop, marks))
+
+    # Attribute the drops that name no rule to the limits that explain them.
+    for limit, blamed_indices in find_explaining_limits(marks, limits, columns):
+        reviews |= {index: replace(reviews[index], rule=limit.rule) for index in blamed_indices}
+        num_unexplained -= len(blamed_indices)
         notes.append(
-            f"{pluralize(len(blamed), 'dropped clip counts', 'dropped clips count')} against the rule {limit.rule}: "
-            f"{limit.statistic} tells them from the good clips, as chance would in at most {SIGNIFICANCE_LEVEL:.0%} of reviews; "
+            f"{pluralize(len(blamed_indices), 'dropped clip counts', 'dropped clips count')} against the rule {limit.rule}: "
+            f"{limit.statistic} tells them from the good clips, "
+            f"as chance would in at most {SIGNIFICANCE_LEVEL:.0%} of reviews; "
             "check that this is what is wrong with them"
         )
-    if unexplained:
+    if num_unexplained:
         notes.append(
-            f"no limit is known to explain {pluralize(unexplained, 'dropped clip')}; "
+            f"no limit is known to explain {pluralize(num_unexplained, 'dropped clip')}; "
             "that takes more marks, of good clips too, or no rule measures their fault"
         )
+
     proposals = list(from_reviews(limits, columns, reviews))
     if any(mark.table is None for mark in marks):
-        notes += _costs([each for each in proposals if each.is_supported], limits, samples)
+        notes += _describe_rejected_samples(
+            [proposal for proposal in proposals if proposal.is_supported], limits, sample_statistics
+        )
     return proposals, notes
 
 
 def describe_mark_caveats(
-    marks: Sequence[ReviewMark], decisions: Sequence[ReviewDecision], samples: int
+    marks: Sequence[ReviewMark], decisions: Sequence[ReviewDecision], num_samples: int
 ) -> Iterator[str]:
-    """What the ``marks`` that come from these ``decisions`` cannot show about a dataset with so many ``samples``."""
-    if others := sum(each.action == "drop" and not is_mark(each) for each in decisions):
-        yield f"left out: {pluralize(others, 'drop')} of a shot or a person, which cannot judge a threshold"
-    if not (decided := sum(mark.table is None for mark in marks)):
+    """Yield notes on what the marks cannot show, for example because they are few or were not drawn at random.
+
+    Most notes are given only if some marks come from the dataset's decisions.
+
+    Args:
+        num_samples: The number of kept samples in the dataset.
+    """
+    if num_other_drops := sum(decision.action == "drop" and not is_mark(decision) for decision in decisions):
+        yield f"left out: {pluralize(num_other_drops, 'drop')} of a shot or a person, which cannot judge a threshold"
+    if not (num_from_decisions := sum(mark.table is None for mark in marks)):
         return
-    of_samples = [mark.review.keep for mark in marks if mark.outcome == "kept"]
-    yield f"{pluralize(decided, 'mark is', 'marks are')} from {DECISIONS_NAME}"
-    drawn = {each.places for each in decisions if each.check}
-    if decided == len(marks) and all(each.places in drawn for each in decisions if is_mark(each)):
+
+    sample_verdicts = [mark.review.keep for mark in marks if mark.outcome == "kept"]
+    yield f"{pluralize(num_from_decisions, 'mark is', 'marks are')} from {DECISIONS_NAME}"
+    spot_check_places = {decision.places for decision in decisions if decision.check}
+    if num_from_decisions == len(marks) and all(
+        decision.places in spot_check_places for decision in decisions if is_mark(decision)
+    ):
         yield "all marks are from spot checks, which draw at random; the dataset's card has the shares with their intervals"
-    elif len(of_samples) < samples:
+    elif len(sample_verdicts) < num_samples:
         yield (
-            f"marks cover {len(of_samples)} of {pluralize(samples, 'sample')}, and not all were drawn at random; "
+            f"marks cover {len(sample_verdicts)} of {pluralize(num_samples, 'sample')}, and not all were drawn at random; "
             "so the shares below describe the marked clips, not the dataset"
         )
-    if len(marks) < _FEW:
-        yield f"with fewer than {_FEW} marks, a single one changes much; take what follows as a hint"
-    if of_samples and not any(of_samples):
+    if len(marks) < _MIN_RELIABLE_MARKS:
+        yield f"with fewer than {_MIN_RELIABLE_MARKS} marks, a single one changes much; take what follows as a hint"
+    if sample_verdicts and not any(sample_verdicts):
         yield "no sample is marked as good, so nothing speaks against a stricter limit; mark good clips too"
-    if stretches := sum(mark.row is None for mark in marks):
+    if num_stretch_marks := sum(mark.row is None for mark in marks):
         yield (
-            f"{pluralize(stretches, 'mark is', 'marks are')} on rejected stretches, of which the ledger has only the value "
+            f"{pluralize(num_stretch_marks, 'mark is', 'marks are')} on rejected stretches, "
+            "of which the ledger has only the value "
             "that their rule measured; under a looser limit, another rule may reject them"
         )
 
 
-def _value(mark: ReviewMark, statistic: str, limits: Sequence[Limit]) -> float | None:
+def _get_mark_value(mark: ReviewMark, statistic: str, limits: Sequence[Limit]) -> float | None:
+    """Return the value of a statistic for the footage that a mark is about, or None if it is unknown."""
     if mark.row is not None:
         return mark.row.get(statistic)
-    # A rule with several limits, as motion, records a ratio that is none of their statistics.
+    # A stretch has only the value of the rule that rejected it. For a rule with several limits, such as `motion`, that
+    # is a ratio and none of their statistics.
     return mark.value if [limit.statistic for limit in limits if limit.rule == mark.rule] == [statistic] else None
 
 
-def _costs(proposals: Sequence[Proposal], limits: Sequence[Limit], samples: Mapping[str, Values]) -> Iterator[str]:
-    """What stricter limits do to all samples, of which the reviewer may have seen few."""
-    values = {each.setting: each.value for each in proposals}
-    for own, sign, worst in _group_limits_by_setting([limit for limit in limits if limit.setting in values], samples):
-        setting = str(own[0].setting)
-        if lost := int(np.sum(worst > sign * values[setting])):
-            yield f"{setting}={values[setting]:g} would reject {lost} of {pluralize(len(worst), 'sample')}, marked or not"
+def _describe_rejected_samples(
+    proposals: Sequence[Proposal], limits: Sequence[Limit], sample_statistics: Mapping[str, Values]
+) -> Iterator[str]:
+    """Yield a note for each proposal that would reject kept samples, since the reviewer may have seen only a few of them."""
+    proposed_values = {proposal.setting: proposal.value for proposal in proposals}
+    for setting_limits, sign, badness in _group_limits_by_setting(
+        [limit for limit in limits if limit.setting in proposed_values], sample_statistics
+    ):
+        setting = str(setting_limits[0].setting)
+        if num_rejected := int(np.sum(badness > sign * proposed_values[setting])):
+            yield (
+                f"{setting}={proposed_values[setting]:g} would reject {num_rejected} "
+                f"of {pluralize(len(badness), 'sample')}, marked or not"
+            )

@@ -1,4 +1,8 @@
-"""Takes the marks that were saved from the audit page into the decisions of a dataset."""
+"""Import the marks that were saved from the audit page into a dataset's decisions.
+
+A *mark* is a reviewer's judgement that a sample, or a rejected time span (*stretch*), should or should not be kept. The
+*decisions* are the dataset's log of what reviewers did.
+"""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -21,39 +25,54 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = lambda _: None) -> int:
-    """Add the marks of ``tables`` to the decisions of the dataset ``root``, and return how many are new.
+    """Add the marks in ``tables`` to the decisions of the dataset ``root``, and return how many were added.
 
-    The caller holds the lease ``deciding``. A mark is taken only once, so what a reviewer has undone stays undone. No mark
-    restores a dropped sample: a table has no date, and may be older than the drop. ``say`` gets a note on marks that are not
-    taken. Raises :class:`UserError` and adds nothing if a table cannot be used, or if two contradict each other.
+    The caller must hold the lease (lock) ``deciding``. A mark is imported only once, so what a reviewer has undone
+    stays undone. A mark never restores a dropped sample, because a table has no date and may be older than the drop.
+
+    Args:
+        say: Called with each note on marks that could not be used.
+
+    Raises:
+        UserError: If a table cannot be used, or if two contradict each other. Nothing is added then. Also if the
+            decisions cannot be written.
     """
     marks, notes = read_marks(root, recorded_config(DatasetRecord.load(root).config), tables, "--marks")
-    judged = [mark for mark in marks if mark.outcome in ("kept", "rejected")]
-    if others := len(marks) - len(judged):
+    usable_marks = [mark for mark in marks if mark.outcome in ("kept", "rejected")]
+    if num_skipped := len(marks) - len(usable_marks):
         notes.append(
-            f"{pluralize(others, 'reviewed clip is', 'reviewed clips are')} neither kept nor rejected in {root}"
+            f"{pluralize(num_skipped, 'reviewed clip is', 'reviewed clips are')} neither kept nor rejected in {root}"
         )
-    known = {decision.id for decision in read_decisions(root)}
-    dropped = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
-    new = [decision for decision in map(_decision, judged) if decision.id not in known]
-    taken = [each for each in new if (each.action, each.of) != ("keep", "clip") or each.places[0].sample not in dropped]
-    if others := len(new) - len(taken):
+
+    known_ids = {decision.id for decision in read_decisions(root)}
+    dropped_ids = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
+    new_decisions = [decision for decision in map(_make_decision, usable_marks) if decision.id not in known_ids]
+    accepted_decisions = [
+        decision
+        for decision in new_decisions
+        if (decision.action, decision.of) != ("keep", "clip") or decision.places[0].sample not in dropped_ids
+    ]
+    if num_skipped := len(new_decisions) - len(accepted_decisions):
         notes.append(
-            f"{pluralize(others, 'clip stays', 'clips stay')} dropped although marked as good; a table restores nothing"
+            f"{pluralize(num_skipped, 'clip stays', 'clips stay')} dropped although marked as good; a table restores nothing"
         )
+
     try:
-        if taken:
-            append_decisions(root, taken)
+        if accepted_decisions:
+            append_decisions(root, accepted_decisions)
     except OSError as error:
         raise UserError(
             f"cannot write {root / DECISIONS_NAME}: {error.strerror}; free some space or fix the permissions"
         ) from None
     for note in notes:
         say(note)
-    return len(taken)
+    return len(accepted_decisions)
 
 
-def _decision(mark: ReviewMark) -> ReviewDecision:
+def _make_decision(mark: ReviewMark) -> ReviewDecision:
+    """Convert a mark into a decision. Its id depends only on the clip id and the verdict, so that a second import is
+    noticed.
+    """
     review = mark.review
     is_sample = mark.outcome == "kept"
     return ReviewDecision(
@@ -62,6 +81,7 @@ def _decision(mark: ReviewMark) -> ReviewDecision:
         text=review.note[:MAX_TEXT_CHARACTERS] or None,
         rule=review.rule if is_sample else mark.rule,
         places=(mark.place,),
-        # Not from the place: after another cut, the same row would drop whichever sample has the clip's id then.
+        # Leave the time span out of the id. Otherwise, after the footage was cut differently, the same row of the table
+        # would be imported again, and drop whichever sample then has the clip's id.
         id=fingerprint(clip=mark.place.sample, keep=review.keep)[:16],
     )
