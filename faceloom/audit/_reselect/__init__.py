@@ -1,1 +1,1 @@
-"""Runs the selection again over a stored analysis, to say what other settings would give. Reads no video."""
+"""Predict what other settings would give, by selecting windows again from a dataset's stored analysis. No video is read."""

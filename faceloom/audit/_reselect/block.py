@@ -1,4 +1,13 @@
-"""Selects the windows of one block again, under other settings."""
+"""Select the windows of one block's clips again under other settings, and compare them with the existing samples.
+
+- A *block* is a group of clips that are stored together, and its number is called ``part``.
+- A *window* is a range of frames that can become a sample.
+- The *analysis* holds the stored shots, landmarks and results of *measures* (scoring plug-ins). It replaces the video
+  here.
+- A *stretch* is a time span with one outcome. The *ledger*, the table of per-clip results, stores the old stretches.
+- A *lane* is one face tracked through one shot.
+- Footage is *open* if the analysis has too little information to predict its outcome.
+"""
 
 import json
 from collections import Counter
@@ -37,27 +46,38 @@ from faceloom.shards._side_tables.receipts import KeptOut
 from faceloom.shards.schema import FRAMES
 from faceloom.weights.models import model_path
 
-_CLIP_COLUMNS = [each.name for each in fields(Clip)]
+_CLIP_COLUMNS = [field.name for field in fields(Clip)]
 COLUMNS = [*_CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
-"""What is needed of the ledger."""
+"""The ledger columns that :func:`reselect_block` needs."""
 Span = tuple[float, float, int | None]
-"""Start, end and lane."""
+"""A start and an end time in seconds, and a lane number, or None if the span belongs to no lane."""
 Stretch = Mapping[str, Any]
 
 
 @dataclass(frozen=True)
 class ReselectionQuery:
-    """The settings ``config``. If they only loosen some ``rules``, clips that lost nothing to those stay as they are."""
+    """One set of settings whose effect is to be predicted.
+
+    Attributes:
+        rules: If the settings only loosen some rules, their names. Clips in which these rules rejected nothing are then
+            assumed to stay unchanged. If None, every clip is selected again.
+    """
 
     config: CurationConfig
     rules: frozenset[str] | None = None
     each_person: bool = False
-    """Whether the seconds of the answer count each person."""
+    """Whether a second counts once for each person whom it shows, rather than once in total."""
 
 
 @dataclass(frozen=True)
 class ReselectionBlock:
-    """Some ``clips`` of the manifest in ``part``, as rows with the :data:`COLUMNS`."""
+    """The clips of one block that are to be selected again.
+
+    Attributes:
+        part: The number of the block.
+        clips: The clips' own ledger rows, with the :data:`COLUMNS`. They may be a subset of the block.
+        analysed: Whether the block has a stored analysis.
+    """
 
     part: int
     clips: pa.Table
@@ -65,53 +85,80 @@ class ReselectionBlock:
 
 
 def reselect_block(
-    dataset: Path, block: ReselectionBlock, questions: Sequence[ReselectionQuery], taken_down: KeptOut
+    dataset: Path, block: ReselectionBlock, queries: Sequence[ReselectionQuery], taken_down: KeptOut
 ) -> list[tuple[ReselectionTotals, list[PredictedSample]]]:
-    """The answer to each question for ``block``. Clips without an analysis keep their samples, and count as open."""
-    answers: list[tuple[ReselectionTotals, list[PredictedSample]]] = [(ReselectionTotals(), []) for _ in questions]
+    """Return the totals and the predicted samples of a block, for each query.
+
+    Clips without a usable analysis keep their samples, and the rest of their footage counts as open. Photos, and clips
+    whose row has no stretches because they failed, are skipped.
+    """
+    results: list[tuple[ReselectionTotals, list[PredictedSample]]] = [(ReselectionTotals(), []) for _ in queries]
     rows = block.clips.to_pylist()
     analysis = None
-    rules = {each["rule"] for row in rows for each in row.get("stretches") or ()}
+
+    # Load the analysis only if a query can change something in this block.
+    rejecting_rules = {stretch["rule"] for row in rows for stretch in row.get("stretches") or ()}
     try:
-        if block.analysed and any(each.rules is None or each.rules & rules for each in questions):
+        if block.analysed and any(query.rules is None or query.rules & rejecting_rules for query in queries):
             analysis = BlockAnalysis(dataset, block.part)
     except AnalysisError as error:
-        for outlook, _ in answers:
-            outlook.damage.append(str(error))
+        for totals, _ in results:
+            totals.damage.append(str(error))
+
     for row in iter_with_progress(rows, len(rows), "clip"):
-        if not (before := row.get("stretches")):
-            continue  # it has failed, and would again
-        if before[0]["t1_s"] == PHOTO_DURATION_S:
-            continue  # no setting gives a photo a window
+        if not (old_stretches := row.get("stretches")):
+            continue  # The clip has failed, and would fail again.
+        if old_stretches[0]["t1_s"] == PHOTO_DURATION_S:
+            continue  # No setting gives a photo a window.
         clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
         tables = analysis.read_clip_tables(row["clip_id"]) if analysis else {}
-        tried = json.loads(row.get(TRIED_CUTS_COLUMN) or "{}")
-        cuts = [each for each in list_cuts(read_decisions(dataset)) if each.id in tried] if tried else []
-        for question, (outlook, samples) in zip(questions, answers, strict=True):
-            same = question.rules is not None and question.rules.isdisjoint(each["rule"] for each in before)
+        tried_cuts = json.loads(row.get(TRIED_CUTS_COLUMN) or "{}")
+        reviewer_cuts = (
+            [cut for cut in list_cuts(read_decisions(dataset)) if cut.id in tried_cuts] if tried_cuts else []
+        )
+
+        for query, (totals, samples) in zip(queries, results, strict=True):
+            is_unchanged = query.rules is not None and query.rules.isdisjoint(
+                stretch["rule"] for stretch in old_stretches
+            )
             selection: WindowSelection | None
-            if is_clip_taken_down(clip, taken_down):  # it keeps its samples, but a second cut gets none
-                same = True
+            if is_clip_taken_down(clip, taken_down):
+                # After a takedown, the clip keeps its remaining samples in this dataset, but a new run would give it none.
+                is_unchanged = True
                 selection = WindowSelection()
             else:
-                selection = None if same else _reselect_clip(clip, tables, question.config, cuts)
-            found = list(_samples(clip, before, selection, question.config))
-            outlook.add(_outlook(before, found, [] if same else _open(before, selection), question))
-            if selection and question.rules is None and all(each.fate == "same" for each in found):
-                outlook.instead.update(_count_other_reasons(before, selection, question.config))
-            samples += found
-    return answers
+                selection = None if is_unchanged else _reselect_clip(clip, tables, query.config, reviewer_cuts)
+            clip_samples = list(_iter_predicted_samples(clip, old_stretches, selection, query.config))
+            totals.add(
+                _compute_clip_totals(
+                    old_stretches,
+                    clip_samples,
+                    [] if is_unchanged else _list_open_spans(old_stretches, selection),
+                    query,
+                )
+            )
+            if selection and query.rules is None and all(sample.fate == "same" for sample in clip_samples):
+                totals.instead.update(_count_other_reasons(old_stretches, selection, query.config))
+            samples += clip_samples
+    return results
 
 
 def _reselect_clip(
     clip: Clip, tables: ClipTables, config: CurationConfig, cuts: Sequence[ReviewDecision] = ()
 ) -> WindowSelection | None:
-    """None if the analysis does not even have the shots."""
-    stored = list(iter_stored_results(tables, PARTS))
-    parts = [part for _, part in stored]
-    if not parts or not all(_is_sampled_alike(part, config) for part in parts):
+    """Run the window selection on a clip's stored analysis.
+
+    Args:
+        cuts: The samples that reviewers have cut from the clip by hand.
+
+    Returns:
+        The selection. None if the analysis lacks even the shots, or if ``config`` would analyse other frames.
+    """
+    stored_parts = list(iter_stored_results(tables, PARTS))
+    parts = [part for _, part in stored_parts]
+    if not parts or not all(_has_same_sampling(part, config) for part in parts):
         return None
-    store = AnalysisStore(clip.clip_id, stored[0][0], tables, footage=False)
+    store = AnalysisStore(clip.clip_id, stored_parts[0][0], tables, footage=False)
     try:
         return ClipPipeline(clip, _load_canonical_face(), config, StepClock(), store, cuts=cuts).select_from_segments(
             parts
@@ -120,7 +167,13 @@ def _reselect_clip(
         return None
 
 
-def _is_sampled_alike(part: SourceSegment, config: CurationConfig) -> bool:
+def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
+    """Return whether ``config`` would read a part of a clip as the stored analysis did, so that the analysis still
+    applies.
+
+    This compares the handling of damaged and stereoscopic video, and the frame rate of the analysis. The rate does not
+    matter for a part that is damaged, or that its duration alone rejects.
+    """
     if ("damaged" in part.statistics) != config.video.salvage:
         return False
     if "stereo_3d" in part.statistics and not config.video.vet:
@@ -133,96 +186,153 @@ def _is_sampled_alike(part: SourceSegment, config: CurationConfig) -> bool:
     return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None
 
 
-def _samples(
-    clip: Clip, before: Sequence[Stretch], selection: WindowSelection | None, config: CurationConfig
+def _iter_predicted_samples(
+    clip: Clip, old_stretches: Sequence[Stretch], selection: WindowSelection | None, config: CurationConfig
 ) -> Iterator[PredictedSample]:
-    """Those of ``selection``, then those that it lacks. Without one, all stay."""
-    had = {(each["t0_s"], each["t1_s"], each["lane"]): each["sample"] for each in before if each["outcome"] == "kept"}
+    """Yield the samples of a new selection as ``same`` or ``new``, and then the old samples that it lacks as ``gone``.
+
+    A sample is the same if it has the same time span and lane. If ``selection`` is None, all old samples stay.
+    """
+    old_samples = {
+        (stretch["t0_s"], stretch["t1_s"], stretch["lane"]): stretch["sample"]
+        for stretch in old_stretches
+        if stretch["outcome"] == "kept"
+    }
     if selection is not None:
-        unseen = {each.clip.clip_id: tuple(sorted(each.unseen)) for each in selection.chosen}
-        kept = {each.sample: each for each in selection.stretches or () if each.sample is not None}
-        for name, measures in unseen.items():
-            where = kept[name].t0_s, kept[name].t1_s, kept[name].lane
-            yield PredictedSample("same" if had.pop(where, None) else "new", name, clip.source_key, *where, measures)
-    for where, name in had.items():
+        pending_measures = {
+            chosen_window.clip.clip_id: tuple(sorted(chosen_window.unseen)) for chosen_window in selection.chosen
+        }
+        stretch_by_sample = {
+            stretch.sample: stretch for stretch in selection.stretches or () if stretch.sample is not None
+        }
+        for sample_id, measures in pending_measures.items():
+            span = (
+                stretch_by_sample[sample_id].t0_s,
+                stretch_by_sample[sample_id].t1_s,
+                stretch_by_sample[sample_id].lane,
+            )
+            yield PredictedSample(
+                "same" if old_samples.pop(span, None) else "new", sample_id, clip.source_key, *span, measures
+            )
+
+    for span, sample_id in old_samples.items():
         if selection is None:
-            yield PredictedSample("same", name, clip.source_key, *where)
+            yield PredictedSample("same", sample_id, clip.source_key, *span)
         else:
-            yield PredictedSample("gone", name, clip.source_key, *where, why=_why(*where, selection, config))
+            yield PredictedSample(
+                "gone", sample_id, clip.source_key, *span, why=_explain_lost_sample(*span, selection, config)
+            )
 
 
-def _why(t0_s: float, t1_s: float, lane: int | None, selection: WindowSelection, config: CurationConfig) -> str:
-    """What has become of the middle of a sample, unless another sample has it."""
+def _explain_lost_sample(
+    t0_s: float, t1_s: float, lane: int | None, selection: WindowSelection, config: CurationConfig
+) -> str:
+    """Return why the middle of an old sample's time span is no longer kept, or "" if no unkept stretch covers it."""
     middle_s = (t0_s + t1_s) / 2
-    now = (
-        each for each in selection.stretches or () if each.lane in (lane, None) and each.t0_s <= middle_s < each.t1_s
+    stretches_at_middle = (
+        stretch
+        for stretch in selection.stretches or ()
+        if stretch.lane in (lane, None) and stretch.t0_s <= middle_s < stretch.t1_s
     )
-    lost = next((each for each in now if each.outcome != "kept"), None)
-    if lost is None:
+    lost_stretch = next((stretch for stretch in stretches_at_middle if stretch.outcome != "kept"), None)
+    if lost_stretch is None:
         return ""
     return (
         "not analysed with these settings"
-        if lost.rule == NOT_ANALYSED.rule
-        else describe_stretch_outcome(vars(lost), config)
+        if lost_stretch.rule == NOT_ANALYSED.rule
+        else describe_stretch_outcome(vars(lost_stretch), config)
     )
 
 
-def _count_other_reasons(before: Sequence[Stretch], selection: WindowSelection, config: CurationConfig) -> Counter[str]:
-    """The seconds that a rule had rejected and that are now lost for another reason, by that reason. Each person counts."""
+def _count_other_reasons(
+    old_stretches: Sequence[Stretch], selection: WindowSelection, config: CurationConfig
+) -> Counter[str]:
+    """Sum the seconds that one rule had rejected and that are now lost for another reason, by the new reason.
+
+    Each person's seconds count separately.
+    """
     seconds: Counter[str] = Counter()
-    rejected = [each for each in before if each["outcome"] == "rejected"]
-    for now in selection.stretches or ():
-        if now.outcome == "kept" or now.rule == NOT_ANALYSED.rule:
+    old_rejections = [old_stretch for old_stretch in old_stretches if old_stretch["outcome"] == "rejected"]
+    for new_stretch in selection.stretches or ():
+        if new_stretch.outcome == "kept" or new_stretch.rule == NOT_ANALYSED.rule:
             continue
-        own = (each for each in rejected if each["lane"] == now.lane and each["rule"] != now.rule)
-        if shared_s := sum(max(0.0, min(each["t1_s"], now.t1_s) - max(each["t0_s"], now.t0_s)) for each in own):
-            seconds[f"{label_outcome(now.outcome, now.rule, config)} ({now.rule})"] += shared_s
+        other_rule_stretches = (
+            old_stretch
+            for old_stretch in old_rejections
+            if old_stretch["lane"] == new_stretch.lane and old_stretch["rule"] != new_stretch.rule
+        )
+        if overlap_s := sum(
+            max(0.0, min(old_stretch["t1_s"], new_stretch.t1_s) - max(old_stretch["t0_s"], new_stretch.t0_s))
+            for old_stretch in other_rule_stretches
+        ):
+            seconds[f"{label_outcome(new_stretch.outcome, new_stretch.rule, config)} ({new_stretch.rule})"] += overlap_s
     return seconds
 
 
-def _open(before: Sequence[Stretch], selection: WindowSelection | None) -> list[Span]:
-    """The times about which the analysis says too little."""
+def _list_open_spans(old_stretches: Sequence[Stretch], selection: WindowSelection | None) -> list[Span]:
+    """Return the time spans whose outcome the stored analysis cannot predict.
+
+    These are the spans that were not analysed or not measured, or the whole clip if there is no selection with a lane.
+    """
     if selection is None or selection.lane is None:
-        return [(each["t0_s"], each["t1_s"], each["lane"]) for each in before]
-    zero_s = float(selection.lane.part.probed.pts_s[0])
-    untracked = [
-        (each.t0_s, each.t1_s, each.lane) for each in selection.stretches or () if each.rule == NOT_ANALYSED.rule
+        return [(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in old_stretches]
+    source_start_s = float(selection.lane.part.probed.pts_s[0])
+    unanalysed_spans = [
+        (stretch.t0_s, stretch.t1_s, stretch.lane)
+        for stretch in selection.stretches or ()
+        if stretch.rule == NOT_ANALYSED.rule
     ]
-    return [*untracked, *((each.t0_s - zero_s, each.t1_s - zero_s, None) for each in selection.unseen)]
+    return [
+        *unanalysed_spans,
+        *((span.t0_s - source_start_s, span.t1_s - source_start_s, None) for span in selection.unseen),
+    ]
 
 
-def _outlook(
-    before: Sequence[Stretch], samples: Sequence[PredictedSample], unknown: Sequence[Span], question: ReselectionQuery
+def _compute_clip_totals(
+    old_stretches: Sequence[Stretch],
+    samples: Sequence[PredictedSample],
+    open_spans: Sequence[Span],
+    query: ReselectionQuery,
 ) -> ReselectionTotals:
-    count = partial(count_covered_seconds, each_person=question.each_person)
-    had, after = ([each for each in samples if each.fate != other] for other in ("new", "gone"))
-    kept = [(each.t0_s, each.t1_s, each.lane) for each in after]
-    outlook = ReselectionTotals(
-        seconds=count([(each["t0_s"], each["t1_s"], each["lane"]) for each in before]),
-        samples_before=len(had),
-        samples_after=len(after),
-        seconds_before=count([(each.t0_s, each.t1_s, each.lane) for each in had]),
-        seconds_after=count(kept),
-        unsure=sum(bool(each.unseen) for each in after),
-        open_s=round(count([*kept, *unknown]) - count(kept), 3),
+    """Count one clip's samples and seconds of footage, under the old and the new settings."""
+    count_seconds = partial(count_covered_seconds, each_person=query.each_person)
+    old_samples, new_samples = (
+        [sample for sample in samples if sample.fate != excluded_fate] for excluded_fate in ("new", "gone")
     )
-    outlook.fates.update(each.fate for each in samples)
-    outlook.unseen.update(name for each in after for name in each.unseen)
-    return outlook
+    kept_spans = [(sample.t0_s, sample.t1_s, sample.lane) for sample in new_samples]
+    totals = ReselectionTotals(
+        seconds=count_seconds([(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in old_stretches]),
+        samples_before=len(old_samples),
+        samples_after=len(new_samples),
+        seconds_before=count_seconds([(sample.t0_s, sample.t1_s, sample.lane) for sample in old_samples]),
+        seconds_after=count_seconds(kept_spans),
+        unsure=sum(bool(sample.unseen) for sample in new_samples),
+        open_s=round(count_seconds([*kept_spans, *open_spans]) - count_seconds(kept_spans), 3),
+    )
+    totals.fates.update(sample.fate for sample in samples)
+    totals.unseen.update(name for sample in new_samples for name in sample.unseen)
+    return totals
 
 
 def count_covered_seconds(spans: Sequence[Span], *, each_person: bool) -> float:
-    """The time that at least one of ``spans`` covers; with ``each_person``, once for each lane that covers it."""
+    """Return the seconds that at least one of the spans covers.
+
+    Args:
+        each_person: Count a second once for each lane that covers it.
+    """
     if not spans:
         return 0.0
     t0_s, t1_s, lane = np.array(spans, np.float64).T
-    seen = ~np.isnan(lane)
-    seconds = apportion_seconds(np.zeros(len(spans), np.int64), t0_s, t1_s, seen)
-    if each_person and seen.any():
-        seconds[seen] = apportion_seconds(lane[seen].astype(np.int64), t0_s[seen], t1_s[seen], seen[seen])
+    has_lane = ~np.isnan(lane)
+    seconds = apportion_seconds(np.zeros(len(spans), np.int64), t0_s, t1_s, has_lane)
+    if each_person and has_lane.any():
+        seconds[has_lane] = apportion_seconds(
+            lane[has_lane].astype(np.int64), t0_s[has_lane], t1_s[has_lane], has_lane[has_lane]
+        )
     return float(seconds.sum())
 
 
 @cache
 def _load_canonical_face() -> CanonicalFace:
+    """Load the face landmarker's canonical 3D face, once per process."""
     return read_geometry(model_path("face_landmarker", "what-if"))

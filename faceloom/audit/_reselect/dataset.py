@@ -1,4 +1,9 @@
-"""Selects the windows of a dataset again: block by block, in parallel, and in a large one only in some clips."""
+"""Select the windows of a whole dataset again under other settings, and add up the results.
+
+A *window* is a range of frames that can become a sample. The work is divided by *blocks*, the groups of clips that are
+stored together, and runs in several processes if there is enough of it. For a large dataset, a random subset of the
+clips stands for all.
+"""
 
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -20,71 +25,92 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import location
 
-_WORTH_A_PROCESS_S = 600.0
-"""Seconds of footage that take about as long as starting a process."""
+_FOOTAGE_PER_PROCESS_S = 600.0
+"""The seconds of footage whose selection takes about as long as starting a process."""
 Answers = list[tuple[ReselectionTotals, list[PredictedSample]]]
+"""The totals and the predicted samples of one block, for each query."""
 
 
 @dataclass(frozen=True)
 class ReselectionResult:
-    """An outlook for each question, from ``blocks`` of the dataset's ``of_blocks``."""
+    """The result of :func:`reselect_dataset`.
+
+    Attributes:
+        outlooks: The totals of the clips that were selected again, for each query.
+        blocks: The number of blocks from which these clips come.
+        of_blocks: The number of finished blocks in the dataset.
+    """
 
     outlooks: list[ReselectionTotals]
     blocks: int
     of_blocks: int
     scale: float
-    """What turns the figures into estimates for the whole dataset; 1 if they are exact."""
+    """The factor that turns the totals into estimates for the whole dataset. It is 1 if they are exact."""
 
 
-def can_reselect(dataset: Path, was: CurationConfig) -> bool:
-    """Whether a dataset that was built with ``was`` has an analysis, and has tried every second."""
-    return was._fills_shots and bool(list_analysed_parts(dataset))
+def can_reselect(dataset: Path, recorded_config: CurationConfig) -> bool:
+    """Return whether a dataset has a stored analysis, and was built by trying every second rather than only the best
+    windows.
+    """
+    return recorded_config._fills_shots and bool(list_analysed_parts(dataset))
 
 
 def reselect_dataset(
     dataset: Path,
-    questions: Sequence[ReselectionQuery],
-    most_s: float = math.inf,
-    name: Callable[[Sequence[PredictedSample]], object] = lambda _: None,
+    queries: Sequence[ReselectionQuery],
+    max_footage_s: float = math.inf,
+    on_samples: Callable[[Sequence[PredictedSample]], object] = lambda _: None,
 ) -> ReselectionResult:
-    """Answer the ``questions`` from about ``most_s`` of footage, drawn from all over the dataset if there is more.
+    """Predict the samples of a dataset under the settings of each query.
 
-    ``name`` gets the samples of each block under the first question. Raises :class:`UserError` if the ledger cannot be read.
+    Args:
+        max_footage_s: Use about this many seconds of footage. If the dataset has more, clips are drawn from all over it.
+        on_samples: Called for each block with its predicted samples under the first query.
+
+    Raises:
+        UserError: If the dataset's ledger (its table of results) cannot be read, or if a process dies.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    drawn, scale = pick_random_clips(dataset, parts, most_s)
-    seconds = sum(map(sum_clip_seconds, drawn.values()))
-    outlooks = [ReselectionTotals() for _ in questions]
-    analysed = set(list_analysed_parts(dataset))
-    blocks = [ReselectionBlock(part, drawn[part], part in analysed) for part in sorted(drawn)]
-    workers = min(machine.cores(), len(drawn), int(seconds // _WORTH_A_PROCESS_S))
-    for answers in iter_with_progress(_answers(dataset, blocks, questions, workers), len(blocks), "block"):
-        name(answers[0][1])
-        for total, (outlook, _) in zip(outlooks, answers, strict=True):
-            total.add(outlook)
-    return ReselectionResult(outlooks, len(drawn), len(parts), scale)
+    clips_by_part, scale = pick_random_clips(dataset, parts, max_footage_s)
+    seconds = sum(map(sum_clip_seconds, clips_by_part.values()))
+    totals_per_query = [ReselectionTotals() for _ in queries]
+    analysed_parts = set(list_analysed_parts(dataset))
+    blocks = [ReselectionBlock(part, clips_by_part[part], part in analysed_parts) for part in sorted(clips_by_part)]
+    num_workers = min(machine.cores(), len(clips_by_part), int(seconds // _FOOTAGE_PER_PROCESS_S))
+
+    for block_results in iter_with_progress(
+        _iter_block_results(dataset, blocks, queries, num_workers), len(blocks), "block"
+    ):
+        on_samples(block_results[0][1])
+        for totals, (block_totals, _) in zip(totals_per_query, block_results, strict=True):
+            totals.add(block_totals)
+    return ReselectionResult(totals_per_query, len(clips_by_part), len(parts), scale)
 
 
-def _answers(
-    dataset: Path, blocks: Sequence[ReselectionBlock], questions: Sequence[ReselectionQuery], workers: int
+def _iter_block_results(
+    dataset: Path, blocks: Sequence[ReselectionBlock], queries: Sequence[ReselectionQuery], num_workers: int
 ) -> Iterator[Answers]:
+    """Yield the results of each block in order. They are computed in subprocesses if there are at least two workers."""
     taken_down = kept_out(dataset)
-    if workers < 2:
-        yield from (reselect_block(dataset, block, questions, taken_down) for block in blocks)
+    if num_workers < 2:
+        yield from (reselect_block(dataset, block, queries, taken_down) for block in blocks)
         return
-    work = partial(_apart, str(dataset), questions, taken_down)
-    for block, answers in zip(blocks, apart(work, blocks, workers, math.inf), strict=True):
-        if not isinstance(answers, list):
+    work = partial(_reselect_in_subprocess, str(dataset), queries, taken_down)
+    for block, result in zip(blocks, apart(work, blocks, num_workers, math.inf), strict=True):
+        if not isinstance(result, list):
             raise UserError(
-                answers or f"a process died at block {block.part} of {dataset}; free some memory, and try again"
+                result or f"a process died at block {block.part} of {dataset}; free some memory, and try again"
             )
-        yield answers
+        yield result
 
 
-def _apart(
-    dataset: str, questions: Sequence[ReselectionQuery], taken_down: KeptOut, block: ReselectionBlock
+def _reselect_in_subprocess(
+    dataset: str, queries: Sequence[ReselectionQuery], taken_down: KeptOut, block: ReselectionBlock
 ) -> Answers | str:
+    """Run :func:`reselect_block`, and return the message of a :class:`UserError`, since a subprocess's task must not
+    raise.
+    """
     try:
-        return reselect_block(location(dataset), block, questions, taken_down)
+        return reselect_block(location(dataset), block, queries, taken_down)
     except UserError as error:
         return str(error)

@@ -1,4 +1,8 @@
-"""Draws some footage from all over a dataset, the same every time."""
+"""Draw a random subset of a dataset's clips to stand for all of it. The seed is fixed, so the subset is reproducible.
+
+Clips are stored in *blocks*, whose numbers are called ``parts``. They are returned as rows of the *ledger*, the table
+of per-clip results.
+"""
 
 import math
 from collections.abc import Sequence
@@ -12,64 +16,91 @@ from faceloom.audit._reselect.block import COLUMNS
 from faceloom.curation.ledger import manifest_rows
 from faceloom.shards._contents.clips import ClipTable
 
-_PLACES = 32
-"""The footage comes from at least so many. Each costs reading and checking the whole analysis of a block."""
+_MIN_DRAW_POINTS = 32
+"""The minimum number of places from which footage is drawn, unless fewer clips are wanted.
+
+Each place can cost reading and checking the whole stored analysis of a block.
+"""
 _MOST_SURVEYED = 1024
-"""The lengths of so many blocks stand for all."""
+"""In a larger dataset, the durations of this many blocks are read to estimate the total."""
 
 
-def pick_random_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
-    """By part, clips with about ``most_s`` of footage, and how many times as much all ``parts`` have.
+def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float) -> tuple[dict[int, pa.Table], float]:
+    """Draw clips with about ``max_footage_s`` of footage from all over a dataset, or all clips if there is no more than
+    that.
 
-    Each equal share of the footage gives random clips of one block, so all clips have about the same chance.
+    The footage is divided into equal strata. A random point in each selects a block, from which random clips are taken.
+    All clips therefore have about the same chance.
+
+    Returns:
+        The ledger rows of the clips by part, and how many times as much footage all ``parts`` have.
     """
     rng = np.random.default_rng(0)
-    surveyed = list(parts)
+
+    # Estimate the total duration from a subset of the blocks. Read all blocks if the subset has too little footage.
+    surveyed_parts = list(parts)
     if len(parts) > _MOST_SURVEYED:
-        surveyed = [parts[int(at)] for at in _spread(rng, _MOST_SURVEYED, len(parts))]
-        surveyed = list(dict.fromkeys(surveyed))
-    lengths = _read_clips(dataset, surveyed, ["of_clip"])
-    if len(surveyed) < len(parts) and sum(map(sum_clip_seconds, lengths.values())) < 4 * most_s:
-        lengths = _read_clips(dataset, surveyed := list(parts), ["of_clip"])
-    blocks_s = np.array(list(map(sum_clip_seconds, lengths.values())))
-    whole_s = float(blocks_s.sum()) * len(parts) / max(len(surveyed), 1)
-    if whole_s <= most_s:
+        surveyed_parts = [parts[int(index)] for index in _draw_stratified_points(rng, _MOST_SURVEYED, len(parts))]
+        surveyed_parts = list(dict.fromkeys(surveyed_parts))
+    durations_by_part = _read_clips(dataset, surveyed_parts, ["of_clip"])
+    if len(surveyed_parts) < len(parts) and sum(map(sum_clip_seconds, durations_by_part.values())) < 4 * max_footage_s:
+        durations_by_part = _read_clips(dataset, surveyed_parts := list(parts), ["of_clip"])
+    block_durations_s = np.array(list(map(sum_clip_seconds, durations_by_part.values())))
+    total_s = float(block_durations_s.sum()) * len(parts) / max(len(surveyed_parts), 1)
+    if total_s <= max_footage_s:
         return _read_clips(dataset, parts), 1.0
-    clip_s = blocks_s.sum() / sum(pc.count(rows["duration_s"]).as_py() for rows in lengths.values())
-    # No block should be asked for more than it has, and no place for less than a clip.
-    places = math.ceil(min(max(_PLACES, 4 * most_s * len(parts) / whole_s), most_s / clip_s))
-    hits = np.bincount(blocks_s.cumsum().searchsorted(_spread(rng, places, blocks_s.sum()), "right"))
-    shares = {surveyed[at]: hits[at] * most_s / places / blocks_s[at] for at in np.flatnonzero(hits)}
-    drawn = {}
-    for part, rows in _read_clips(dataset, list(shares)).items():
-        timed = rows.filter(pc.greater(rows["duration_s"], 0))
-        count = max(1, int(shares[part] * len(timed) + rng.random()))
-        drawn[part] = timed.take(np.sort(rng.permutation(len(timed))[:count]))
-    return drawn, round(whole_s / sum(map(sum_clip_seconds, drawn.values())), 9)
+
+    mean_clip_s = block_durations_s.sum() / sum(
+        pc.count(rows["duration_s"]).as_py() for rows in durations_by_part.values()
+    )
+    # Use enough points that no block is asked for more footage than it has, but so few that each gives at least a clip.
+    num_points = math.ceil(
+        min(max(_MIN_DRAW_POINTS, 4 * max_footage_s * len(parts) / total_s), max_footage_s / mean_clip_s)
+    )
+    points_per_block = np.bincount(
+        block_durations_s.cumsum().searchsorted(
+            _draw_stratified_points(rng, num_points, block_durations_s.sum()), "right"
+        )
+    )
+    fraction_by_part = {
+        surveyed_parts[index]: points_per_block[index] * max_footage_s / num_points / block_durations_s[index]
+        for index in np.flatnonzero(points_per_block)
+    }
+
+    clips_by_part = {}
+    for part, rows in _read_clips(dataset, list(fraction_by_part)).items():
+        timed_rows = rows.filter(pc.greater(rows["duration_s"], 0))
+        num_clips = max(1, int(fraction_by_part[part] * len(timed_rows) + rng.random()))
+        clips_by_part[part] = timed_rows.take(np.sort(rng.permutation(len(timed_rows))[:num_clips]))
+    return clips_by_part, round(total_s / sum(map(sum_clip_seconds, clips_by_part.values())), 9)
 
 
-def pick_random_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int, pa.Table]:
-    """All clips of random ``parts``, until they have ``most_s`` of footage. A build's suggestions can afford no more."""
-    drawn = {}
+def pick_random_blocks(dataset: Path, parts: Sequence[int], max_footage_s: float) -> dict[int, pa.Table]:
+    """Return all clips of random blocks, by part, until they have at least ``max_footage_s`` of footage or none are left.
+
+    This reads few blocks, which is all that the suggestions in a build's report can afford.
+    """
+    clips_by_part = {}
     seconds = 0.0
-    shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
-    for part, rows in shuffled.iter_blocks([*COLUMNS, "duration_s"]):
-        if seconds >= most_s:
+    shuffled_table = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
+    for part, rows in shuffled_table.iter_blocks([*COLUMNS, "duration_s"]):
+        if seconds >= max_footage_s:
             break
-        drawn[part] = manifest_rows(rows)
-        seconds += sum_clip_seconds(drawn[part])
-    return drawn
+        clips_by_part[part] = manifest_rows(rows)
+        seconds += sum_clip_seconds(clips_by_part[part])
+    return clips_by_part
 
 
 def sum_clip_seconds(clips: pa.Table) -> float:
-    """The footage of these rows of the ledger."""
+    """Return the total duration of some ledger rows. Unknown durations count as 0."""
     return float(np.nansum(np.asarray(clips["duration_s"], np.float64)))
 
 
-def _spread(rng: np.random.Generator, count: int, length: float) -> np.ndarray:
-    """A random point in each of ``count`` equal parts of ``length``."""
+def _draw_stratified_points(rng: np.random.Generator, count: int, length: float) -> np.ndarray:
+    """Divide the range from 0 to ``length`` into ``count`` equal intervals, and return a random point in each."""
     return (np.arange(count) + rng.random(count)) * length / count
 
 
 def _read_clips(dataset: Path, parts: Sequence[int], columns: Sequence[str] = COLUMNS) -> dict[int, pa.Table]:
+    """Read each clip's own ledger row, with ``columns`` and ``duration_s``, and return the rows by part."""
     return {part: manifest_rows(rows) for part, rows in ClipTable(dataset, parts).iter_blocks([*columns, "duration_s"])}

@@ -1,4 +1,8 @@
-"""What other settings would give: the records, and how they add up."""
+"""The records that describe what other settings would give: single samples, and totals.
+
+They are predicted from a dataset's stored *analysis* (shots, landmarks and results of measures), without reading video.
+A *measure* is a plug-in that scores a candidate sample, and a *lane* is one face tracked through one shot.
+"""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -6,10 +10,12 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class PredictedSample:
-    """A sample of the time ``[t0_s, t1_s)`` of one person, which is ``new``, the ``same`` as now, or ``gone``.
+    """A sample of one person in the time span ``[t0_s, t1_s)``, and what other settings do to it.
 
-    ``unseen`` names the measures that would still have to see it, and may reject it. ``why`` is the reason for one that is
-    gone, unless other samples take its place.
+    Attributes:
+        fate: ``new``, ``same`` or ``gone``, compared with the existing dataset.
+        unseen: The measures that have no stored result for the sample, and may still reject it.
+        why: The reason why a sample is gone. It is empty if other samples take its place.
     """
 
     fate: str
@@ -24,11 +30,17 @@ class PredictedSample:
 
 @dataclass
 class ReselectionTotals:
-    """The samples and the seconds of footage in them, ``before`` and ``after``, of ``seconds`` of footage.
+    """The number of samples and their footage, under the recorded settings (``before``) and the new ones (``after``).
 
-    Of the samples after, ``unsure`` have not been seen by the measures in ``unseen``. ``open_s`` is the footage without a
-    sample about which the analysis says too little. ``damage`` has a message for each block that could not be trusted.
-    ``instead`` has the lost seconds that get another reason, by its words, in the clips whose samples stay the same.
+    Attributes:
+        seconds: All footage that was considered, whether or not it is kept.
+        unsure: The number of predicted samples that a measure may still reject, because it has no stored result for them.
+        open_s: The footage without a sample whose outcome the analysis cannot predict.
+        fates: The number of samples that are ``new``, ``same`` and ``gone``.
+        unseen: The number of unsure samples by the name of the measure that is missing.
+        instead: The rejected seconds that are now lost for another reason, by that reason in words. Only clips whose
+            samples stay the same are counted.
+        damage: An error message for each block of clips whose analysis could not be used.
     """
 
     seconds: float = 0.0
@@ -45,10 +57,10 @@ class ReselectionTotals:
 
     @property
     def gain_s(self) -> float:
-        """Below 0 for a loss."""
+        """The seconds of kept footage that the new settings add. It is negative for a loss."""
         return self.seconds_after - self.seconds_before
 
     def add(self, other: "ReselectionTotals") -> None:
-        """Count ``other`` footage, too."""
+        """Add the totals of other footage to these, field by field."""
         for name, value in vars(other).items():
             setattr(self, name, getattr(self, name) + value)

@@ -1,4 +1,9 @@
-"""What ``faceloom what-if`` says of a selection that was run again."""
+"""Report for ``faceloom what-if`` which samples other settings would add or remove.
+
+The prediction runs the selection of samples again on the dataset's stored analysis. A result is *open* if that analysis
+is not enough to be sure, for example because a *measure* (scoring plug-in) has not seen a new sample. A *block* is a
+group of clips that are stored together, and a *lane* is one face tracked through one shot.
+"""
 
 import codecs
 import csv
@@ -19,97 +24,127 @@ from faceloom.inputs.cell_values import guarded
 from faceloom.storage._whole_files import replacement
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-_HEADINGS = [each.name for each in fields(PredictedSample)]
+_CSV_HEADER = [each.name for each in fields(PredictedSample)]
 
 
 @dataclass(frozen=True)
 class SelectionReport:
-    """What was ``found``, and the ``first`` samples that come or go."""
+    """The result of :func:`report_selection`.
+
+    Attributes:
+        found: The totals, for a single query.
+        first: The first few samples that are new or gone.
+    """
 
     found: ReselectionResult
     first: list[PredictedSample]
 
     def as_json(self) -> dict[str, Any]:
-        """The figures are those of the clips that were selected again."""
-        (outlook,) = self.found.outlooks
-        figures = {
-            name: round(value, 6) if isinstance(value, float) else value for name, value in vars(outlook).items()
-        }
+        """Return the report as a JSON object. Its figures cover the clips that were selected again, and are not scaled
+        up.
+        """
+        (totals,) = self.found.outlooks
+        figures = {name: round(value, 6) if isinstance(value, float) else value for name, value in vars(totals).items()}
         blocks = {"blocks": self.found.blocks, "of_blocks": self.found.of_blocks, "scale": self.found.scale}
         return {**figures, **blocks, "changed_samples": [*map(asdict, self.first)]}
 
     def get_exact_totals(self) -> dict[str, float]:
-        """What corrects the figures that the ledger alone gives; nothing, unless all clips were selected again."""
-        (outlook,) = self.found.outlooks
-        after = {"samples_now": outlook.samples_after, "seconds_now": round(outlook.seconds_after, 6)}
-        return after if self.found.scale == 1 else {}
+        """Return the new sample count and kept seconds, which override the estimates from the stored statistics alone.
+
+        The result is empty unless all clips were selected again.
+        """
+        (totals,) = self.found.outlooks
+        new_totals = {"samples_now": totals.samples_after, "seconds_now": round(totals.seconds_after, 6)}
+        return new_totals if self.found.scale == 1 else {}
 
     def format_lines(self) -> Iterator[str]:
-        """The same as text."""
-        found = self.found
-        (outlook,), whole_s = found.outlooks, found.outlooks[0].seconds
+        """Yield the report as text: the change in samples, what remains open, and the first samples that are new or gone."""
+        result = self.found
+        (totals,) = result.outlooks
+        total_s = totals.seconds
         yield describe_sample_change(
-            (outlook.samples_before, outlook.samples_after),
-            (outlook.seconds_before, outlook.seconds_after),
-            whole_s,
-            (outlook.fates["new"], outlook.fates["gone"]),
+            (totals.samples_before, totals.samples_after),
+            (totals.seconds_before, totals.seconds_after),
+            total_s,
+            (totals.fates["new"], totals.fates["gone"]),
         )
-        if found.scale != 1:
-            samples = round(outlook.samples_after * found.scale)
-            seconds = outlook.seconds_after * found.scale
+        if result.scale != 1:
+            estimated_samples = round(totals.samples_after * result.scale)
+            estimated_s = totals.seconds_after * result.scale
             yield (
-                f"this is from {format_footage_duration(whole_s, whole_s)} of footage, in {found.blocks} of {found.of_blocks} blocks; "
-                f"all would give about {samples:,} ({format_footage_duration(seconds, seconds)}); --hours takes more"
+                f"this is from {format_footage_duration(total_s, total_s)} of footage, "
+                f"in {result.blocks} of {result.of_blocks} blocks; "
+                f"all would give about {estimated_samples:,} ({format_footage_duration(estimated_s, estimated_s)}); "
+                "--hours takes more"
             )
-        if outlook.unsure:
-            unsure = pluralize(outlook.unsure, "of them has", "of them have")
-            yield f"open: {unsure} not been measured yet ({', '.join(sorted(outlook.unseen))}), and may still be rejected"
-        if round(outlook.open_s, 1):
-            yield f"open: {format_footage_duration(outlook.open_s, whole_s)} without a sample were not analysed far enough to tell"
-        if not (outlook.fates["new"] or outlook.fates["gone"]):
-            if others := [
-                f"{format_footage_duration(s, whole_s)} {why}"
-                for why, s in outlook.instead.most_common(3)
-                if round(s, 1)
+
+        if totals.unsure:
+            unsure_text = pluralize(totals.unsure, "of them has", "of them have")
+            yield (
+                f"open: {unsure_text} not been measured yet ({', '.join(sorted(totals.unseen))}), "
+                "and may still be rejected"
+            )
+        if round(totals.open_s, 1):
+            yield (
+                f"open: {format_footage_duration(totals.open_s, total_s)} without a sample "
+                "were not analysed far enough to tell"
+            )
+        if not (totals.fates["new"] or totals.fates["gone"]):
+            if other_reasons := [
+                f"{format_footage_duration(reason_s, total_s)} {reason}"
+                for reason, reason_s in totals.instead.most_common(3)
+                if round(reason_s, 1)
             ]:
-                yield f"no sample changes, because the time is now lost for other reasons: {'; '.join(others)}"
-            elif not round(outlook.open_s, 1):
+                yield f"no sample changes, because the time is now lost for other reasons: {'; '.join(other_reasons)}"
+            elif not round(totals.open_s, 1):
                 yield "no sample changes, because all still pass, and what was lost still breaks the same rules"
-        yield from (f"note: {message}" for message in outlook.damage[:1])
-        for each in self.first:
-            note = "  (open)" if each.unseen else f": {each.why}" if each.why else ""
-            span = f"{format_video_time(each.t0_s)} to {format_video_time(each.t1_s)}"
-            yield f"  {each.fate:4} {each.clip_id}  {each.source_key}, {span}, lane {each.lane}{note}"
-        if (more := outlook.fates["new"] + outlook.fates["gone"] - len(self.first)) and self.first:
-            yield f"  and {more} more; --samples FILE lists all"
+        yield from (f"note: {message}" for message in totals.damage[:1])
+
+        for sample in self.first:
+            note = "  (open)" if sample.unseen else f": {sample.why}" if sample.why else ""
+            span = f"{format_video_time(sample.t0_s)} to {format_video_time(sample.t1_s)}"
+            yield f"  {sample.fate:4} {sample.clip_id}  {sample.source_key}, {span}, lane {sample.lane}{note}"
+        if (num_omitted := totals.fates["new"] + totals.fates["gone"] - len(self.first)) and self.first:
+            yield f"  and {num_omitted} more; --samples FILE lists all"
 
 
 def report_selection(
-    dataset: Path, config: CurationConfig, most_s: float, limit: int, out: Path | None = None
+    dataset: Path, config: CurationConfig, max_footage_s: float, limit: int, out: Path | None = None
 ) -> SelectionReport:
-    """What ``config`` would give, from about ``most_s`` of footage, with the first ``limit`` samples that come or go.
+    """Predict which samples a dataset would have under ``config``.
 
-    All samples are written to the CSV file ``out``, if it is given. Raises :class:`UserError`.
+    Args:
+        max_footage_s: Use about this many seconds of the dataset's footage.
+        limit: The maximum number of new or gone samples in the report.
+        out: A CSV file to which all samples are written, including the unchanged ones, or None.
+
+    Raises:
+        UserError: If the dataset cannot be read, or if ``out`` cannot be written or is an existing file of another kind.
     """
-    first: list[PredictedSample] = []
+    first_changes: list[PredictedSample] = []
     try:
         with ExitStack() as files:
-            table = None
+            writer = None
             if out is not None:
-                refuse_foreign(out, begins_with(",".join(_HEADINGS).encode()), "samples")
-                table = csv.writer(codecs.getwriter("utf-8")(files.enter_context(replacement(out.absolute()))))
-                table.writerow(_HEADINGS)
+                refuse_foreign(out, begins_with(",".join(_CSV_HEADER).encode()), "samples")
+                writer = csv.writer(codecs.getwriter("utf-8")(files.enter_context(replacement(out.absolute()))))
+                writer.writerow(_CSV_HEADER)
 
-            def name(samples: Sequence[PredictedSample]) -> None:
-                first.extend([each for each in samples if each.fate != "same"][: limit - len(first)])
-                if table is not None:
-                    table.writerows(map(_cells, samples))
+            def record_samples(samples: Sequence[PredictedSample]) -> None:
+                first_changes.extend(
+                    [sample for sample in samples if sample.fate != "same"][: limit - len(first_changes)]
+                )
+                if writer is not None:
+                    writer.writerows(map(_make_csv_row, samples))
 
-            return SelectionReport(reselect_dataset(dataset, [ReselectionQuery(config)], most_s, name), first)
+            return SelectionReport(
+                reselect_dataset(dataset, [ReselectionQuery(config)], max_footage_s, record_samples), first_changes
+            )
     except OSError as error:
         raise UserError(f"cannot write --samples {out}: {error.strerror}; choose another file") from None
 
 
-def _cells(sample: PredictedSample) -> list[object]:
+def _make_csv_row(sample: PredictedSample) -> list[object]:
+    """Return the fields of a sample as CSV cells, with text escaped so that no spreadsheet runs it as a formula."""
     cells = asdict(sample) | {"unseen": " ".join(sample.unseen)}
     return [guarded(cell) if isinstance(cell, str) else cell for cell in cells.values()]
