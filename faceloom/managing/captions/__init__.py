@@ -1,1 +1,1 @@
-"""What the samples of a dataset show, in words."""
+"""Create and store captions, the texts that describe what the samples of a dataset show."""

@@ -1,4 +1,9 @@
-"""Which samples need a caption, and how the answers are stored, wherever they come from."""
+"""Decide which samples need a caption, and store the answers, whichever source they come from.
+
+A *source* gives captions: a model, a user's table, or a sentence generated from measurements. Each stored caption
+records the name of its source. A dataset is captioned one *part* at a time, which is a numbered group of clips that are
+stored together. A clip's *labels* come with the user's list of clips, and may include a caption.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
@@ -30,14 +35,19 @@ from faceloom.storage.location import location
 logger = getLogger("faceloom.curation.captions.run")
 
 _MOST_IN_A_ROW = 5
-"""After so many samples in a row without an answer, the source is at fault."""
+"""After this many failures in a row, not counting refusals, the source is considered broken."""
 _MOST_REFUSALS = 20
-"""A model that refuses so many samples before its first caption is taken to refuse all."""
+"""A model that refuses this many samples before its first caption is assumed to refuse all."""
 
 
 @dataclass(frozen=True)
 class CaptionAnswer:
-    """The caption of a sample; None if the source does not know one, or has failed."""
+    """A source's answer for one sample.
+
+    Attributes:
+        text: The caption, or None if the source has none or has failed.
+        failure: What went wrong, if the source has failed.
+    """
 
     clip_id: str
     text: str | None = None
@@ -45,7 +55,7 @@ class CaptionAnswer:
 
 
 def request_caption(source: CaptionSource, sample: Sample) -> CaptionAnswer:
-    """What ``source`` says about ``sample``."""
+    """Ask a source for a sample's caption. A :class:`UserError` is not raised, but returned as the answer's failure."""
     try:
         return CaptionAnswer(sample.clip_id, source.caption(sample))
     except UserError as error:
@@ -53,13 +63,14 @@ def request_caption(source: CaptionSource, sample: Sample) -> CaptionAnswer:
 
 
 class CaptionFailureCounter:
-    """Tells when a source has failed so often that its run should end."""
+    """Detects when a source has failed so often that its run should end."""
 
     has_answered = False
+    """Whether the source has given an answer that was not a failure. From then on, its refusals are tolerated."""
     _in_a_row = _refusals = 0
 
     def count(self, answer: CaptionAnswer) -> str | None:
-        """Returns what is wrong with the source, if this ``answer`` is one too many."""
+        """Record an answer. If it is one failure too many, return what is wrong with the source, and otherwise None."""
         if answer.failure is None:
             self.has_answered = True
             self._in_a_row = 0
@@ -75,26 +86,36 @@ class CaptionFailureCounter:
 
 
 class CaptionWorkload(Protocol):
-    """What a source is asked about, part by part, and where its answers go."""
+    """The interface between a captioning run and its data: it supplies the samples part by part, and stores the answers."""
 
     blocks: int
+    """The total number of parts."""
 
     @property
     def open(self) -> Collection[int]:
-        """The parts that were handed out, and are not saved yet."""
+        """The numbers of the parts that were handed out, and are not saved yet."""
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Each part with the samples to ask for."""
+        """Yield the number of each part, with its samples that need a caption."""
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Keep an answer until its part is saved."""
+        """Hold an answer until its part is saved."""
 
     def save(self, number: int) -> None:
-        """Store the answers that a part has so far."""
+        """Store the answers that the part with this number has received so far."""
 
 
 @dataclass(frozen=True)
-class _Part:
+class _OpenPart:
+    """The state of a part that was handed out, and is not saved yet. All captions are keyed by clip id.
+
+    Attributes:
+        before: The captions that the part's file held.
+        known: The usable existing caption of each kept sample, from that file or else from the clip's labels.
+        replaced: The clips whose caption an interrupted run of the same replacement has already replaced.
+        asked: The clips for which the source is asked, in the order of the samples.
+    """
+
     before: Mapping[str, Caption]
     known: Mapping[str, Caption]
     """Those of ``before`` and of labels."""
@@ -103,51 +124,81 @@ class _Part:
 
 
 class DatasetCaptioning:
-    """One run of the source ``name`` over the dataset ``root``. The caller holds the lease."""
+    """One run of a source over a dataset, as a :class:`CaptionWorkload`. The caller must hold the lease (lock) for
+    captions.
+
+    Args:
+        root: The folder of the dataset, which must be complete.
+        name: The name of the source, which is stored with its captions.
+        question: What else determines the captions, such as the prompt. A replacement resumes only if this is unchanged.
+        replace: Also ask for the samples that already have a caption.
+    """
 
     def __init__(self, root: Path, name: str, question: str, *, replace: bool) -> None:
         self._root = root
         self._name = name
-        self._replaced = ReplacementProgress(root, name, question) if replace else None
+        self._replacement = ReplacementProgress(root, name, question) if replace else None
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
-        self.open: dict[int, _Part] = {}
+        self.open: dict[int, _OpenPart] = {}
         self._texts: dict[str, str] = {}
-        self._found: dict[int, Counter[str]] = {}
+        """The new captions by clip id, until their part is saved."""
+        self._counts_by_part: dict[int, Counter[str]] = {}
+        """For each saved part, the number of samples by the source of their caption. The key "" counts those without one.
+        """
         self._failures = CaptionFailureCounter()
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
-        """Each part with the samples to ask for."""
+        """Yield the number of each part, with the samples for which the source is to be asked.
+
+        These are the samples without a caption, and those whose caption this source outranks. When replacing, they also
+        include all that were not replaced yet.
+        """
         taken_down = kept_out(self._root)
         for part in range(self.blocks):
-            before = read_captions(self._root, part)
-            done = self._replaced.read(part) if self._replaced else set()
+            raw_captions = read_captions(self._root, part)
+            replaced_ids = self._replacement.read(part) if self._replacement else set()
             samples = []
-            known = {}
-            stored = clean_captions(before)
-            # A run that resumes begins with all the samples that were refused.
+            known_captions = {}
+            stored_captions = clean_captions(raw_captions)
+            # A resumed run begins with all the samples that were refused before. Count the source's earlier captions as
+            # answers, so that these refusals do not end the run.
             self._failures.has_answered |= any(
-                each.source == self._name and (not self._replaced or clip in done) for clip, each in stored.items()
+                stored_caption.source == self._name and (not self._replacement or clip_id in replaced_ids)
+                for clip_id, stored_caption in stored_captions.items()
             )
+
             for sample, labels in iter_kept_samples(self._root, part, taken_down):
                 label = label_caption(labels)
-                if caption := stored.get(sample.clip_id) or (Caption(label, CAPTION_FROM_LABEL) if label else None):
-                    known[sample.clip_id] = caption
-                if not caption or self._outranks(caption.source) or (self._replaced and sample.clip_id not in done):
+                if caption := stored_captions.get(sample.clip_id) or (
+                    Caption(label, CAPTION_FROM_LABEL) if label else None
+                ):
+                    known_captions[sample.clip_id] = caption
+                if (
+                    not caption
+                    or self._outranks(caption.source)
+                    or (self._replacement and sample.clip_id not in replaced_ids)
+                ):
                     samples.append(sample)
-            self.open[part] = _Part(before, known, done, [sample.clip_id for sample in samples])
+            self.open[part] = _OpenPart(
+                raw_captions, known_captions, replaced_ids, [sample.clip_id for sample in samples]
+            )
             yield part, samples
 
     def _outranks(self, source: str) -> bool:
-        """Whether this source replaces a caption from ``source`` without ``replace``."""
+        """Return whether this run replaces a caption from ``source`` even without ``replace``."""
         if self._name == "table":
-            # Only the answers of a model that the user has asked cannot be had again.
+            # A table spares the answers of a model that the user has asked, because only those cannot be recreated.
             return source in ("table", "measured", CAPTION_FROM_LABEL, FROM_FILE) or source.startswith(
                 BUILD_SOURCE_PREFIX
             )
         return self._name != "measured" and is_placeholder_source(source)
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Keep an answer until its part is saved. Raises :class:`UserError` if the source fails again and again."""
+        """Hold an answer until its part is saved, and log it if it is a failure.
+
+        Raises:
+            UserError: If the source has failed too often.
+        """
         if answer.text:
             self._texts[answer.clip_id] = answer.text
         fault = self._failures.count(answer)
@@ -157,57 +208,81 @@ class DatasetCaptioning:
                 raise UserError(f"{self._name} {fault}: {answer.failure.message}; the same command resumes from here")
 
     def save(self, number: int) -> None:
-        """Store the answers that a part has so far, in the order of its samples."""
+        """Store the answers that a part has received so far, together with its existing captions, and close the part."""
         part = self.open.pop(number)
-        new = {clip: Caption(self._texts.pop(clip), self._name) for clip in part.asked if clip in self._texts}
-        captions = {**part.known, **new}
+        new_captions = {
+            clip_id: Caption(self._texts.pop(clip_id), self._name) for clip_id in part.asked if clip_id in self._texts
+        }
+        captions = {**part.known, **new_captions}
         if captions != part.before:
             write_captions(self._root, number, captions)
-        if self._replaced and (done := part.replaced | new.keys()):
-            self._replaced.write(number, done)
-        self._found[number] = Counter(one.source for one in captions.values())
-        self._found[number][""] = len(set(part.asked) - captions.keys())
+        if self._replacement and (replaced_ids := part.replaced | new_captions.keys()):
+            self._replacement.write(number, replaced_ids)
+        self._counts_by_part[number] = Counter(caption.source for caption in captions.values())
+        self._counts_by_part[number][""] = len(set(part.asked) - captions.keys())
 
     def finish(self) -> Counter[str]:
-        """End the run. Returns the number of samples by where their caption is from; "" are those that have none."""
-        if self._replaced:
-            self._replaced.finish()
-        # This command is the repair for lost captions, even where its source has none to give.
+        """End the run, and update the dataset's inventory of files.
+
+        Returns:
+            The number of samples by the source of their caption. The key "" counts those without a caption.
+        """
+        if self._replacement:
+            self._replacement.finish()
+        # This command is how lost caption files are repaired, so forget them even if the source has no captions to
+        # give.
         forget_lost_files(self._root, CAPTIONS_FOLDER)
         add_to_inventory(
-            self._root, [captions_file(part) for part, found in self._found.items() if found.keys() - {""}]
+            self._root, [captions_file(part) for part, counts in self._counts_by_part.items() if counts.keys() - {""}]
         )
-        found = Counter({"": 0})
-        for part in sorted(self._found):
-            found.update(self._found[part])
-        return found
+
+        counts = Counter({"": 0})
+        for part in sorted(self._counts_by_part):
+            counts.update(self._counts_by_part[part])
+        return counts
 
 
 def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
-    """``stored`` without the refusals and the markup that earlier versions took for captions."""
-    return {clip: Caption(text, each.source) for clip, each in stored.items() if (text := clean_stored_caption(*each))}
+    """Return stored captions without the refusals and the markup that earlier versions accepted as captions."""
+    return {
+        clip_id: Caption(text, caption.source)
+        for clip_id, caption in stored.items()
+        if (text := clean_stored_caption(*caption))
+    }
 
 
 def iter_kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
-    """The kept clips of a part, each with its labels as JSON. They are small enough to be sent to a worker."""
+    """Yield each kept sample of a part, with its labels as JSON or None. Samples that were taken down are left out.
+
+    A sample reads its fields on demand, so it is small enough to be sent to a worker.
+    """
     rows = next(ClipTable(root, [part]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
-    entries: dict[str, dict[str, Entry]] = {}
+    entries_by_clip: dict[str, dict[str, Entry]] = {}
     try:
         for entry in read_index(index_path(root, part)).entries:
-            entries.setdefault(entry.key, {})[entry.field] = entry
+            entries_by_clip.setdefault(entry.key, {})[entry.field] = entry
     except DamageError as error:
-        raise _damaged(root, error) from None
+        raise _make_damage_error(root, error) from None
     for row in rows:
-        read = partial(_field, str(root.absolute()), part, entries.get(row["clip_id"], {}))
-        yield Sample(row["clip_id"], row["source_key"], read), row.get("labels")
+        read_sample_field = partial(
+            _read_sample_field, str(root.absolute()), part, entries_by_clip.get(row["clip_id"], {})
+        )
+        yield Sample(row["clip_id"], row["source_key"], read_sample_field), row.get("labels")
 
 
-def _field(root: str, part: int, entries: Mapping[str, Entry], name: str) -> Any:
+def _read_sample_field(root: str, part: int, entries: Mapping[str, Entry], name: str) -> Any:
+    """Read and decode one field of a sample from its part's tar file. Raise :class:`UserError` if it is missing or
+    damaged.
+
+    Args:
+        entries: The index entries of the sample's fields, by name.
+    """
     try:
         return decode_field(name, read_field(tar_path(location(root), part), entries[name]))
     except (DamageError, KeyError, ValueError) as error:
-        raise _damaged(root, error) from None
+        raise _make_damage_error(root, error) from None
 
 
-def _damaged(root: Path | str, error: Exception) -> UserError:
+def _make_damage_error(root: Path | str, error: Exception) -> UserError:
+    """Create the error for a damaged dataset, which tells the user to run ``faceloom verify``."""
     return UserError(f"{error}; find all damage with: faceloom verify {quote_path(root)}")

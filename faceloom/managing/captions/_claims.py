@@ -1,4 +1,8 @@
-"""What a measured sentence may claim. Each claim needs a margin, since saying less does no harm."""
+"""Decide which claims a caption that is generated from measurements may make: the framing, a smile, a head movement.
+
+Each claim needs a clear margin, because a wrong claim does harm and a missing one does not. *Blendshapes* are the face
+tracker's expression scores, from 0 to 1.
+"""
 
 from typing import NamedTuple
 
@@ -6,62 +10,96 @@ import numpy as np
 
 from faceloom.landmarks.angles import Floats
 
-_MOVE_DEG = 18.0
-"""Talking alone moves a head by nearly as much."""
+_MIN_MOVE_DEG = 18.0
+"""The smallest rotation that counts as a head movement. Talking alone moves a head by nearly as much."""
 MIN_SMILE_SCORE = 0.5
-_BROAD, _LASTING = 0.78, 0.65
-"""A smile reaches the first, and stays above the second for half a second. Vowels widen the mouth, too, but briefly."""
-_SHUT = 0.6
-"""With the eyes shut, a face that cries has the same blendshapes as one that laughs."""
-_CLOSE, _NEAR, _MIDDLE, _FAR = 0.5, 0.3, 0.22, 0.13
-"""Heights of the face, as a share of the picture's."""
-_SHOULDERS, _CHEST, _BELLY = 0.5, 1.6, 1.9
-"""Heights of the face below the chin."""
+"""A frame counts as smiling if its smile blendshape is at least this high."""
+_BROAD_SMILE_SCORE = 0.78
+"""The median that the smile blendshape must reach in some half second, for a clear smile."""
+_LASTING_SMILE_SCORE = 0.65
+"""The minimum of the smile blendshape throughout that half second. Vowels widen the mouth too, but only briefly."""
+_EYES_SHUT_SCORE = 0.6
+"""No smile is claimed if the median blink blendshape of the smiling frames is this high or higher.
+
+With the eyes shut, crying has the same blendshapes as laughing.
+"""
+_CLOSE_FACE_FRACTION = 0.5
+"""A shot is always a close-up if the face takes at least this fraction of the image's height."""
+_NEAR_FACE_FRACTION = 0.3
+"""A shot is always a medium close-up or closer if the face takes at least this fraction of the image's height."""
+_MIDDLE_FACE_FRACTION = 0.22
+"""The minimum height of the face, as a fraction of the image's, for a medium close-up that ends above the chest."""
+_FAR_FACE_FRACTION = 0.13
+"""The minimum height of the face, as a fraction of the image's, for a medium shot."""
+_SHOULDERS_BELOW_CHIN = 0.5
+"""The distance from the chin down to the shoulders, in face heights."""
+_CHEST_BELOW_CHIN = 1.6
+"""The distance from the chin down to the chest, in face heights."""
+_BELLY_BELOW_CHIN = 1.9
+"""The distance from the chin down to the belly, in face heights."""
 
 
 class HeadMove(NamedTuple):
-    """An angle grows (``sign`` 1) or shrinks (-1), and perhaps ``returns``."""
+    """A clear change of one head angle.
+
+    Attributes:
+        sign: 1 if the angle grows, and -1 if it shrinks.
+        returns: Whether the head has come at least halfway back by the end.
+    """
 
     sign: int
     returns: bool
 
 
 def classify_framing(face_share: float, below_chin: float | None = None) -> str | None:
-    """The framing, if it is clear. The picture goes on for ``below_chin`` heights of the face, if that is known."""
-    if face_share >= _NEAR:
-        is_close = face_share >= _CLOSE or (below_chin is not None and below_chin < _SHOULDERS)
+    """Return ``close-up``, ``medium close-up`` or ``medium shot``, or None if the framing is not clearly one of them.
+
+    Args:
+        face_share: The height of the face, as a fraction of the image's height.
+        below_chin: The distance from the chin to the bottom of the image, in face heights, or None if it is unknown.
+    """
+    if face_share >= _NEAR_FACE_FRACTION:
+        is_close = face_share >= _CLOSE_FACE_FRACTION or (below_chin is not None and below_chin < _SHOULDERS_BELOW_CHIN)
         return "close-up" if is_close else "medium close-up"
     if below_chin is None:
-        return "medium shot" if _FAR <= face_share < _MIDDLE else None
-    if below_chin < _CHEST:
-        return "medium close-up" if face_share >= _MIDDLE else None
-    return "medium shot" if face_share >= _FAR and below_chin >= _BELLY else None
+        return "medium shot" if _FAR_FACE_FRACTION <= face_share < _MIDDLE_FACE_FRACTION else None
+    if below_chin < _CHEST_BELOW_CHIN:
+        return "medium close-up" if face_share >= _MIDDLE_FACE_FRACTION else None
+    return "medium shot" if face_share >= _FAR_FACE_FRACTION and below_chin >= _BELLY_BELOW_CHIN else None
 
 
 def smooth_by_median(values: Floats, fps: float) -> Floats:
-    """The median of each half second of ``values[T]``, so that a twitch or one bad frame says nothing."""
-    return np.asarray(np.median(_half_seconds(values, fps), axis=1))
+    """Return the sliding median over half a second, which removes twitches and single bad frames. It is not padded."""
+    return np.asarray(np.median(_slide_half_second(values, fps), axis=1))
 
 
 def find_head_move(angle_deg: Floats) -> HeadMove | None:
-    """The one clear move of a held angle ``[T]``, if it has one.
+    """Return the one clear movement in a smoothed head angle ``[T]``, or None if there is none.
 
-    It must lead far away both from the start and from facing the camera: who looks down a little less has not
-    raised the head. A head that also swings the other way has no direction.
+    The head must move far from both its starting angle and the frontal pose, because a person who looks down a little
+    less has not raised the head. A head that also swings the other way has no clear direction.
     """
-    moved = angle_deg - angle_deg[0]
-    sign = 1 if moved.max() >= -moved.min() else -1
-    moved = sign * moved
-    if min(moved.max(), (sign * angle_deg).max()) < _MOVE_DEG or moved.min() < -moved.max() / 2:
+    change_deg = angle_deg - angle_deg[0]
+    sign = 1 if change_deg.max() >= -change_deg.min() else -1
+    change_deg = sign * change_deg
+    if min(change_deg.max(), (sign * angle_deg).max()) < _MIN_MOVE_DEG or change_deg.min() < -change_deg.max() / 2:
         return None
-    return HeadMove(sign, bool(moved[-1] <= moved.max() / 2))
+    return HeadMove(sign, bool(change_deg[-1] <= change_deg.max() / 2))
 
 
 def is_smile(smile: Floats, blink: Floats, fps: float) -> bool:
-    """Whether these blendshapes ``[T]`` show a clear smile at some time."""
-    clear = (smooth_by_median(smile, fps) >= _BROAD) & (_half_seconds(smile, fps).min(axis=1) >= _LASTING)
-    return bool(clear.any() and np.median(blink[smile >= MIN_SMILE_SCORE]) < _SHUT)
+    """Return whether a face clearly smiles at some time, and mostly has its eyes open while it smiles.
+
+    Args:
+        smile: The smile blendshape in each frame, ``[T]``.
+        blink: The blink blendshape in each frame, ``[T]``.
+    """
+    is_clear_smile = (smooth_by_median(smile, fps) >= _BROAD_SMILE_SCORE) & (
+        _slide_half_second(smile, fps).min(axis=1) >= _LASTING_SMILE_SCORE
+    )
+    return bool(is_clear_smile.any() and np.median(blink[smile >= MIN_SMILE_SCORE]) < _EYES_SHUT_SCORE)
 
 
-def _half_seconds(values: Floats, fps: float) -> Floats:
+def _slide_half_second(values: Floats, fps: float) -> Floats:
+    """Return all half-second windows of ``values[T]``, one per row. A shorter sequence gives a single window."""
     return np.lib.stride_tricks.sliding_window_view(values, min(len(values), max(1, round(fps / 2))))

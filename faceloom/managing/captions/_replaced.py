@@ -1,4 +1,4 @@
-"""Which captions an unfinished ``--replace`` has replaced, so that the same command does not ask for them again."""
+"""Record the progress of ``faceloom captions --replace``, so that a resumed run does not request the same captions again."""
 
 from pathlib import Path
 
@@ -13,27 +13,38 @@ from faceloom.storage._whole_files import parquet_source, remove_folder, write_t
 
 
 class ReplacementProgress:
-    """The progress of the source ``name`` in the dataset ``root``: a table of clip ids for each part."""
+    """The ids of the clips whose captions were replaced so far, in one file for each part (group of clips) of a dataset.
+
+    Args:
+        root: The folder of the dataset.
+        name: The name of the source of the captions.
+        question: What else determines the captions, such as the prompt. Progress counts only for the same name and
+            question.
+    """
 
     def __init__(self, root: Path, name: str, question: str) -> None:
         self._folder = root / PROGRESS_FOLDER
-        self._by = {b"by": fingerprint(name=name, question=_ORIGINAL_PROMPTS.get(question, question)).encode()}
+        self._metadata = {b"by": fingerprint(name=name, question=_ORIGINAL_PROMPTS.get(question, question)).encode()}
+        """The Parquet metadata that identifies the source and the question."""
 
     def read(self, part: int) -> set[str]:
-        """The clips that are done; none if the table is missing, damaged, or of another source."""
+        """Return the ids of a part's finished clips. It is empty if the file is missing, damaged, or from another
+        replacement.
+        """
         try:
-            table = pq.read_table(parquet_source(self._path(part)))
+            table = pq.read_table(parquet_source(self._get_path(part)))
         except (pa.ArrowException, FileNotFoundError):
             return set()
-        return set(table["clip_id"].to_pylist()) if table.schema.metadata == self._by else set()
+        return set(table["clip_id"].to_pylist()) if table.schema.metadata == self._metadata else set()
 
     def write(self, part: int, clips: set[str]) -> None:
-        """Note the clips that are done, after their captions are stored."""
-        write_table(self._path(part), pa.table({"clip_id": sorted(clips)}, metadata=self._by))
+        """Save the ids of all finished clips of a part. Call this after their captions are stored."""
+        write_table(self._get_path(part), pa.table({"clip_id": sorted(clips)}, metadata=self._metadata))
 
     def finish(self) -> None:
-        """Forget the progress, so that the next replacement starts over."""
+        """Delete the progress, so that the next replacement starts over."""
         remove_folder(self._folder)
 
-    def _path(self, part: int) -> Path:
+    def _get_path(self, part: int) -> Path:
+        """Return the progress file of a part."""
         return self._folder / f"{part_name(part)}.parquet"

@@ -1,4 +1,9 @@
-"""Reads the table of ``captions --table``, and tells which of its rows do not reach training."""
+"""Read the user's table for ``faceloom captions --table``, match it to a dataset, and report the rows that have no
+effect.
+
+An *entry* is a row of the table that has a caption. It names a sample, a clip or a whole video, and is matched against
+the *ledger*, the dataset's table of per-clip results.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -24,7 +29,13 @@ from faceloom.shards.dataset import DatasetRecord
 
 @dataclass(frozen=True)
 class CaptionTableMatch:
-    """The row of a table for each sample of ``dataset`` that has one, and the captions that these had ``before``."""
+    """A table of captions that was matched to the samples of a dataset.
+
+    Attributes:
+        entries: The table's row for each sample that has one, by clip id.
+        before: The captions that were stored for those samples at the time of matching, by clip id.
+        notes: Notes for the user on the rows and columns that are not used.
+    """
 
     dataset: Path
     entries: dict[str, UserTableRow]
@@ -33,87 +44,127 @@ class CaptionTableMatch:
 
     @property
     def texts(self) -> dict[str, str]:
-        """The captions by clip id."""
-        return {clip: str(entry.value) for clip, entry in self.entries.items()}
+        """The table's captions by clip id."""
+        return {clip_id: str(entry.value) for clip_id, entry in self.entries.items()}
 
     def summarise_effect(self) -> tuple[int, list[str]]:
-        """After the captions are stored: how many samples have a new one, and notes on all rows without effect."""
-        changed = 0
-        trained = set[int]()
-        outranked = dict[tuple[str, int], None]()
-        unseen: dict[int, str] = {}
+        """Check what the table has achieved. Call this after its captions are stored.
+
+        Returns:
+            The number of samples that have a new caption, and notes on all rows that have no effect on training.
+        """
+        num_changed = 0
+        trained_lines = set[int]()
+        outranked_lines = dict[tuple[str, int], None]()
+        left_out_by_line: dict[int, str] = {}
         columns = ["clip_id", "source_key", "caption", "caption_from", "left_out"]
         for rows in SampleTable(self.dataset).iter_batches(columns, "stored"):
-            for clip, key, text, source, left_out in zip(*rows.to_pydict().values(), strict=True):
-                if (entry := self.entries.get(clip)) is None:
+            for clip_id, source_key, text, caption_source, left_out in zip(*rows.to_pydict().values(), strict=True):
+                if (entry := self.entries.get(clip_id)) is None:
                     continue
-                if source != "table" and text != entry.value:
-                    outranked[source, entry.line] = None
+                if caption_source != "table" and text != entry.value:
+                    outranked_lines[caption_source, entry.line] = None
                     continue
-                changed += source == "table" and text != self.before.get(clip)
+                num_changed += caption_source == "table" and text != self.before.get(clip_id)
                 if left_out:
-                    way = "; name that video instead" * left_out.startswith(COPY_REASON_PREFIX)
-                    unseen.setdefault(entry.line, f"{key!r} {left_out}{way}")
+                    advice = "; name that video instead" * left_out.startswith(COPY_REASON_PREFIX)
+                    left_out_by_line.setdefault(entry.line, f"{source_key!r} {left_out}{advice}")
                 else:
-                    trained.add(entry.line)
-        notes = [*self.notes, *self._describe_outranked(Counter(source for source, _ in outranked))]
-        if whys := [why for line, why in unseen.items() if line not in trained]:
-            notes.append(f"stored, but left out of training: {_rows(len(whys))}; for example, {whys[0]}")
-        return changed, notes
+                    trained_lines.add(entry.line)
 
-    def _describe_outranked(self, rows: Counter[str]) -> Iterator[str]:
-        for source, count in rows.items():
-            way = f"the caption of {source} stays; to replace it, add --replace"
+        notes = [
+            *self.notes,
+            *self._describe_outranked(Counter(caption_source for caption_source, _ in outranked_lines)),
+        ]
+        if left_out_reasons := [reason for line, reason in left_out_by_line.items() if line not in trained_lines]:
+            notes.append(
+                f"stored, but left out of training: {_format_row_count(len(left_out_reasons))}; "
+                f"for example, {left_out_reasons[0]}"
+            )
+        return num_changed, notes
+
+    def _describe_outranked(self, num_rows_by_source: Counter[str]) -> Iterator[str]:
+        """Yield a note for each source whose captions took precedence over rows of the table, with how to override it."""
+        for source, num_rows in num_rows_by_source.items():
+            explanation = f"the caption of {source} stays; to replace it, add --replace"
             if source == CAPTION_FROM_REVIEW:
-                way = f"a reviewer's caption wins; change or undo it in: {format_command('review', self.dataset)}"
-            yield f"not used: {_rows(count)} where {way}"
+                explanation = (
+                    f"a reviewer's caption wins; change or undo it in: {format_command('review', self.dataset)}"
+                )
+            yield f"not used: {_format_row_count(num_rows)} where {explanation}"
 
 
 def read_caption_table(path: Path) -> tuple[list[UserTableRow], list[str]]:
-    """The rows that have a caption, and notes on what is not used. Raises :class:`UserError`."""
+    """Return the rows of a table that have a caption, and notes on the rows and columns that are not used.
+
+    Raises:
+        UserError: If the table cannot be read, if a row names no clip, or if two rows with the same names have
+            different captions.
+    """
     table = CaptionTable(path, given=True)
     entries = list[UserTableRow]()
-    empty = 0
-    notes = {f"not used: the column {each!r}" for each in table.passed_over if each != table.captions[0]}
-    said: dict[tuple[str, ...], UserTableRow] = {}
+    num_empty = 0
+    notes = {f"not used: the column {column!r}" for column in table.passed_over if column != table.captions[0]}
+    entry_by_names: dict[tuple[str, ...], UserTableRow] = {}
     for row in table.rows:
         if not (names := dict(table.list_names(row))):
             raise row.bad(table.captions[0], "belongs to no clip; fill in clip_id or source")
         if not (texts := find_captions(row.cells, table.captions)):
-            empty += 1
+            num_empty += 1
             continue
         notes.update([SEVERAL_CAPTIONS_NOTE] * (len(texts) > 1))
         entries.append(UserTableRow(row.line, names, texts[0]))
-        if (first := said.setdefault((*names, *names.values()), entries[-1])).value != texts[0]:
+        if (first_entry := entry_by_names.setdefault((*names, *names.values()), entries[-1])).value != texts[0]:
             reason = (
-                f"differs from that of an earlier row about the same clip, in line {first.line}; remove one of them"
+                f"differs from that of an earlier row about the same clip, in line {first_entry.line}; "
+                "remove one of them"
             )
             raise row.bad(table.captions[0], reason)
-    return entries, [*sorted(notes), *[f"{_rows(empty)} without a caption; an empty cell removes none"] * bool(empty)]
+    return entries, [
+        *sorted(notes),
+        *[f"{_format_row_count(num_empty)} without a caption; an empty cell removes none"] * bool(num_empty),
+    ]
 
 
 def match_caption_table(
     path: Path, dataset: Path, read: tuple[list[UserTableRow], list[str]] | None = None
 ) -> CaptionTableMatch:
-    """Match the table to the complete ``dataset``. It may be ``read`` already. Raises :class:`UserError`."""
+    """Match the rows of a table of captions to the samples of a complete dataset.
+
+    Args:
+        read: The result of :func:`read_caption_table`, if the table was already read.
+
+    Raises:
+        UserError: If the table is invalid or contradicts itself, or if the dataset is not complete.
+    """
     parts = range(DatasetRecord.load_complete(dataset).manifest.blocks)
-    (entries, notes), ledger = read or read_caption_table(path), ClipTable(dataset, parts).read(COLUMNS[1:])
+    entries, notes = read or read_caption_table(path)
+    ledger = ClipTable(dataset, parts).read(COLUMNS[1:])
     matches = match_rows(path, entries, ledger, "caption")
-    has_row = matches.entry_of >= 0
-    reached = has_row & np.asarray(pc.equal(ledger["outcome"], "kept"))
+    has_entry = matches.entry_of >= 0
+    is_captioned_sample = has_entry & np.asarray(pc.equal(ledger["outcome"], "kept"))
+
     notes = [*notes, *describe_unmatched_rows(matches.missed), *matches.notes]
-    if len(idle := np.setdiff1d(matches.entry_of[has_row], matches.entry_of[reached])):
-        name = ledger["clip_id"][int(np.argmax(matches.entry_of == idle[0]))].as_py()
+    if len(unused_entries := np.setdiff1d(matches.entry_of[has_entry], matches.entry_of[is_captioned_sample])):
+        example_clip_id = ledger["clip_id"][int(np.argmax(matches.entry_of == unused_entries[0]))].as_py()
         notes.append(
-            f"not used: {_rows(len(idle))} for footage without samples, such as line {entries[idle[0]].line}; see why: "
-            + format_command("explain", dataset, name)
+            f"not used: {_format_row_count(len(unused_entries))} for footage without samples, "
+            f"such as line {entries[unused_entries[0]].line}; see why: "
+            + format_command("explain", dataset, example_clip_id)
         )
-    ids = ledger["clip_id"].filter(pa.array(reached)).to_pylist()
-    found = {clip: entries[at] for clip, at in zip(ids, matches.entry_of[reached].tolist(), strict=True)}
-    stored = (table.to_pydict() for table in StoredCaptions(dataset).read(parts) if table is not None)
-    pairs = (pair for table in stored for pair in zip(table["clip_id"], table["caption"], strict=True))
-    return CaptionTableMatch(dataset, found, {clip: text for clip, text in pairs if clip in found}, notes)
+
+    clip_ids = ledger["clip_id"].filter(pa.array(is_captioned_sample)).to_pylist()
+    entry_by_clip = {
+        clip_id: entries[entry_index]
+        for clip_id, entry_index in zip(clip_ids, matches.entry_of[is_captioned_sample].tolist(), strict=True)
+    }
+    stored_tables = (table.to_pydict() for table in StoredCaptions(dataset).read(parts) if table is not None)
+    stored_captions = (pair for table in stored_tables for pair in zip(table["clip_id"], table["caption"], strict=True))
+    return CaptionTableMatch(
+        dataset, entry_by_clip, {clip_id: text for clip_id, text in stored_captions if clip_id in entry_by_clip}, notes
+    )
 
 
-def _rows(count: int) -> str:
+def _format_row_count(count: int) -> str:
+    """Format a number of rows, such as ``1 row`` or ``3 rows``."""
     return pluralize(count, "row", grouped=True)

@@ -1,4 +1,8 @@
-"""A sentence about a sample, made of what was measured: how near the person is, the mouth, the face and the head."""
+"""Generate a one-sentence caption from a sample's landmarks and statistics, without a language model.
+
+The sentence can describe the framing, talking, smiling, closed eyes and head movements. *Blendshapes* are the face
+tracker's expression scores, from 0 to 1.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -10,27 +14,45 @@ from faceloom.landmarks.record import dequantise
 from faceloom.managing.captions._claims import classify_framing, find_head_move, is_smile, smooth_by_median
 
 FIELDS = ("meta.json", "landmarks.u16.npy", "blendshapes.npy", "pose.npy")
-"""What a sentence is made of."""
+"""The fields of a sample that :func:`describe` reads."""
 
-_BLINK_BLENDSHAPES, _SMILE_BLENDSHAPES = (9, 10), (44, 45)  # MediaPipe's blendshapes, left and right
-_HALF = 0.5
-_CLOSED = 0.7
-"""Eyes that look down count as half closed."""
-_CHIN = 152
-_LIPS, _EYES = (13, 14), (33, 263)  # inner lips; outer corners
+_BLINK_BLENDSHAPES = (9, 10)
+"""The indices of MediaPipe's left and right blink blendshapes."""
+_SMILE_BLENDSHAPES = (44, 45)
+"""The indices of MediaPipe's left and right smile blendshapes."""
+_MIN_MEDIAN_SMILE = 0.5
+"""The median that the smile blendshape must reach over the whole sample, for the person to be called smiling."""
+_EYES_CLOSED_SCORE = 0.7
+"""The minimum blink blendshape for closed eyes. It is high because eyes that look down score as half closed."""
+_CHIN_LANDMARK = 152
+_LIP_LANDMARKS = (13, 14)
+"""The inner edges of the upper and the lower lip."""
+_EYE_LANDMARKS = (33, 263)
+"""The outer corners of the eyes."""
 _MIN_TALKING_HZ = 1.25
-"""How often per second the lips of someone who talks open, at least. Ten people who talk had 1.5 to 2.4. Eight others had up
-to 1.0, and only grimaces had more."""
-_LIP_MOVE = 0.03
-"""Smallest opening that counts, by the distance of the eyes."""
+"""How often per second the lips must open for a person to count as talking.
+
+Ten people who talked had 1.5 to 2.4. Eight others had up to 1.0, and only grimaces had more.
+"""
+_MIN_LIP_MOVE = 0.03
+"""The smallest change of the gap between the lips that counts, as a fraction of the distance between the eyes."""
 _MIN_SPEECH_FRACTION = 0.2
-"""Least share of the time in which speech is heard, if that was measured."""
+"""The fraction of the time in which speech must be heard for a person to count as talking, if speech was measured."""
 _MAX_HEAD_TRAVEL = 1.5
-"""A head that travels so far, by the distance of the eyes, is seen from another side without turning."""
+"""No head turn is claimed once the face moves this far, in units of the distance between the eyes.
+
+Such a head is seen from another side even if it does not turn.
+"""
 
 
 class _FaceMotion(NamedTuple):
-    """A face in T frames at ``fps``: ``points_px[T, 478, 2]`` in the source, ``blendshapes[T, 52]`` and ``pose[T, 4, 4]``."""
+    """The tracked face of a sample in T frames.
+
+    Attributes:
+        points_px: The landmarks in source pixels, ``[T, 478, 2]``.
+        blendshapes: The expression scores, ``[T, 52]``.
+        pose: The head pose matrices, ``[T, 4, 4]``.
+    """
 
     points_px: Floats
     blendshapes: Floats
@@ -39,80 +61,107 @@ class _FaceMotion(NamedTuple):
 
     @classmethod
     def from_fields(cls, field: Callable[[str], Any]) -> "_FaceMotion":
-        """That of a sample, without its padding."""
+        """Read the face of a sample, without the frames that pad it. ``field`` returns a decoded field by name."""
         meta = field("meta.json")
-        valid = int(meta["n_valid"])
-        face, pose = (np.asarray(field(name)[:valid], np.float64) for name in ("blendshapes.npy", "pose.npy"))
-        points = dequantise(field("landmarks.u16.npy")[:valid])[..., :2] * meta["source_wh"]
-        return cls(points, face, pose, float(meta["fps"]))
+        num_valid_frames = int(meta["n_valid"])
+        blendshapes, pose = (
+            np.asarray(field(name)[:num_valid_frames], np.float64) for name in ("blendshapes.npy", "pose.npy")
+        )
+        points = dequantise(field("landmarks.u16.npy")[:num_valid_frames])[..., :2] * meta["source_wh"]
+        return cls(points, blendshapes, pose, float(meta["fps"]))
 
     def first(self, frames: int) -> "_FaceMotion":
+        """Return the motion cut down to the given number of frames from its start."""
         return _FaceMotion(self.points_px[:frames], self.blendshapes[:frames], self.pose[:frames], self.fps)
 
     @property
     def lips_hz(self) -> float:
-        """How often the lips open."""
-        lips, eyes = (np.linalg.norm(self.points_px[:, a] - self.points_px[:, b], axis=1) for a, b in (_LIPS, _EYES))
-        return _openings(lips / eyes) / (len(lips) / self.fps)
+        """How many times per second the lips open."""
+        lip_gaps, eye_distances = (
+            np.linalg.norm(self.points_px[:, a] - self.points_px[:, b], axis=1)
+            for a, b in (_LIP_LANDMARKS, _EYE_LANDMARKS)
+        )
+        return _count_lip_openings(lip_gaps / eye_distances) / (len(lip_gaps) / self.fps)
 
     @property
     def travel(self) -> float:
-        """How far the face moves in the picture, by the distance of the eyes."""
-        eyes = np.linalg.norm(self.points_px[:, _EYES[0]] - self.points_px[:, _EYES[1]], axis=1)
-        return float(np.ptp(self.points_px.mean(axis=1), axis=0).max() / max(1.0, float(np.median(eyes))))
+        """The range of the face's centre along the axis on which it moves most, in units of the distance between the
+        eyes.
+        """
+        eye_distances = np.linalg.norm(
+            self.points_px[:, _EYE_LANDMARKS[0]] - self.points_px[:, _EYE_LANDMARKS[1]], axis=1
+        )
+        return float(np.ptp(self.points_px.mean(axis=1), axis=0).max() / max(1.0, float(np.median(eye_distances))))
 
     def classify_framing(self, face_px: float, crop_xywh: Sequence[int]) -> str | None:
-        """The framing of a face of this height in a crop of the source, if it is clear."""
+        """Return the framing of the face in a crop, such as ``close-up``, or None if it is not clear.
+
+        Args:
+            face_px: The height of the face in source pixels.
+            crop_xywh: The crop in source pixels.
+        """
         _, top, _, height = crop_xywh
         return classify_framing(
-            face_px / height, (top + height - float(np.median(self.points_px[:, _CHIN, 1]))) / face_px
+            face_px / height, (top + height - float(np.median(self.points_px[:, _CHIN_LANDMARK, 1]))) / face_px
         )
 
 
 def describe(field: Callable[[str], Any]) -> str:
-    """A sentence about the sample whose fields (:data:`FIELDS`) ``field`` returns.
+    """Return a sentence about a sample, such as "A close-up of a person who talks and smiles."
 
-    Left and right are those of the picture.
+    Left and right refer to the image, not to the person.
+
+    Args:
+        field: Returns one of the sample's decoded :data:`FIELDS` by name.
     """
     meta: Mapping[str, Any] = field("meta.json")
     motion = _FaceMotion.from_fields(field)
     statistics = meta["statistics"]
-    face = motion.blendshapes
+    blendshapes = motion.blendshapes
     fps = motion.fps
     yaw, pitch, _ = (smooth_by_median(angle, fps) for angle in head_pose_deg(motion.pose).T)
-    smile, blink = (face[:, pair].mean(axis=1) for pair in (_SMILE_BLENDSHAPES, _BLINK_BLENDSHAPES))
-    heard = statistics.get("speech_share", 1.0) >= _MIN_SPEECH_FRACTION
-    does = [
-        *(["talks"] if heard and motion.lips_hz >= _MIN_TALKING_HZ else []),
-        *(["smiles"] if np.median(smile) >= _HALF and is_smile(smile, blink, fps) else []),
-        *(["keeps the eyes closed"] if smooth_by_median(blink, fps).min() >= _CLOSED else []),
+    smile, blink = (blendshapes[:, pair].mean(axis=1) for pair in (_SMILE_BLENDSHAPES, _BLINK_BLENDSHAPES))
+    has_speech = statistics.get("speech_share", 1.0) >= _MIN_SPEECH_FRACTION
+
+    actions = [
+        *(["talks"] if has_speech and motion.lips_hz >= _MIN_TALKING_HZ else []),
+        *(["smiles"] if np.median(smile) >= _MIN_MEDIAN_SMILE and is_smile(smile, blink, fps) else []),
+        *(["keeps the eyes closed"] if smooth_by_median(blink, fps).min() >= _EYES_CLOSED_SCORE else []),
     ]
     if motion.travel < _MAX_HEAD_TRAVEL:
-        does += _turn(yaw, "turns the head to the right", "turns the head to the left")
-        does += _turn(pitch, "lowers the head", "raises the head")
-    shot = motion.classify_framing(statistics["face_height_px"], meta["crop_xywh"])
-    return f"A {shot or 'video'} of a person{' who ' + _join_with_and(does) if does else ''}."
+        actions += _describe_turn(yaw, "turns the head to the right", "turns the head to the left")
+        actions += _describe_turn(pitch, "lowers the head", "raises the head")
+
+    framing = motion.classify_framing(statistics["face_height_px"], meta["crop_xywh"])
+    return f"A {framing or 'video'} of a person{' who ' + _join_with_and(actions) if actions else ''}."
 
 
-def _join_with_and(does: Sequence[str]) -> str:
-    return " and ".join(filter(None, [", ".join(does[:-1]), *does[-1:]]))
+def _join_with_and(phrases: Sequence[str]) -> str:
+    """Join phrases as in "a, b and c"."""
+    return " and ".join(filter(None, [", ".join(phrases[:-1]), *phrases[-1:]]))
 
 
-def _turn(angle_deg: Floats, grows: str, shrinks: str) -> list[str]:
+def _describe_turn(angle_deg: Floats, increase_phrase: str, decrease_phrase: str) -> list[str]:
+    """Return a list with the phrase for a clear change of a head angle. It is empty if there is none, or the head comes
+    back.
+    """
     move = find_head_move(angle_deg)
-    return [] if move is None or move.returns else [grows if move.sign > 0 else shrinks]
+    return [] if move is None or move.returns else [increase_phrase if move.sign > 0 else decrease_phrase]
 
 
-def _openings(gap: Floats) -> int:
-    """How often the ``gap`` between the lips grows by more than noise after it has shrunk by as much."""
-    count = 0
-    opening = False
-    extreme = float(gap[0])
-    for value in map(float, gap):
-        if (value > extreme) == opening:
-            extreme = value
-        elif abs(value - extreme) > _LIP_MOVE:
-            opening = not opening
-            extreme = value
-            count += opening
-    return count
+def _count_lip_openings(lip_gaps: Floats) -> int:
+    """Count how often the lips open, given their gap in each frame as a fraction of the distance between the eyes.
+
+    A change of direction counts only once it exceeds :data:`_MIN_LIP_MOVE`, which ignores noise.
+    """
+    num_openings = 0
+    is_opening = False
+    extreme = float(lip_gaps[0])
+    for gap in map(float, lip_gaps):
+        if (gap > extreme) == is_opening:
+            extreme = gap
+        elif abs(gap - extreme) > _MIN_LIP_MOVE:
+            is_opening = not is_opening
+            extreme = gap
+            num_openings += is_opening
+    return num_openings

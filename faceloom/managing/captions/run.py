@@ -1,4 +1,8 @@
-"""Gives the samples of a dataset their captions, part by part and in this process. An interrupted run keeps its answers."""
+"""Caption the samples of a dataset in this process, without Ray.
+
+The dataset is captioned one *part* at a time, which is a numbered group of clips that are stored together. An
+interrupted run keeps the answers that it has received. A *lease* is the lock file that keeps other writers out.
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -22,31 +26,42 @@ logger = getLogger("faceloom.curation.captions.run")
 def give_captions(
     root: AnyPath, source: CaptionSource, *, replace: bool, report: Callable[[int, int], None]
 ) -> Counter[str]:
-    """Ask ``source`` for a caption of every sample that has none, or of all of them with ``replace``.
+    """Ask a source for the captions of a dataset's samples, and store them.
 
-    Returns the number of samples by where their caption is from; "" are those that have none. ``report`` is called with the
-    number of parts that are done, and of all. Raises :class:`UserError` if the dataset is unfinished or damaged, and with the
-    last reason if the source fails again and again. Also while a takedown or another run of this is at work.
+    Args:
+        root: The folder of the dataset.
+        replace: Ask for every sample. Otherwise only the samples are captioned that have no caption, or one that the
+            source outranks, such as a build's placeholder.
+        report: Called after each part with the number of finished parts and the total.
+
+    Returns:
+        The number of samples by the source of their caption. The key "" counts those without a caption.
+
+    Raises:
+        UserError: If the dataset is unfinished or damaged, or while a takedown or another captioning run is at work.
+            Also, with the last reason, if the source fails repeatedly.
     """
     root = find_dataset(root)
-    DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
-    if matched := source._match and source._match(root):
-        source = _make_table_source(matched.texts)
+    DatasetRecord.load_complete(root)  # Check first, so that no lease is written into a folder that is not a dataset.
+    if table_match := source._match and source._match(root):
+        source = _make_table_source(table_match.texts)
+
     with lease_for_writing(root, "captions", "captions") as lease:
         work = DatasetCaptioning(root, source.name, source.question, replace=replace)
         _request_captions(source, work, lease, report)
-        found = work.finish()
-    for note in matched.summarise_effect()[1] if matched else ():
+        counts = work.finish()
+    for note in table_match.summarise_effect()[1] if table_match else ():
         logger.warning("%s", note)
-    return found
+    return counts
 
 
 def _request_captions(
     source: CaptionSource, work: CaptionWorkload, lease: Lease, report: Callable[[int, int], None]
 ) -> None:
+    """Ask a source for the captions of a workload in threads, and save each part, even if it is interrupted."""
     stopping = source._stopping or Event()
     for part, samples in work.parts():
-        # Threads, not Ray: these sources take milliseconds, or only wait for a server.
+        # Use threads rather than Ray, because these sources take milliseconds, or only wait for a server.
         with ExitStack() as stack, ThreadPoolExecutor(source.at_once) as pool:
             stack.callback(stopping.clear)
             try:

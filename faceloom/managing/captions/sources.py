@@ -1,6 +1,8 @@
-"""Where captions come from: what was measured, a table, or a vision-language model behind an endpoint that the user names.
+"""The sources of captions: measurements, a user's table, or a vision-language model behind an endpoint that the user
+names.
 
-:mod:`faceloom.managing.captions.local_model` asks a model on this machine.
+Each is a :class:`CaptionSource`. For a model that runs on this machine, see
+:mod:`faceloom.managing.captions.local_model`.
 """
 
 import base64
@@ -27,22 +29,30 @@ from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import hub
 
-_QUESTION = (
+_PROMPT_TEMPLATE = (
     "These pictures are frames of one video, in their order. Describe it in one or two sentences, as a caption to train a "
     "video model with: {}, what the person does, the clothes, the light and the surroundings. Answer with the caption only."
 )
-PROMPT = _QUESTION.format("the framing, what the person looks like (give no name)")
-_ORIGINAL_PROMPTS = {PROMPT: _QUESTION.format("who is seen and how")}
-"""Fingerprints keep it, so that nobody pays for the same answers again."""
-_PICTURES = 4
-MOST_TOKENS = 1024  # of an answer, with the thoughts before it
+PROMPT = _PROMPT_TEMPLATE.format("the framing, what the person looks like (give no name)")
+"""The default prompt for a vision-language model."""
+_ORIGINAL_PROMPTS = {PROMPT: _PROMPT_TEMPLATE.format("who is seen and how")}
+"""Maps the default prompt to its earlier wording. Fingerprints use that, so that nobody pays for the same answers again."""
+_NUM_FRAMES = 4
+"""The number of frames of a sample that a model sees."""
+MOST_TOKENS = 1024
+"""The default limit on the tokens of an answer, including any reasoning before it."""
 _TOKEN_LIMITS = (MOST_TOKENS, 4096, 16384)
-"""For a model that reasons, unless the user sets a limit."""
-_THOUGHT = re.compile(r"<(?:think|thinking|thought|reasoning)>|◁think▷|\[THINK\]")
+"""The ascending token limits that make room for a reasoning model, unless the user sets a limit."""
+_REASONING_START_PATTERN = re.compile(r"<(?:think|thinking|thought|reasoning)>|◁think▷|\[THINK\]")
 
 
 class _CaptionImages(NamedTuple):
-    """A model sees these ``pictures`` instead of the sample's video, and is ``told`` something besides."""
+    """The images that a model sees instead of frames of the sample's video.
+
+    Attributes:
+        pictures: Loads the images.
+        told: A text that is put before the prompt.
+    """
 
     pictures: Callable[[], list[Image.Image]]
     told: str = ""
@@ -50,110 +60,142 @@ class _CaptionImages(NamedTuple):
 
 @dataclass(frozen=True)
 class Sample:
-    """A kept clip whose caption is asked for. ``field`` returns one of its fields, by name, as the dataset stores it."""
+    """A kept clip for which a caption is requested.
+
+    Attributes:
+        source_key: The name of the video from which it comes.
+        field: Returns one of the sample's stored fields, such as ``video.mp4``, by name.
+    """
 
     clip_id: str
     source_key: str
     field: Callable[[str], Any]
     _shown: _CaptionImages | None = None
+    """Images that replace the frames of the sample's video, if any."""
 
     def _question(self, prompt: str) -> str:
+        """Return the prompt for this sample, preceded by the text that comes with its replacement images, if any."""
         return prompt if self._shown is None else f"{self._shown.told} {prompt}".lstrip()
 
 
 @dataclass(frozen=True)
 class CaptionSource:
-    """``caption`` says what a sample shows, or None if it does not know. It is called from ``at_once`` threads."""
+    """Something that gives captions, such as a model or a table.
+
+    Attributes:
+        name: The name that is stored with each caption as its source.
+        caption: Returns the caption of a sample, or None if the source has none.
+        at_once: The number of threads that may call ``caption`` at the same time.
+    """
 
     name: str
     caption: Callable[[Sample], str | None]
     at_once: int = 1
     question: str = ""
-    """What decides the captions besides ``name``, such as the prompt. A replacement resumes only with the same one."""
+    """What determines the captions besides ``name``, such as the prompt. A replacement resumes only if this is unchanged.
+    """
     _stopping: threading.Event | None = None
-    """Ends the calls of ``caption`` that are waiting."""
+    """An event that, when set, ends the calls of ``caption`` that are waiting."""
     _match: Callable[[Path], CaptionTableMatch] | None = None
-    """Finds the samples of a dataset that a table means."""
+    """For a table, the function that matches its rows to the samples of a dataset."""
 
 
 MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
-"""Sentences made of what was measured."""
+"""The source that generates a sentence from a sample's landmarks and statistics."""
 
 
 def of_table(path: AnyPath) -> CaptionSource:
-    """The captions of a table with the column ``caption``, and one that names a sample, a clip or a video.
+    """Return a source with the captions of a table.
 
-    ``give_captions`` matches the names as ``faceloom captions --table`` does, and logs the rows without effect. Raises
-    :class:`UserError` that names a row without a name, or with another caption than an earlier one.
+    The table needs the column ``caption``, and a column that names a sample, a clip or a video. ``give_captions``
+    matches these names as ``faceloom captions --table`` does, and logs the rows that have no effect.
+
+    Raises:
+        UserError: If a row has no name, or a different caption than an earlier row with the same name. The message
+            names the row.
     """
-    read = read_caption_table(path := location(path))
-    # Whoever asks the source itself has no dataset, so only the very id or key counts.
-    texts = {get_exact_name(entry): str(entry.value) for entry in read[0]}
-    return replace(_make_table_source(texts), _match=partial(match_caption_table, path, read=read))
+    parsed_table = read_caption_table(path := location(path))
+    # A caller who uses the source directly has no dataset to match against, so only the exact id or key counts there.
+    texts = {get_exact_name(entry): str(entry.value) for entry in parsed_table[0]}
+    return replace(_make_table_source(texts), _match=partial(match_caption_table, path, read=parsed_table))
 
 
-def _make_table_source(found: dict[str, str]) -> CaptionSource:
+def _make_table_source(captions: dict[str, str]) -> CaptionSource:
+    """Return the source ``table``, which looks a sample up in ``captions`` by its clip id, or else by its source key."""
     return CaptionSource(
         "table",
-        lambda sample: found.get(sample.clip_id) or found.get(sample.source_key),
-        question=fingerprint(captions=found),
+        lambda sample: captions.get(sample.clip_id) or captions.get(sample.source_key),
+        question=fingerprint(captions=captions),
     )
 
 
 def of_model(
     url: str, model: str, prompt: str, key: str | None, at_once: int, max_tokens: int | None = None
 ) -> CaptionSource:
-    """The answers of ``model`` at an endpoint with OpenAI's interface, which sees four frames of each sample.
+    """Return a source that sends four frames of each sample to a model at an OpenAI-compatible endpoint.
 
-    ``url`` ends before ``/chat/completions``. ``key`` is sent only there. Without ``max_tokens``, an answer that is cut off
-    is asked for again with more.
+    Args:
+        url: The base URL, without ``/chat/completions``.
+        key: The API key, which is sent only to that URL, or None.
+        at_once: The number of concurrent requests.
+        max_tokens: The maximum length of an answer. By default, an answer that is cut off is requested again with more
+            tokens.
     """
     endpoint = ChatEndpoint(url, model, key, (max_tokens,) if max_tokens else _TOKEN_LIMITS)
 
-    def asked(sample: Sample) -> str:
-        answer, cut_at = endpoint.ask(_message(pictures_of(sample), sample._question(prompt)))
+    def caption_sample(sample: Sample) -> str:
+        answer, cut_at = endpoint.ask(_make_message_content(pictures_of(sample), sample._question(prompt)))
         return caption_in(answer, cut_at=cut_at)
 
-    return CaptionSource(model, asked, at_once, prompt, endpoint.stopping)
+    return CaptionSource(model, caption_sample, at_once, prompt, endpoint.stopping)
 
 
 def _try_model(source: CaptionSource) -> None:
-    """Raise :class:`UserError` unless ``source`` finishes an answer to its question about grey pictures."""
-    grey = _CaptionImages(lambda: [Image.new("RGB", (224, 224), "grey")] * _PICTURES)
+    """Test a source on grey images, and raise :class:`UserError` unless it gives a complete answer or a refusal."""
+    grey_images = _CaptionImages(lambda: [Image.new("RGB", (224, 224), "grey")] * _NUM_FRAMES)
     try:
-        source.caption(Sample("", "", lambda _: None, grey))
+        source.caption(Sample("", "", lambda _: None, grey_images))
     except UserError as error:
-        if not str(error).startswith(REFUSAL_MESSAGE_PREFIX):  # "I cannot see a person" is right
+        # A refusal such as "I cannot see a person" is a correct answer for these images.
+        if not str(error).startswith(REFUSAL_MESSAGE_PREFIX):
             raise
 
 
-def _message(pictures: list[Image.Image], text: str) -> list[dict[str, Any]]:
-    shown = [{"type": "image_url", "image_url": {"url": _as_url(picture)}} for picture in pictures]
-    return [*shown, {"type": "text", "text": text}]
+def _make_message_content(images: list[Image.Image], text: str) -> list[dict[str, Any]]:
+    """Return the content of a chat message in OpenAI's format: the images, followed by the text."""
+    image_parts = [{"type": "image_url", "image_url": {"url": _encode_data_url(image)}} for image in images]
+    return [*image_parts, {"type": "text", "text": text}]
 
 
 def pictures_of(sample: Sample) -> list[Image.Image]:
-    """What a model sees of a sample: four frames, from the first to the last."""
+    """Return the images that a model sees of a sample.
+
+    These are four evenly spaced frames from the first to the last, unless the sample brings its own images.
+    """
     if sample._shown is not None:
         return sample._shown.pictures()
     return [Image.fromarray(frame) for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4")))]
 
 
 def _sample_frames_evenly(frames: np.ndarray) -> np.ndarray:
-    return np.asarray(frames[np.linspace(0, len(frames) - 1, _PICTURES).round().astype(int)])
+    """Return four evenly spaced frames of a video, including the first and the last."""
+    return np.asarray(frames[np.linspace(0, len(frames) - 1, _NUM_FRAMES).round().astype(int)])
 
 
 def caption_in(answer: str, *, cut_at: int | None = None) -> str:
-    """What a model answers after its thoughts, on one line and without markup.
+    """Extract the caption from a model's answer: the text after any reasoning, on one line and without markup.
 
-    ``cut_at`` is the limit on tokens, if it was reached. Raises :class:`UserError` if the answer is unfinished, empty or
-    a refusal.
+    Args:
+        cut_at: The token limit, if it cut the answer off.
+
+    Raises:
+        UserError: If the answer is unfinished, empty or a refusal.
     """
     remedy = "raise --max-tokens, or use a model that does not reason"
     if cut_at is not None:
         raise UserError(f"the answer was cut off at the limit of {cut_at} tokens; {remedy}")
     caption = unwrap_reply(answer)
-    if _THOUGHT.search(caption):
+    if _REASONING_START_PATTERN.search(caption):
         raise UserError(f"the answer ends in the middle of the model's thoughts; {remedy}")
     if not caption:
         raise UserError("the answer is empty")
@@ -163,7 +205,14 @@ def caption_in(answer: str, *, cut_at: int | None = None) -> str:
 
 
 def _find_model(model: str) -> tuple[str, Path]:
-    """The name that captions of a local ``model`` get, and its folder. A model of the hub is fetched at first use."""
+    """Return the name that is stored with a local model's captions, and the model's folder.
+
+    Args:
+        model: A folder, or the id of a model on the Hugging Face hub, which is downloaded at first use.
+
+    Raises:
+        UserError: If it is neither, or cannot be downloaded.
+    """
     if Path(model).is_dir():
         return Path(model).resolve().name, Path(model)
     remedy = "give its folder, or the --endpoint that serves it"
@@ -176,7 +225,8 @@ def _find_model(model: str) -> tuple[str, Path]:
     return model, folder
 
 
-def _as_url(picture: Image.Image) -> str:
-    file = io.BytesIO()
-    picture.save(file, "JPEG", quality=90)
-    return "data:image/jpeg;base64," + base64.b64encode(file.getvalue()).decode()
+def _encode_data_url(image: Image.Image) -> str:
+    """Encode an image as a JPEG in a ``data:`` URL."""
+    buffer = io.BytesIO()
+    image.save(buffer, "JPEG", quality=90)
+    return "data:image/jpeg;base64," + base64.b64encode(buffer.getvalue()).decode()

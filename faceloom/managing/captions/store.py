@@ -1,4 +1,9 @@
-"""Captions beside the ledger, see :mod:`faceloom.shards._side_tables.captions`, and those that a clip's labels hold."""
+"""Read the captions of a dataset's samples.
+
+Captions are stored in one file per *part* (a numbered group of clips), as :mod:`faceloom.shards._side_tables.captions`
+describes. A clip can also bring a caption in its *labels*, a JSON column of the *ledger*, the table of per-clip
+results.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -30,26 +35,35 @@ __all__ = [
 ]
 
 FROM_FILE = "file"
-"""The source of a caption that lies beside its video."""
+"""The source of a caption that was read from a text file beside its video."""
 
 
 def trigger_of(root: AnyPath) -> str | None:
-    """The word of ``build --trigger``, which :func:`caption_texts` puts into every caption of the dataset ``root``."""
+    """Return the word of ``build --trigger``, which :func:`caption_texts` puts into every caption, or None if there is
+    none.
+    """
     record = read_prompts(location(root))
     return None if record is None else record.trigger
 
 
 def label_caption(labels: str | None) -> str | None:
-    """The label ``caption`` of a clip, if there is one that says anything."""
+    """Return the label ``caption`` from a clip's labels, given as JSON, or None if it is missing or empty."""
     return parse_label_caption(labels)
 
 
 def caption_texts(
     root: AnyPath, part: int, rows: Iterable[Mapping[str, Any]], *, reviewed: bool = True
 ) -> dict[str, str]:
-    """What the samples show, by clip id: the captions of ``part``, or else the labels of its ledger ``rows``.
+    """Return the captions of the samples in one part by clip id, with the dataset's trigger word if it has one.
 
-    If ``reviewed``, the captions that reviewers wrote come before both.
+    A stored caption takes precedence over one in the clip's labels.
+
+    Args:
+        rows: The ledger rows of the samples.
+        reviewed: Let the captions that reviewers wrote take precedence over both.
     """
     captions = SampleCaptions(location(root), reviewed=reviewed)
-    return {clip: add_trigger_word(each.text, captions.trigger) for clip, each in captions.read(part, rows).items()}
+    return {
+        clip_id: add_trigger_word(caption.text, captions.trigger)
+        for clip_id, caption in captions.read(part, rows).items()
+    }
