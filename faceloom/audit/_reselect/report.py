@@ -24,7 +24,7 @@ from faceloom.inputs.cell_values import guarded
 from faceloom.storage._whole_files import replacement
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-_CSV_HEADER = [each.name for each in fields(PredictedSample)]
+_CSV_HEADER = [field.name for field in fields(PredictedSample)]
 
 
 @dataclass(frozen=True)
