@@ -1,1 +1,3 @@
-"""Works on a finished dataset: people, copies, captions, stills, added layers and repacks."""
+"""Tools for a finished dataset: identifying people, finding near-duplicates, adding captions, stills and layers, and
+repacking.
+"""

@@ -1,4 +1,13 @@
-"""Finds the samples, clips and videos that the rows of a user's table mean, for captions and for added columns."""
+"""Match the rows of a user's table, such as captions or added columns, to the samples, clips and videos of a dataset.
+
+To tell the two tables apart, a row of the user's table is called an *entry*. The *ledger* is the dataset's table of
+per-clip results. It has one row per clip, which is also that of the clip's first sample, and one row per further
+sample, whose ``of_clip`` names the clip.
+
+An entry can name a sample by its id, a whole clip by an id in the column ``of_clip``, or a video by its path or *source
+key* (the video's name in the ledger). Names of videos are matched leniently, but an entry that fits several videos is
+reported and not used.
+"""
 
 import re
 from collections import defaultdict
@@ -22,16 +31,26 @@ from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "outcome")
 """The ledger's columns that :func:`match_rows` needs."""
-_ID = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
-"""Also the name of a clip's file, and the ways to keep a spreadsheet from changing it."""
-_OF_IDS = ("clipid", "clip", "id")
-_OF_KEYS = ("source", "sourcekey", "video", "file")
-_ELSEWHERE = re.compile(r"/|\w+:/|videos/")
-"""Begins a name whose folders may be on another machine. Others are never dropped: test/a.mp4 is not a.mp4."""
+_CLIP_ID_PATTERN = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
+"""Matches a clip id. The id may be part of a file's path, or be quoted to keep a spreadsheet from changing it."""
+_ID_HEADINGS = ("clipid", "clip", "id")
+"""The normalised headings of columns with clip ids, in order of preference."""
+_SOURCE_KEY_HEADINGS = ("source", "sourcekey", "video", "file")
+"""The normalised headings of columns with source keys, in order of preference."""
+_FOREIGN_PATH_PATTERN = re.compile(r"/|\w+:/|videos/")
+"""Matches the start of a name whose leading folders may be those of another machine, and so may be dropped. Other names
+keep their folders: ``test/a.mp4`` does not mean ``a.mp4``.
+"""
 
 
 class UserTableRow(NamedTuple):
-    """A row of the table: its ``names`` by heading, the surest first, and what it says about them."""
+    """One row of a user's table.
+
+    Attributes:
+        line: The line number, for messages.
+        names: Maps a column heading to the name of a sample, clip or video in that column. The most reliable comes first.
+        value: What the row says about the named footage, such as a caption.
+    """
 
     line: int
     names: Mapping[str, str]
@@ -39,7 +58,12 @@ class UserTableRow(NamedTuple):
 
 
 class UnmatchedRow(NamedTuple):
-    """A row whose ``name`` fits nothing, or more than one thing. ``doubt`` says what it nearly fits, and what to do."""
+    """A row of a user's table that is not used, because its name matches nothing or is ambiguous.
+
+    Attributes:
+        heading: The heading of the column that has the name.
+        doubt: A clause that says what the name nearly matches and what the user should do, or an empty string.
+    """
 
     line: int
     heading: str
@@ -48,18 +72,25 @@ class UnmatchedRow(NamedTuple):
     is_ambiguous: bool = False
 
 
-class _Level(IntEnum):
-    """The first is the most specific."""
+class _MatchLevel(IntEnum):
+    """The kind of thing that an entry names, from the most to the least specific."""
 
     SAMPLE = 0
     CLIP = 1
     VIDEO = 2
 
 
-class _Claim(NamedTuple):
-    """A row means this ``number`` of a ledger row or a video. Its ``looseness`` is 0 for the very name."""
+class _EntryMatch(NamedTuple):
+    """The sample, clip or video that an entry names.
 
-    level: _Level
+    Attributes:
+        number: The index of its ledger row. For a video, this is the video's first row.
+        heading: The heading of the column whose name matched.
+        looseness: 0 for an exact match, 1 if the end of a path matches as it is spelt, and 2 if it matches only when
+            letter case and video extensions are ignored.
+    """
+
+    level: _MatchLevel
     number: int
     heading: str
     looseness: int = 0
@@ -67,235 +98,333 @@ class _Claim(NamedTuple):
 
 @dataclass(frozen=True)
 class RowMatches:
-    """``entry_of`` has the number of the entry that counts for each row of the ledger, or -1."""
+    """The result of :func:`match_rows`.
+
+    Attributes:
+        entry_of: For each ledger row, the index of the entry that applies to it, or -1.
+        missed: The entries that matched nothing or were ambiguous, sorted by line.
+        notes: Further messages for the user.
+    """
 
     entry_of: NDArray[np.int64]
     missed: list[UnmatchedRow]
     headings: set[str]
-    """The headings whose names have decided."""
+    """The headings of the columns by which entries were matched."""
     notes: list[str]
 
 
 def match_rows(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table, heading: str | None = None) -> RowMatches:
-    """Match the ``entries`` of the table ``path`` to the rows of a ``ledger``, which may lack some of the :data:`COLUMNS`.
+    """Find the entry of a user's table that applies to each row of a ledger.
 
-    A sample's row comes before its clip's, its video's, and the row of a file with equal bytes. Raises :class:`BadCell` if
-    two rows disagree about the same thing; it blames the cell under ``heading``, or else the name.
+    An entry about a sample takes precedence over one about its clip, then over one about its video, and last over one
+    about another file with the same bytes.
+
+    Args:
+        path: The path of the table. Relative names are resolved against its folder.
+        ledger: The ledger's rows. Some of :data:`COLUMNS` may be missing.
+        heading: The column that an error about conflicting values points to. By default, it points to the name.
+
+    Raises:
+        BadCell: If two entries have different values for the same sample or clip, or for the same name of a video.
     """
-    finder = _Finder(path, entries, ledger)
-    missed = list[UnmatchedRow]()
+    finder = _LedgerLookup(path, entries, ledger)
+    unmatched_rows = list[UnmatchedRow]()
     headings = set[str]()
-    claims = defaultdict[tuple[_Level, int], list[tuple[int, int, str]]](list)
-    for at, entry in enumerate(entries):
-        if isinstance(found := finder.find(entry), UnmatchedRow):
-            missed.append(found)
+    entries_by_target = defaultdict[tuple[_MatchLevel, int], list[tuple[int, int, str]]](list)
+    for entry_index, entry in enumerate(entries):
+        if isinstance(match := finder.find(entry), UnmatchedRow):
+            unmatched_rows.append(match)
         else:
-            headings.add(found.heading)
-            claims[found.level, found.number].append((found.looseness, at, found.heading))
-    of_level = np.full((len(_Level), len(ledger) + 1), -1)  # the last place stands for "none"
-    for (level, number), rivals in claims.items():
-        (least, at, own), *others = sorted(rivals)
-        first = entries[at]
-        name = entries[at].names[own]
-        is_sure = True
-        for looseness, other, theirs in others:
-            if (entry := entries[other]).value == first.value:
+            headings.add(match.heading)
+            entries_by_target[match.level, match.number].append((match.looseness, entry_index, match.heading))
+
+    # The extra last column is what the index -1, which means "none", selects.
+    # Choose one entry for each sample, clip and video. The most exact name wins, and a tie between different values
+    # leaves the video without an entry.
+    entry_by_level = np.full((len(_MatchLevel), len(ledger) + 1), -1)
+    for (level, number), competing_entries in entries_by_target.items():
+        (min_looseness, entry_index, best_heading), *other_entries = sorted(competing_entries)
+        best_entry = entries[entry_index]
+        name = entries[entry_index].names[best_heading]
+        is_unambiguous = True
+        for looseness, other_index, other_heading in other_entries:
+            if (entry := entries[other_index]).value == best_entry.value:
                 continue
-            if level is not _Level.VIDEO or entry.names[theirs] == name:
-                cell = (heading, str(entry.value)) if heading else (theirs, entry.names[theirs])
+            if level is not _MatchLevel.VIDEO or entry.names[other_heading] == name:
+                cell = (heading, str(entry.value)) if heading else (other_heading, entry.names[other_heading])
                 reason = "differs from that of an earlier row about the same clip, in" if heading else "is also in"
-                raise BadCell(path, entry.line, *cell, f"{reason} line {first.line}; remove one of them")
-            doubt = f"fits {finder.show(number)}, as {name!r} in line {first.line} does; keep the right one"
-            missed.append(UnmatchedRow(entry.line, theirs, entry.names[theirs], doubt, looseness == least))
-            if is_sure and not (is_sure := looseness > least):
-                doubt = f"fits {finder.show(number)}, as the name in line {entry.line} does; keep the right one"
-                missed.append(UnmatchedRow(first.line, own, name, doubt, is_ambiguous=True))
-        of_level[level, number] = at if is_sure else -1
-    return _spread(finder, of_level, sorted(missed), headings)
+                raise BadCell(path, entry.line, *cell, f"{reason} line {best_entry.line}; remove one of them")
+            hint = f"fits {finder.show(number)}, as {name!r} in line {best_entry.line} does; keep the right one"
+            unmatched_rows.append(
+                UnmatchedRow(entry.line, other_heading, entry.names[other_heading], hint, looseness == min_looseness)
+            )
+            if is_unambiguous and not (is_unambiguous := looseness > min_looseness):
+                hint = f"fits {finder.show(number)}, as the name in line {entry.line} does; keep the right one"
+                unmatched_rows.append(UnmatchedRow(best_entry.line, best_heading, name, hint, is_ambiguous=True))
+        entry_by_level[level, number] = entry_index if is_unambiguous else -1
+    return _assign_entries_to_rows(finder, entry_by_level, sorted(unmatched_rows), headings)
 
 
-def _spread(
-    finder: "_Finder", of_level: NDArray[np.int64], missed: list[UnmatchedRow], headings: set[str]
+def _assign_entries_to_rows(
+    finder: "_LedgerLookup", entry_by_level: NDArray[np.int64], unmatched_rows: list[UnmatchedRow], headings: set[str]
 ) -> RowMatches:
-    """``of_level[level, number]`` is the entry about that sample, clip or video, or -1."""
-    ids = finder.read("clip_id")
-    rows = np.arange(of_level.shape[1] - 1)
-    clip = np.asarray(pc.index_in(finder.read("of_clip"), ids).fill_null(-1))
-    own = of_level[_Level.SAMPLE, rows]
-    of_clip = of_level[_Level.CLIP, np.where(clip < 0, rows, clip)]
-    of_video = of_level[_Level.VIDEO]
-    if (of_video >= 0).any():
-        # A file with the bytes of an earlier one has no samples of its own.
-        original = np.asarray(pc.index_in(finder.qualify("duplicate_of"), finder.qualify("source_key")).fill_null(-1))
-        gives = (original >= 0) & (of_video[finder.video] >= 0) & (of_video[original] < 0)
-        of_video[original[gives]] = of_video[finder.video[gives]]
-    entry_of = np.where(own >= 0, own, np.where(of_clip >= 0, of_clip, of_video[finder.video]))
+    """Give each ledger row its most specific entry, and add notes on entries that reach fewer samples than the user may
+    expect.
+
+    Args:
+        entry_by_level: Element ``[level, number]`` is the index of the entry about that sample, clip or video, or -1.
+            The row for videos is changed in place.
+    """
+    clip_ids = finder.read("clip_id")
+    rows = np.arange(entry_by_level.shape[1] - 1)
+    clip_row = np.asarray(pc.index_in(finder.read("of_clip"), clip_ids).fill_null(-1))
+    sample_entry = entry_by_level[_MatchLevel.SAMPLE, rows]
+    clip_entry = entry_by_level[_MatchLevel.CLIP, np.where(clip_row < 0, rows, clip_row)]
+    video_entry = entry_by_level[_MatchLevel.VIDEO]
+    if (video_entry >= 0).any():
+        # A duplicate of an earlier file has no samples of its own, so its entry goes to the original if that has none.
+        original_row = np.asarray(
+            pc.index_in(finder.qualify("duplicate_of"), finder.qualify("source_key")).fill_null(-1)
+        )
+        passes_entry_on = (original_row >= 0) & (video_entry[finder.video] >= 0) & (video_entry[original_row] < 0)
+        video_entry[original_row[passes_entry_on]] = video_entry[finder.video[passes_entry_on]]
+    entry_of = np.where(
+        sample_entry >= 0, sample_entry, np.where(clip_entry >= 0, clip_entry, video_entry[finder.video])
+    )
+
     is_kept = to_numpy_mask(pc.equal(finder.read("outcome"), "kept"))
     notes = []
-    reaching = np.setdiff1d(np.concatenate([of_clip[is_kept], of_video[finder.video[is_kept]]]), [-1])
-    if outranked := len(np.setdiff1d(reaching, entry_of[is_kept])):
-        notes.append(f"not used: {pluralize(outranked, 'row', grouped=True)} whose samples all have rows of their own")
-    further = is_kept & (clip >= 0)
-    if (entry_of[further] < 0).all() and (lacking := int((own[clip[further]] >= 0).sum())):
+    broad_entries = np.setdiff1d(np.concatenate([clip_entry[is_kept], video_entry[finder.video[is_kept]]]), [-1])
+    if num_outranked := len(np.setdiff1d(broad_entries, entry_of[is_kept])):
         notes.append(
-            f"an id means one sample, so no row reaches {pluralize(lacking, 'further sample', grouped=True)} of these clips; "
-            "to mean whole clips, call the column of_clip"
+            f"not used: {pluralize(num_outranked, 'row', grouped=True)} whose samples all have rows of their own"
         )
-    return RowMatches(entry_of, missed, headings, notes)
+    is_further_sample = is_kept & (clip_row >= 0)
+    if (entry_of[is_further_sample] < 0).all() and (
+        num_unreached := int((sample_entry[clip_row[is_further_sample]] >= 0).sum())
+    ):
+        notes.append(
+            f"an id means one sample, so no row reaches {pluralize(num_unreached, 'further sample', grouped=True)} "
+            "of these clips; to mean whole clips, call the column of_clip"
+        )
+    return RowMatches(entry_of, unmatched_rows, headings, notes)
 
 
-def describe_unmatched_rows(missed: Sequence[UnmatchedRow]) -> Iterator[str]:
-    """A line for each kind of rows that are not used, with an example."""
-    kinds = defaultdict[tuple[bool, bool], list[UnmatchedRow]](list)
-    for each in missed:
-        kinds[each.is_ambiguous, bool(each.doubt)].append(each)
-    for (is_ambiguous, _), (first, *more) in sorted(kinds.items(), reverse=True):
+def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[str]:
+    """Yield one message for each kind of unmatched row, with their number and an example."""
+    rows_by_kind = defaultdict[tuple[bool, bool], list[UnmatchedRow]](list)
+    for row in unmatched_rows:
+        rows_by_kind[row.is_ambiguous, bool(row.doubt)].append(row)
+    for (is_ambiguous, _), (example, *other_rows) in sorted(rows_by_kind.items(), reverse=True):
         kind = "with an ambiguous name" if is_ambiguous else "for nothing in the dataset"
-        rows = pluralize(len(more) + 1, "row", grouped=True)
-        yield f"not used: {rows} {kind}, such as {first.name!r} in line {first.line}{first.doubt and ', which '}{first.doubt}"
+        row_count_text = pluralize(len(other_rows) + 1, "row", grouped=True)
+        yield (
+            f"not used: {row_count_text} {kind}, such as {example.name!r} in line {example.line}"
+            f"{example.doubt and ', which '}{example.doubt}"
+        )
 
 
 def parse_clip_id(text: str) -> str | None:
-    """The clip id that ``text`` spells."""
-    return found[1] if (found := _ID.fullmatch(text.lower())) else None
+    """Return the clip id in ``text``, which may be quoted or part of a file's path. Return None if there is none."""
+    return match[1] if (match := _CLIP_ID_PATTERN.fullmatch(text.lower())) else None
 
 
 def get_exact_name(entry: UserTableRow) -> str:
-    """The clip id of a row, or else the name that is most likely a source key."""
+    """Return the clip id of an entry or, if it has none, the name that is most likely a source key."""
     names = {plain(heading): name for heading, name in entry.names.items()}
-    ids = (parse_clip_id(names.get(kind, "")) for kind in _OF_IDS)
-    return next(filter(None, (*ids, *map(names.get, _OF_KEYS), *names.values())))
+    clip_ids = (parse_clip_id(names.get(id_heading, "")) for id_heading in _ID_HEADINGS)
+    return next(filter(None, (*clip_ids, *map(names.get, _SOURCE_KEY_HEADINGS), *names.values())))
 
 
-class _Finder:
-    """A video's number is its first row in the ledger."""
+class _LedgerLookup:
+    """Looks up the names of a table's entries in a ledger. A video is identified by the index of its first ledger row.
+
+    Attributes:
+        video: The video of each ledger row.
+    """
 
     def __init__(self, path: Path, entries: Sequence[UserTableRow], ledger: pa.Table) -> None:
         self._ledger = ledger
         self._entries = entries
-        self._folder = normalise_source_path(str(path.absolute().parent))
-        self._place = f"{self._folder.rpartition('/')[2]}/{path.name}"
+        self._table_folder = normalise_source_path(str(path.absolute().parent))
+        self._table_name = f"{self._table_folder.rpartition('/')[2]}/{path.name}"
+        """The table's file name, preceded by the name of its folder."""
         sources = self.qualify("source_key")
         self.video = np.asarray(pc.index_in(sources, sources), np.int64)
-        ids = list({clip for entry in entries for name in entry.names.values() if (clip := parse_clip_id(name))})
-        rows = pc.index_in(pa.array(ids, pa.string()), self.read("clip_id")).to_pylist()
-        self._rows = {clip: row for clip, row in zip(ids, rows, strict=True) if row is not None}
-        self._plain = {heading: plain(heading) for heading in {each for entry in entries for each in entry.names}}
+        clip_ids = list(
+            {clip_id for entry in entries for name in entry.names.values() if (clip_id := parse_clip_id(name))}
+        )
+        rows = pc.index_in(pa.array(clip_ids, pa.string()), self.read("clip_id")).to_pylist()
+        self._row_by_clip_id = {clip_id: row for clip_id, row in zip(clip_ids, rows, strict=True) if row is not None}
+        self._plain_headings = {
+            heading: plain(heading) for heading in {entry_heading for entry in entries for entry_heading in entry.names}
+        }
         self._names: dict[int, tuple[str, str, str]] = {}
-        """The key of a video, that after its dataset, and its path."""
-        self._find_once = cache(self._find_videos)  # a name such as 001.mp4 may fit a large part of a corpus
+        """For each indexed video: its source key, the key prefixed with its dataset, and its path."""
+        # Cache the search, because a name such as 001.mp4 may match a large part of a corpus.
+        self._find_videos_cached = cache(self._find_videos)
 
     def read(self, column: str) -> pa.Array:
-        """A column of the ledger; null if an older version has not written it."""
+        """Return a ledger column as strings, or nulls if the version that wrote the ledger did not have it."""
         if column not in self._ledger.column_names:
             return pa.nulls(len(self._ledger), pa.string())
         return self._ledger[column].cast(pa.string()).combine_chunks()
 
     def qualify(self, column: str) -> pa.Array:
-        """The keys in ``column``, each after its dataset."""
+        """Return the source keys in a ledger column as ``dataset/key``."""
         return pc.binary_join_element_wise(self.read("dataset").fill_null(""), self.read(column), "/")
 
     def show(self, video: int) -> str:
-        """A name of a video that has been found, as a table may spell it."""
-        key, qualified, _ = self._names[video]
-        return repr(qualified if len(self._index.by_key[_loosen(key)]) > 1 else key)
+        """Return the quoted key of an indexed video for a message. It includes the dataset if the key alone is ambiguous."""
+        key, qualified_key, _ = self._names[video]
+        return repr(qualified_key if len(self._index.by_key[_loosen_name(key)]) > 1 else key)
 
-    def find(self, entry: UserTableRow) -> _Claim | UnmatchedRow:
-        """What the most specific name of a row means. A name that fits nothing never gives way to a vaguer one."""
-        kinds = {self._plain[heading]: heading for heading in reversed([*entry.names])}
-        ids = [kinds[kind] for kind in _OF_IDS if kind in kinds]
-        keys = [kinds[kind] for kind in _OF_KEYS if kind in kinds]
-        known = (
-            each for kind, each in kinds.items() if kind != "ofclip" and parse_clip_id(entry.names[each]) in self._rows
+    def find(self, entry: UserTableRow) -> _EntryMatch | UnmatchedRow:
+        """Return what the most specific name of an entry refers to, or the reason why it cannot be matched.
+
+        If that name matches nothing, the entry's vaguer names are not tried.
+        """
+        heading_by_kind = {self._plain_headings[heading]: heading for heading in reversed([*entry.names])}
+        id_headings = [heading_by_kind[kind] for kind in _ID_HEADINGS if kind in heading_by_kind]
+        key_headings = [heading_by_kind[kind] for kind in _SOURCE_KEY_HEADINGS if kind in heading_by_kind]
+        known_id_headings = (
+            column_heading
+            for kind, column_heading in heading_by_kind.items()
+            if kind != "ofclip" and parse_clip_id(entry.names[column_heading]) in self._row_by_clip_id
         )
-        if not (exact := [heading for heading in ids if parse_clip_id(entry.names[heading])] or [*known]):
-            if "ofclip" in kinds:
-                exact = [kinds["ofclip"]]
-            elif keys := [heading for heading in keys if self._is_key(entry.names[heading])]:
-                # A mistyped clip does not mean its whole source.
-                mistyped = any(kind.startswith("source") for kind in kinds)
-                exact = [each for each in ids if mistyped and self._plain[each] != "id"] or keys
-        heading = (*exact, *entry.names)[0]
+        if not (
+            exact_headings := [heading for heading in id_headings if parse_clip_id(entry.names[heading])]
+            or [*known_id_headings]
+        ):
+            if "ofclip" in heading_by_kind:
+                exact_headings = [heading_by_kind["ofclip"]]
+            elif key_headings := [heading for heading in key_headings if self._is_key(entry.names[heading])]:
+                # If the entry has both a source and a clip, the clip's id is mistyped. It must not stand for the whole
+                # source.
+                has_source_column = any(kind.startswith("source") for kind in heading_by_kind)
+                exact_headings = [
+                    column_heading
+                    for column_heading in id_headings
+                    if has_source_column and self._plain_headings[column_heading] != "id"
+                ] or key_headings
+        heading = (*exact_headings, *entry.names)[0]
         name = entry.names[heading]
-        if (row := self._rows.get(parse_clip_id(name) or "")) is not None:
-            return _Claim(_Level.CLIP if self._plain[heading] == "ofclip" else _Level.SAMPLE, row, heading)
-        found, looseness = self._find_once(normalise_source_path(name), is_key=heading in keys and self._is_key(name))
-        if len(found) == 1:
-            return _Claim(_Level.VIDEO, found[0], heading, looseness)
-        if found:
-            some = " and ".join(map(self.show, found[:2])) + (f" and {len(found) - 2:,} more" if found[2:] else "")
-            return UnmatchedRow(
-                entry.line, heading, name, f"fits {some}; write it like one of these", is_ambiguous=True
+
+        # Try the chosen name as a clip id, and then as the name of a video.
+        if (row := self._row_by_clip_id.get(parse_clip_id(name) or "")) is not None:
+            return _EntryMatch(
+                _MatchLevel.CLIP if self._plain_headings[heading] == "ofclip" else _MatchLevel.SAMPLE, row, heading
             )
-        near = self._index.by_end.get(_loosen(normalise_source_path(name).rpartition("/")[2]), [])
-        doubt = (
-            f"is in another folder than {self.show(near[0])}; if it means that, write it so" if len(near) == 1 else ""
+        videos, looseness = self._find_videos_cached(
+            normalise_source_path(name), is_key=heading in key_headings and self._is_key(name)
+        )
+        if len(videos) == 1:
+            return _EntryMatch(_MatchLevel.VIDEO, videos[0], heading, looseness)
+        if videos:
+            examples = " and ".join(map(self.show, videos[:2])) + (
+                f" and {len(videos) - 2:,} more" if videos[2:] else ""
+            )
+            return UnmatchedRow(
+                entry.line, heading, name, f"fits {examples}; write it like one of these", is_ambiguous=True
+            )
+
+        # Nothing matches, so look for a hint that helps the user to correct the name.
+        namesakes = self._index.by_end.get(_loosen_name(normalise_source_path(name).rpartition("/")[2]), [])
+        hint = (
+            f"is in another folder than {self.show(namesakes[0])}; if it means that, write it so"
+            if len(namesakes) == 1
+            else ""
         )
         if normalise_source_path(name).rstrip("/").rpartition("/")[2].casefold() in self._index.folders:
-            doubt = "is a folder; list its videos instead"
-        return UnmatchedRow(entry.line, heading, name, doubt)
+            hint = "is a folder; list its videos instead"
+        return UnmatchedRow(entry.line, heading, name, hint)
 
     def _is_key(self, name: str) -> bool:
+        """Return whether ``name``, after normalisation, is exactly the source key of a video."""
         name = normalise_source_path(name)
-        return any(self._names[video][0] == name for video in self._index.by_key.get(_loosen(name), ()))
+        return any(self._names[video][0] == name for video in self._index.by_key.get(_loosen_name(name), ()))
 
     def _find_videos(self, name: str, *, is_key: bool) -> tuple[list[int], int]:
-        """From the table's folder, or by the end of a key or path; first as it is spelt, then in any case and container."""
+        """Return the videos that a normalised name may refer to, and the looseness of the match (see
+        :class:`_EntryMatch`).
+
+        The name is first resolved against the table's folder, and then compared with the ends of keys and paths. Both
+        are tried with the name as it is spelt, before letter case and video extensions are ignored.
+
+        Args:
+            is_key: The name is known to be a source key, so it is not resolved against the table's folder.
+        """
         index = self._index
-        parts = f"{self._folder}/{name}".split("/")
-        starts = range(len(parts) if _ELSEWHERE.match(name) else self._folder.count("/") + 2)
-        tails = [name] if is_key else ["/".join(parts[at:]) for at in starts]
-        groups = [found for tail in tails if (found := index.by_key.get(_loosen(tail)))]
+        segments = f"{self._table_folder}/{name}".split("/")
+        starts = range(len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2)
+        tails = [name] if is_key else ["/".join(segments[start:]) for start in starts]
+        key_matches = [videos for tail in tails if (videos := index.by_key.get(_loosen_name(tail)))]
 
-        def list_groups() -> Iterator[list[int]]:
-            yield from groups
-            ending = index.by_end.get(_loosen(name), ())
-            yield [video for video in ending if not crosses_splits(self._place, name, self._names[video][0])]
+        def iter_candidate_groups() -> Iterator[list[int]]:
+            yield from key_matches
+            suffix_matches = index.by_end.get(_loosen_name(name), ())
+            yield [
+                video for video in suffix_matches if not crosses_splits(self._table_name, name, self._names[video][0])
+            ]
 
-        def is_spelt(video: int) -> bool:
-            forms = (form for each in self._names[video] for form in (each, each.rpartition(".")[0]))
+        def matches_spelling(video: int) -> bool:
+            forms = (form for video_name in self._names[video] for form in (video_name, video_name.rpartition(".")[0]))
             return any(f"/{form}".endswith(f"/{name}") or name.endswith(f"/{form}") for form in forms)
 
         for looseness in (1, 2):
-            for group in list_groups():
-                if found := [video for video in group if looseness == 2 or is_spelt(video)]:
-                    here = [video for video in found if self._names[video][2] in (name, f"{self._folder}/{name}")]
-                    found = here or found
-                    return found, 0 if here or name in self._names[found[0]] else looseness
+            for group in iter_candidate_groups():
+                if videos := [video for video in group if looseness == 2 or matches_spelling(video)]:
+                    path_matches = [
+                        video for video in videos if self._names[video][2] in (name, f"{self._table_folder}/{name}")
+                    ]
+                    videos = path_matches or videos
+                    return videos, 0 if path_matches or name in self._names[videos[0]] else looseness
         return [], 0
 
     @cached_property
-    def _index(self) -> "_Index":
-        """Has only the videos that some row may mean, and only the ends that some row has."""
-        names = {_loosen(normalise_source_path(name)) for entry in self._entries for name in entry.names.values()}
+    def _index(self) -> "_VideoIndex":
+        """The index of the videos whose file name occurs in an entry. Building it also fills ``_names``.
+
+        To stay small, it has only those ends of keys and paths that occur in an entry.
+        """
+        names = {_loosen_name(normalise_source_path(name)) for entry in self._entries for name in entry.names.values()}
         names |= {name.rstrip("/").rpartition("/")[2] for name in names}
-        index = _Index({}, {}, set())
+        index = _VideoIndex({}, {}, set())
         videos = np.unique(self.video)
         columns = self.read("source_key"), self.qualify("source_key"), self.read("path").fill_null("")
-        for video, *own in zip(videos.tolist(), *(each.take(videos).to_pylist() for each in columns), strict=True):
-            key, qualified, path = map(normalise_source_path, own)
+        for video, *raw_names in zip(
+            videos.tolist(), *(column.take(videos).to_pylist() for column in columns), strict=True
+        ):
+            key, qualified_key, path = map(normalise_source_path, raw_names)
             index.folders.update(names.intersection(key.casefold().split("/")[:-1]))
-            forms = {_loosen(qualified), _loosen(path)}
-            if not any(form.rpartition("/")[2] in names for form in forms):
+            loose_names = {_loosen_name(qualified_key), _loosen_name(path)}
+            if not any(loose_name.rpartition("/")[2] in names for loose_name in loose_names):
                 continue
-            self._names[video] = key, qualified, path
-            index.by_key.setdefault(_loosen(key), []).append(video)
-            split = (form.split("/") for form in forms)
-            for end in names.intersection("/".join(parts[at:]) for parts in split for at in range(len(parts))):
-                index.by_end.setdefault(end, []).append(video)
+            self._names[video] = key, qualified_key, path
+            index.by_key.setdefault(_loosen_name(key), []).append(video)
+            segment_lists = (loose_name.split("/") for loose_name in loose_names)
+            for suffix in names.intersection(
+                "/".join(segments[start:]) for segments in segment_lists for start in range(len(segments))
+            ):
+                index.by_end.setdefault(suffix, []).append(video)
         return index
 
 
-class _Index(NamedTuple):
-    """Videos by their key, and by the ends of their key and path, all as :func:`_loosen` writes them."""
+class _VideoIndex(NamedTuple):
+    """Lookup tables for videos. Their keys are normalised by :func:`_loosen_name`.
+
+    Attributes:
+        by_key: The videos with each source key.
+        by_end: The videos whose path or ``dataset/key`` ends with the given path segments.
+    """
 
     by_key: dict[str, list[int]]
     by_end: dict[str, list[int]]
     folders: set[str]
-    """The names that are folders in a key."""
+    """The names in the user's table that are folders in some source key."""
 
 
-def _loosen(name: str) -> str:
-    """Without letter case, and without the extension of a video."""
+def _loosen_name(name: str) -> str:
+    """Return ``name`` case-folded, and without its extension if that is a video's."""
     stem, dot, extension = (name := name.casefold()).rpartition(".")
     return stem if dot + extension in VIDEO_SUFFIXES else name

@@ -1,4 +1,8 @@
-"""Reads the columns of a measure, whether curation or ``faceloom measure`` made them."""
+"""Read the columns of a measure, whether it ran during curation or later, with ``faceloom measure``.
+
+A *measure* is a plug-in that scores samples. Curation stores its values in the *ledger*, the table of per-clip results.
+A later run stores them in ``measures/NAME/``. A *part* is the files of one block of clips.
+"""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -15,20 +19,26 @@ from faceloom.storage._whole_files import read_range
 
 
 def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
-    """The samples of ``part`` with ``clip_id`` and these ``columns`` of a measure; none if the dataset lacks it.
+    """Return a row with ``clip_id`` and a measure's ``columns`` for each sample of ``part``. A row may have further
+    columns.
 
-    Raises :class:`UserError` if the measuring is unfinished.
+    The list is empty if the dataset lacks these columns, or if the measure has no file for this part.
+
+    Raises:
+        UserError: If the measure's run is unfinished.
     """
     (table,) = ClipTable(dataset, [part]).iter_samples(columns)
     if columns[0] not in table.column_names:
-        file = f"{MEASURES_FOLDER}/{measure}/{MEASURE_RECORD}"
-        if not has_file(dataset, file):
+        record_file = f"{MEASURES_FOLDER}/{measure}/{MEASURE_RECORD}"
+        if not has_file(dataset, record_file):
             return []
-        record, shortfall = _load(dataset, measure, _read_version(dataset / file), _read_version(dataset / RECORD_NAME))
+        record, unusable_reason = _load_measure_record(
+            dataset, measure, _read_version(dataset / record_file), _read_version(dataset / RECORD_NAME)
+        )
         if record is None or not set(columns) <= {column.name for column in record.columns}:
             return []
-        if shortfall:
-            raise UserError(shortfall)
+        if unusable_reason:
+            raise UserError(unusable_reason)
         if part >= len(record.parts):
             return []
         table = read_part(dataset, record, part)
@@ -36,12 +46,21 @@ def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[
 
 
 @lru_cache(maxsize=4)
-def _load(dataset: Path, measure: str, *_versions: bytes) -> tuple[MeasureRecord | None, str | None]:
-    """Both records list every part, so loading them for each part would take quadratic time."""
+def _load_measure_record(dataset: Path, measure: str, *_versions: bytes) -> tuple[MeasureRecord | None, str | None]:
+    """Return a measure's record, or None if it has none, and the reason why its values cannot be used, or None.
+
+    The result is cached. The records of the measure and the dataset both list every part, so loading them for each part
+    would take quadratic time.
+
+    Args:
+        _versions: The versions of the two records. They serve only as part of the cache key.
+    """
     record = find_measure(dataset, measure)
     return record, None if record is None else record.explain_unusable(DatasetRecord.load(dataset))
 
 
-def _read_version(record: Path) -> bytes:
-    """The start of a record. Its keys are sorted, so that has its ``checksum``."""
-    return read_range(record, 0, 256)
+def _read_version(record_path: Path) -> bytes:
+    """Return the first bytes of a record file. They identify its version, because the keys are sorted and ``checksum``
+    is among the first.
+    """
+    return read_range(record_path, 0, 256)

@@ -1,4 +1,9 @@
-"""The commands that lead from a dataset to an animated portrait."""
+"""Suggest the next command on the way from a dataset to an animated portrait: add, encode, train or animate.
+
+A *layer* is a group of sample fields with its own tar files, such as optical flow, face tokens or latents. A *repack*
+is a copy of a dataset in new shards, which may be split into a training half and a held-out half. ``preview`` and
+``stand_in`` are the configurations of small models that train on a CPU.
+"""
 
 import json
 import os
@@ -21,80 +26,132 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import FLOW_LAYER, LATENTS_LAYER, TOKENS_LAYER
 
-_FEW_SAMPLES = 1000
-"""Of fewer, a tenth is held out, and the split is tried before it is suggested."""
+_SMALL_DATASET_SAMPLES = 1000
+"""A dataset with fewer samples is small. By default a tenth of it is held out, and its split is tried before it is
+suggested.
+"""
 _TRAINING_DEFAULTS = {"batch.size": 512, "batch.micro": 1, "parallel.replicas": 1}
-"""Those of training, which this package does not import."""
-_LEAST_SHARDS = 8
-"""A replica takes whole nodes with at least so many GPUs. With fewer, the paper's last stage needs far more memory."""
+"""The defaults of these training settings. They are repeated here, because this package must not import the training
+code.
+"""
+_MIN_GPUS_PER_REPLICA = 8
+"""A replica of a sharded model takes whole nodes with at least this many GPUs in total. With fewer, the paper's last
+stage needs far more memory.
+"""
 
 
 def suggest_preparing(
     dataset: Path, source: str | None = None, has_gpus: bool = False, address: str | None = None
 ) -> str:
-    """Suggest how to make what training still lacks. ``source`` is the ``--config`` that the dataset was made with."""
-    made = leaves(DatasetRecord.load(dataset).config)
-    asked = {} if source == "demo" else _read_training(source)
+    """Return the command that makes what training still lacks: ``add`` if layers are missing, and otherwise ``encode``.
+
+    Args:
+        source: The ``--config`` with which the dataset was made.
+        has_gpus: Whether GPUs are known to be available. If False, they are counted.
+        address: The address of the Ray cluster, if any.
+    """
+    curation_settings = leaves(DatasetRecord.load(dataset).config)
+    training_settings = {} if source == "demo" else _read_training_settings(source)
     has_gpus = has_gpus or any(count_gpus(address))
-    chosen = source if asked else _choose_recipe(made) if has_gpus else "preview"
-    if lacking := _list_lacking(dataset, made, _read_training(chosen)):
-        # Only a folder: a dataset from elsewhere must not choose what is downloaded.
-        siglip = made.get("face.siglip_model", "")
-        siglip = siglip if TOKENS_LAYER in lacking and os.path.isdir(siglip) else None  # noqa: PTH112
-        options = (*(("--config", source) if asked else ()), *format_set_options({"face.siglip_model": siglip}))
-        return format_command("add", dataset, *lacking, *format_address_option(address), *options)
-    encoding = _read_part(chosen, "encode")
-    is_idle = has_gpus and encoding.get("codec.codec") == "vae" and not {"run.gpus", "codec.device"} & encoding.keys()
-    settings = format_set_options({"run.gpus": 1 if is_idle else None})
-    return format_command("encode", dataset, *format_address_option(address), "--config", chosen, *settings)
+    config_name = source if training_settings else _choose_paper_config(curation_settings) if has_gpus else "preview"
+    if missing_layers := _list_missing_layers(dataset, curation_settings, _read_training_settings(config_name)):
+        # Pass on only a local folder, because a dataset from elsewhere must not choose which model is downloaded.
+        siglip_model = curation_settings.get("face.siglip_model", "")
+        siglip_model = siglip_model if TOKENS_LAYER in missing_layers and os.path.isdir(siglip_model) else None  # noqa: PTH112
+        options = (
+            *(("--config", source) if training_settings else ()),
+            *format_set_options({"face.siglip_model": siglip_model}),
+        )
+        return format_command("add", dataset, *missing_layers, *format_address_option(address), *options)
+
+    encode_settings = _read_command_settings(config_name, "encode")
+    would_leave_gpus_idle = (
+        has_gpus
+        and encode_settings.get("codec.codec") == "vae"
+        and not {"run.gpus", "codec.device"} & encode_settings.keys()
+    )
+    settings = format_set_options({"run.gpus": 1 if would_leave_gpus_idle else None})
+    return format_command("encode", dataset, *format_address_option(address), "--config", config_name, *settings)
 
 
 def suggest_training(
     dataset: Path, layer: str, encoded: Mapping[str, Any], source: str | None = None, address: str | None = None
 ) -> str:
-    """Suggest the run that reads ``layer``, which was ``encoded`` with these settings and the ``--config`` ``source``."""
-    made = leaves(encoded)
-    asked = _read_training(source)
-    is_unfit = asked.get("model.scratch.preview") and not fits_preview(encoded)
-    if not asked or is_unfit or asked.get("codec.codec", "vae") != made["codec.codec"]:
-        is_for_lora = made.get("landmarks.mode") == _read_part("lora", "encode")["landmarks.mode"]
-        real = "lora" if is_for_lora else _choose_recipe(_read_curation(dataset))
-        source = "preview" if fits_preview(encoded) else "stand_in" if made["codec.codec"] == "pixels" else real
-        asked = _read_training(source)
+    """Return the ``train`` command for a dataset whose latents are in ``layer``.
+
+    Args:
+        encoded: The settings with which the layer was encoded.
+        source: The ``--config`` with which the layer was encoded. It is also suggested for training if it describes a
+            run that can read the layer.
+        address: The address of the Ray cluster, if any.
+    """
+    encode_settings = leaves(encoded)
+    training_settings = _read_training_settings(source)
+    is_unfit_for_preview = training_settings.get("model.scratch.preview") and not fits_preview(encoded)
+    if (
+        not training_settings
+        or is_unfit_for_preview
+        or training_settings.get("codec.codec", "vae") != encode_settings["codec.codec"]
+    ):
+        is_for_lora = (
+            encode_settings.get("landmarks.mode") == _read_command_settings("lora", "encode")["landmarks.mode"]
+        )
+        full_size_config = "lora" if is_for_lora else _choose_paper_config(_read_curation_settings(dataset))
+        source = (
+            "preview"
+            if fits_preview(encoded)
+            else "stand_in"
+            if encode_settings["codec.codec"] == "pixels"
+            else full_size_config
+        )
+        training_settings = _read_training_settings(source)
+
     halves = find_split_halves(dataset)
-    run = find_free_name("run")
-    data = (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split(dataset, run))
-    launcher, replicas = _choose_launcher(asked, address)
-    vae = made.get("codec.vae_model")
+    run_folder = find_free_name("run")
+    data_arguments = (
+        (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split_options(dataset, run_folder))
+    )
+    launcher, replicas = _choose_launcher(training_settings, address)
+    vae_model = encode_settings.get("codec.vae_model")
     settings = {
-        "data.layer": None if layer == asked.get("data.layer", LATENTS_LAYER) else layer,
-        "codec.vae_model": None if vae == asked.get("codec.vae_model") else vae,
-        "model.init": _find_weights(asked.get("model.init"), vae),
+        "data.layer": None if layer == training_settings.get("data.layer", LATENTS_LAYER) else layer,
+        "codec.vae_model": None if vae_model == training_settings.get("codec.vae_model") else vae_model,
+        "model.init": _find_local_weights(training_settings.get("model.init"), vae_model),
         "parallel.replicas": replicas,
     }
     return format_train_command(
-        launcher, "--data", *data, "--out", run, "--config", source, *format_set_options(settings)
+        launcher, "--data", *data_arguments, "--out", run_folder, "--config", source, *format_set_options(settings)
     )
 
 
 def suggest_animating(checkpoint: object, adapter: object = None, driving: object = "VIDEO") -> str:
-    """Suggest how to animate the user's own photo with an export."""
-    model = ("--checkpoint", checkpoint, *(("--adapter", adapter) if adapter else ()))
-    return format_command("animate", *model, "--portrait", "IMAGE", "--driving", driving, "--out", "animated.mp4")
+    """Return the ``animate`` command for an exported model, with a placeholder for the user's own photo."""
+    model_options = ("--checkpoint", checkpoint, *(("--adapter", adapter) if adapter else ()))
+    return format_command(
+        "animate", *model_options, "--portrait", "IMAGE", "--driving", driving, "--out", "animated.mp4"
+    )
 
 
 def fits_preview(encoded: Mapping[str, Any]) -> bool:
-    """Whether the preview can train on a layer that was ``encoded`` with these settings."""
-    made = leaves(encoded)
-    is_readable = made.get("landmarks.mode") in ("self", "first") and made.get("landmarks.style") != "fye"
-    return is_readable and made["codec.codec"] == "pixels" and made.get("layout") == "contiguous49"
+    """Return whether the preview model can train on a layer that was encoded with the given settings."""
+    encode_settings = leaves(encoded)
+    has_usable_landmarks = (
+        encode_settings.get("landmarks.mode") in ("self", "first") and encode_settings.get("landmarks.style") != "fye"
+    )
+    return (
+        has_usable_landmarks
+        and encode_settings["codec.codec"] == "pixels"
+        and encode_settings.get("layout") == "contiguous49"
+    )
 
 
 def count_gpus(address: str | None) -> list[int]:
-    """Count the GPUs of each node that a command with ``address`` gets. Empty if that cluster does not answer."""
+    """Return the number of GPUs on each node that a command with ``address`` can use, or an empty list if that cluster
+    cannot be reached.
+    """
     if not _is_cluster(address):
         return [len(machine.gpus())]
-    with suppress(UserError, ImportError):  # the work is done, and a hint must not fail it
+    with suppress(UserError, ImportError):  # The command's work is already done, and a mere hint must not make it fail.
         import ray
 
         from faceloom.runtime.cluster import connect
@@ -105,7 +162,9 @@ def count_gpus(address: str | None) -> list[int]:
 
 
 def find_split_halves(dataset: Path) -> tuple[Path, ...]:
-    """Find the training half and the held-out half of the repack that ``dataset`` belongs to; empty if there are none."""
+    """Return the training half and the held-out half of the repack that ``dataset`` belongs to, or an empty tuple if
+    there is no such pair.
+    """
     with suppress(UserError, OSError):
         origin = DatasetRecord.load(dataset).config.get("repacked_from", {})
         if "hold_out_people" in origin and (name := dataset.name.removesuffix(HELD_OUT_SUFFIX)):
@@ -116,101 +175,144 @@ def find_split_halves(dataset: Path) -> tuple[Path, ...]:
 
 
 def find_layer(dataset: Path, layer: str) -> LayerRecord | None:
-    """Load the record of ``layer``, if it is complete for all samples that the dataset has now."""
+    """Return the record of ``layer`` if it is complete for all samples that the dataset has now, and otherwise None."""
     with suppress(UserError):
         if (record := LayerRecord.load(dataset, layer, DatasetRecord.load(dataset))).complete:
             return record
     return None
 
 
-def _list_lacking(dataset: Path, curated: Mapping[str, Any], training: Mapping[str, Any]) -> list[str]:
-    """List the layers that a run with the settings ``training`` reads, and that ``dataset`` does not have."""
-    if training.get("model.scratch.preview"):
+def _list_missing_layers(
+    dataset: Path, curation_settings: Mapping[str, Any], training_settings: Mapping[str, Any]
+) -> list[str]:
+    """Return which of the layers for optical flow and face tokens must be added to ``dataset`` for a run with
+    ``training_settings``.
+    """
+    if training_settings.get("model.scratch.preview"):
         return []
-    is_met = {
-        FLOW_LAYER: curated.get("flow.model") != "none" or training.get("weight.variant") == "landmarks",
-        TOKENS_LAYER: curated.get("face.encoder") in ("siglip", training.get("data.face_tokens", "siglip")),
+    is_satisfied_by_layer = {
+        FLOW_LAYER: curation_settings.get("flow.model") != "none"
+        or training_settings.get("weight.variant") == "landmarks",
+        TOKENS_LAYER: curation_settings.get("face.encoder")
+        in ("siglip", training_settings.get("data.face_tokens", "siglip")),
     }
-    return [name for name, met in is_met.items() if not met and not find_layer(dataset, name)]
+    return [
+        name
+        for name, is_satisfied in is_satisfied_by_layer.items()
+        if not is_satisfied and not find_layer(dataset, name)
+    ]
 
 
-def _suggest_split(dataset: Path, run: Path) -> tuple[object, ...]:
+def _suggest_split_options(dataset: Path, run_folder: Path) -> tuple[object, ...]:
+    """Return the option ``--hold-out-people`` with its value, or an empty tuple if the dataset does not seem to allow a
+    split.
+    """
     with suppress(UserError, OSError):
-        is_small = sum(file.samples for file in DatasetRecord.load(dataset).shards) < _FEW_SAMPLES
-        # People keep their side only under the same share.
-        earlier = map(str.split, read_split_sides(dataset)["split"].unique().to_pylist())
-        share = next((float(share) for share, seed in earlier if seed == "0"), 0) or (0.1 if is_small else 0.02)
-        if split_in_place(dataset, (), run, share) if is_small else has_people(dataset):
-            return "--hold-out-people", share
+        is_small = sum(file.samples for file in DatasetRecord.load(dataset).shards) < _SMALL_DATASET_SAMPLES
+        # Reuse the fraction of an earlier split, because people stay on their side only if the fraction is the same.
+        earlier_splits = map(str.split, read_split_sides(dataset)["split"].unique().to_pylist())
+        fraction = next((float(fraction) for fraction, seed in earlier_splits if seed == "0"), 0) or (
+            0.1 if is_small else 0.02
+        )
+        if split_in_place(dataset, (), run_folder, fraction) if is_small else has_people(dataset):
+            return "--hold-out-people", fraction
     return ()
 
 
 def _is_cluster(address: str | None) -> bool:
+    """Return whether ``address``, or else ``RAY_ADDRESS``, names a Ray cluster other than ``local``."""
     return (address or os.environ.get("RAY_ADDRESS") or "local") != "local"
 
 
-def _choose_recipe(curated: Mapping[str, Any]) -> str:
-    """The paper's configuration for the landmarks of a dataset that was ``curated`` with these settings."""
-    return "skyreels_a1" if curated.get("landmarks.backend") == "smirk" else "skyreels_a1_mediapipe"
+def _choose_paper_config(curation_settings: Mapping[str, Any]) -> str:
+    """Return the name of the paper's configuration that suits the landmark backend with which a dataset was curated."""
+    return "skyreels_a1" if curation_settings.get("landmarks.backend") == "smirk" else "skyreels_a1_mediapipe"
 
 
-def _choose_launcher(asked: Mapping[str, Any], address: str | None) -> tuple[RankLauncher, int | None]:
-    """A launcher for as many GPUs as the batch of ``asked`` allows, and ``parallel.replicas`` if that should be set.
+def _choose_launcher(training_settings: Mapping[str, Any], address: str | None) -> tuple[RankLauncher, int | None]:
+    """Choose a launcher for as many GPUs as the batch size allows.
 
-    It is Ray on one machine, too, because torchrun need not be on the PATH.
+    Several processes are started with Ray even on one machine, because torchrun may not be on the PATH.
+
+    Returns:
+        The launcher, and the value for ``parallel.replicas``, or None if that should not be set.
     """
-    nodes = [gpus for gpus in count_gpus(address) if gpus]
-    # `train` itself refuses a value that is no count.
-    counts = [
-        given if isinstance(given := asked.get(key), int) and given > 0 else usual
-        for key, usual in _TRAINING_DEFAULTS.items()
+    gpus_per_node = [num_gpus for num_gpus in count_gpus(address) if num_gpus]
+    # Fall back on the default for a value that is not a positive integer. `train` itself reports it.
+    batch_settings = [
+        value if isinstance(value := training_settings.get(key), int) and value > 0 else default
+        for key, default in _TRAINING_DEFAULTS.items()
     ]
-    ranks = max(list_usable_ranks(sum(nodes), *counts), default=1)
-    if ranks == 1 and not (_is_cluster(address) and (address or nodes)):
+    num_ranks = max(list_usable_ranks(sum(gpus_per_node), *batch_settings), default=1)
+    if num_ranks == 1 and not (_is_cluster(address) and (address or gpus_per_node)):
         return RankLauncher(), None
-    launcher = RankLauncher("ray", ranks if nodes else None, address)
-    is_sharded = any(isinstance(stage, dict) and stage.get("strategy") == "fsdp" for stage in asked["stages"] or ())
-    if not is_sharded or "parallel.replicas" in asked or len(set(nodes)) != 1:
+    launcher = RankLauncher("ray", num_ranks if gpus_per_node else None, address)
+
+    # For FSDP on equal nodes, shard the model over the smallest suitable group of nodes, and replicate that group.
+    is_sharded = any(
+        isinstance(stage, dict) and stage.get("strategy") == "fsdp" for stage in training_settings["stages"] or ()
+    )
+    if not is_sharded or "parallel.replicas" in training_settings or len(set(gpus_per_node)) != 1:
         return launcher, None
-    groups = (shards for shards in range(nodes[0], ranks, nodes[0]) if shards >= _LEAST_SHARDS and not ranks % shards)
-    return launcher, next((ranks // shards for shards in groups), None)
+    replica_sizes = (
+        replica_size
+        for replica_size in range(gpus_per_node[0], num_ranks, gpus_per_node[0])
+        if replica_size >= _MIN_GPUS_PER_REPLICA and not num_ranks % replica_size
+    )
+    return launcher, next((num_ranks // replica_size for replica_size in replica_sizes), None)
 
 
-def _find_weights(init: str | None, vae: str | None) -> str | None:
-    """A folder with the model whose id on the hub is ``init``: that of the VAE, or the one around FACELOOM_MODELS."""
-    folders = [Path(vae), *([Path(vae).parent] if Path(vae).name == "vae" else [])] if vae else []
-    if init == "Skywork/SkyReels-A1":
-        around = Path(os.environ.get("FACELOOM_MODELS", "")).parent  # the guides set it to the release's extra_models
-        found = [folder for folder in (around, *folders) if (folder / "pose_guider").is_dir()]
-    elif init in ("THUDM/CogVideoX-5b-I2V", "zai-org/CogVideoX-5b-I2V"):
-        found = [folder for folder in folders if _is_base_model(folder)]
+def _find_local_weights(hub_id: str | None, vae_model: str | None) -> str | None:
+    """Return a local folder with the model ``hub_id``, or None if none is found or the id is neither SkyReels-A1's nor
+    CogVideoX-5B-I2V's.
+
+    The search covers the VAE's folder, its parent if it is called ``vae``, and for SkyReels-A1 the parent of
+    ``FACELOOM_MODELS``.
+    """
+    folders = (
+        [Path(vae_model), *([Path(vae_model).parent] if Path(vae_model).name == "vae" else [])] if vae_model else []
+    )
+    if hub_id == "Skywork/SkyReels-A1":
+        # The guides set this variable to the folder extra_models inside the SkyReels-A1 release.
+        models_parent = Path(os.environ.get("FACELOOM_MODELS", "")).parent
+        matches = [folder for folder in (models_parent, *folders) if (folder / "pose_guider").is_dir()]
+    elif hub_id in ("THUDM/CogVideoX-5b-I2V", "zai-org/CogVideoX-5b-I2V"):
+        matches = [folder for folder in folders if _is_base_model(folder)]
     else:
         return None
-    return str(found[0].absolute()) if found else None
+    return str(matches[0].absolute()) if matches else None
 
 
 def _is_base_model(folder: Path) -> bool:
-    """Whether ``folder`` is CogVideoX-5B-I2V. Its VAE also lies beside other transformers."""
-    sizes = {}
+    """Return whether ``folder`` seems to hold CogVideoX-5B-I2V, and not another transformer that ships with the same VAE."""
+    transformer_config = {}
     with suppress(OSError, ValueError):
-        sizes = json.loads((folder / "transformer/config.json").read_bytes())
+        transformer_config = json.loads((folder / "transformer/config.json").read_bytes())
     # The text-to-video model has 16 channels, SkyReels-A1 has 48, and version 1.5 has patches in time.
-    is_other = sizes.get("in_channels", 32) != 32 or sizes.get("patch_size_t")
-    return os.path.isdir(folder / "transformer") and not is_other  # noqa: PTH112
+    is_other_model = transformer_config.get("in_channels", 32) != 32 or transformer_config.get("patch_size_t")
+    return os.path.isdir(folder / "transformer") and not is_other_model  # noqa: PTH112
 
 
-def _read_curation(dataset: Path) -> dict[str, Any]:
+def _read_curation_settings(dataset: Path) -> dict[str, Any]:
+    """Return the settings with which a dataset was curated, by dotted key. The result is empty if its record is
+    unreadable.
+    """
     with suppress(UserError):
         return leaves(DatasetRecord.load(dataset).config)
     return {}
 
 
-def _read_training(source: str | None) -> dict[str, Any]:
-    """The settings of the run that the configuration ``source`` describes; empty if it describes none."""
-    return asked if "stages" in (asked := _read_part(source, "train")) else {}
+def _read_training_settings(source: str | None) -> dict[str, Any]:
+    """Return the training settings of the configuration ``source``, by dotted key. The result is empty if it describes
+    no training run.
+    """
+    return settings if "stages" in (settings := _read_command_settings(source, "train")) else {}
 
 
-def _read_part(source: str | None, command: str) -> dict[str, Any]:
+def _read_command_settings(source: str | None, command: str) -> dict[str, Any]:
+    """Return the settings for ``command`` in the configuration ``source``, by dotted key. The result is empty if
+    ``source`` is None or unreadable.
+    """
     with suppress(UserError):
         return leaves(resolve_raw_settings(_read_settings(resolve(source), command)[0])) if source else {}
     return {}

@@ -1,4 +1,7 @@
-"""Which clips of a dataset have another voice than that of their person."""
+"""Find the samples of a dataset whose audio has the voice of somebody other than the person who is shown.
+
+This uses the values of the *measure* (scoring plug-in) ``speaker``, which may have run during curation or later.
+"""
 
 from collections import Counter
 from pathlib import Path
@@ -22,31 +25,36 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def find_other_voices(dataset: Path, part: int) -> dict[str, str]:
-    """The clips of ``part`` in which the measure ``speaker`` has found another voice, each with the reason.
+    """Map the id of each sample with another voice in one part (block of clips) to the reason for that finding.
 
-    Raises :class:`UserError` if the measuring is unfinished.
+    Raises:
+        UserError: If the measure's run is unfinished.
     """
     rows = read_measure_rows(dataset, part, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
     return {row["clip_id"]: reason for row in rows if (reason := describe_other_voice(row))}
 
 
 def describe_other_voices(dataset: Path) -> str | None:
-    """Their number and the reasons, in words; None if there are none. Raises like :func:`find_other_voices`."""
+    """Return a phrase that counts the kept samples with another voice by reason, or None if there are none.
+
+    Raises:
+        UserError: If the measure's run is unfinished.
+    """
     reasons: Counter[str] = Counter()
     columns = [LISTENING_COLUMN, OVERLAP_COLUMN]
-    later = find_measure(dataset, SPEAKER_MEASURE)
-    shortfall = None if later is None else later.explain_unusable(DatasetRecord.load(dataset))
-    suspect = (pc.field(LISTENING_COLUMN) > MAX_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MAX_OVERLAP_S)
-    for batch in ClipTable(dataset).iter_batches(["outcome", *columns, *(["clip_id"] if later else [])]):
+    measure_record = find_measure(dataset, SPEAKER_MEASURE)
+    unusable_reason = None if measure_record is None else measure_record.explain_unusable(DatasetRecord.load(dataset))
+    is_suspect = (pc.field(LISTENING_COLUMN) > MAX_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MAX_OVERLAP_S)
+    for batch in ClipTable(dataset).iter_batches(["outcome", *columns, *(["clip_id"] if measure_record else [])]):
         if LISTENING_COLUMN not in batch.column_names:
-            if later is None or not set(columns) <= {column.name for column in later.columns}:
+            if measure_record is None or not set(columns) <= {column.name for column in measure_record.columns}:
                 continue
-            if shortfall:
-                raise UserError(shortfall)
+            if unusable_reason:
+                raise UserError(unusable_reason)
             batch = join_measure_values(
-                batch, read_measure_values(dataset, later, pc.unique(batch[PART_COLUMN]).to_pylist())
+                batch, read_measure_values(dataset, measure_record, pc.unique(batch[PART_COLUMN]).to_pylist())
             )
-        rows = batch.filter(suspect & (pc.field("outcome") == "kept")).select(columns)
+        rows = batch.filter(is_suspect & (pc.field("outcome") == "kept")).select(columns)
         reasons.update(filter(None, map(describe_other_voice, rows.to_pylist())))
-    each = ", ".join(f"{samples:,} × {reason}" for reason, samples in reasons.most_common())
-    return f"{pluralize(reasons.total(), 'sample', grouped=True)} with another voice ({each})" if reasons else None
+    breakdown = ", ".join(f"{num_samples:,} × {reason}" for reason, num_samples in reasons.most_common())
+    return f"{pluralize(reasons.total(), 'sample', grouped=True)} with another voice ({breakdown})" if reasons else None

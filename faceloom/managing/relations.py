@@ -1,9 +1,13 @@
-"""Which clips are copies of one another, and which may show the same person, in one or several datasets.
+"""Find which clips are *copies* (near-duplicates) of one another, and which may show the same person, in one or several
+datasets.
 
-What is found is kept beside the ledger of each dataset, in ``relations.parquet``: its columns join those of the ledger where
-clips are asked for or chosen. So neither the dataset nor what was made of it changes.
+The result is stored in ``relations.parquet``, beside each dataset's *ledger* (its table of per-clip results). Its
+columns are joined to the ledger's wherever clips are queried or selected, so neither the dataset nor anything that was
+made from it changes.
 
-Where a clip of the manifest has tracks, each counts as a clip here: they may be different people.
+Clips are compared by their *signatures*: stored fingerprints of the face's appearance and motion, which may include a
+face embedding. A *track* is one face, tracked through one shot, that has samples. If a clip of the manifest has tracks,
+each of them counts as a clip here, because they may show different people.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -36,11 +40,11 @@ RELATIONS_NAME = _file.RELATIONS_NAME
 SCHEMA = _file.SCHEMA
 COLUMNS = _file.COLUMNS
 MIN_SIMILARITY = 0.4
-"""From which similarity (cosine) of their embeddings two clips may show one person."""
+"""The minimum cosine similarity of two clips' face embeddings at which they may show the same person."""
 
-_COPY = 0.5
-"""A clip is a copy of a better one that shows at least this share of it, too."""
-_ASKED: Mapping[str, pa.DataType] = {
+_MIN_COPY_FRACTION = 0.5
+"""A clip counts as a copy of a better clip if that shows at least this fraction of it."""
+_LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
     "clip_id": pa.string(),
     "of_clip": pa.string(),
     "track": pa.string(),
@@ -53,13 +57,20 @@ _ASKED: Mapping[str, pa.DataType] = {
     "sharpness": pa.float64(),
     "source_fps": pa.float64(),
 }
+"""The ledger columns that :func:`kept_clips` reads, with their types."""
 
 
 @dataclass(frozen=True)
 class Relations:
-    """What :func:`relate` found, as numbers of clips: all, those without a signature, copies, and those with an embedding.
+    """The counts of what :func:`relate` has found.
 
-    ``groups`` is the number of groups of people, and ``largest`` the number of clips in the largest one.
+    Attributes:
+        clips: The number of clips in all datasets.
+        unsigned: The number of clips without a signature.
+        copies: The number of clips that are copies of a better one.
+        recognised: The number of clips with a face embedding.
+        groups: The number of groups of clips that may show the same person.
+        largest: The number of clips in the largest group.
     """
 
     clips: int
@@ -71,65 +82,78 @@ class Relations:
 
 
 def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> Relations:
-    """Find the copies and the people among the kept clips of the datasets ``roots``, and write it to each of them.
+    """Find the copies and the people among the kept clips of the datasets ``roots``, and store the result in each
+    dataset.
 
-    Among copies, the best clip is that with the largest face, in steps of half an octave, then with the highest frame rate,
-    the most samples and the sharpest face. Clips may show one person if they are copies, have one name or one source, or if
-    their faces have a similarity of at least ``min_similarity``.
+    Among copies, the best clip is the one with the largest face, in steps of half an octave. Ties go to the highest
+    frame rate, then the most samples, and then the sharpest face. Clips may show the same person if they are copies,
+    share a person's name or a source, or if their face embeddings have a cosine similarity of at least
+    ``min_similarity``.
 
-    Raises :class:`UserError` if a dataset is missing, incomplete or damaged, given twice, or in use by a takedown.
+    Raises:
+        UserError: If a dataset is missing, incomplete or damaged, is passed twice, or is in use by a takedown.
     """
-    found = list(map(find_dataset, roots))
-    if len({root.absolute() for root in found}) < len(found):
+    datasets = list(map(find_dataset, roots))
+    if len({root.absolute() for root in datasets}) < len(datasets):
         raise UserError("a dataset is given twice; name each one once")
-    with ExitStack() as held:
-        for root in found:
-            DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
-            held.enter_context(lease_for_writing(root, "copies", "copies"))
-        return _relate(found, min_similarity)
+    with ExitStack() as leases:
+        for root in datasets:
+            # Check this first, so that no lease (lock file) is written into a folder that is not a dataset.
+            DatasetRecord.load_complete(root)
+            leases.enter_context(lease_for_writing(root, "copies", "copies"))
+        return _compute_and_store_relations(datasets, min_similarity)
 
 
-def _relate(roots: Sequence[Path], min_similarity: float) -> Relations:
+def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -> Relations:
+    """Compare the clips of all datasets, write each dataset's ``relations.parquet``, and return the counts. The caller
+    holds the leases.
+    """
     records = [DatasetRecord.load_complete(root) for root in roots]
     ledgers = [kept_clips(root) for root in roots]
     with gathered(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):
         clips = pa.concat_tables(ledgers).take(pa.array(order))
         links = find_links(signatures, codes_of(clips["source"]))
-        same = [(numbers, find_people(persons, min_similarity)) for numbers, persons in signatures.persons.values()]
-        signed = int(np.count_nonzero(np.diff(signatures.starts)))
-    copy_of = _copies(clips, links)
-    group = _groups(clips, links, same)
-    ids = clips["clip_id"].combine_chunks()
-    # The name of a group does not depend on the order of the datasets.
-    by_id = np.argsort(ids.to_numpy(zero_copy_only=False).astype("S16"), kind="stable")
-    _, first = np.unique(group[by_id], return_index=True)
-    found = pa.table(
+        face_clusters = [
+            (clip_indices, find_people(embeddings, min_similarity))
+            for clip_indices, embeddings in signatures.persons.values()
+        ]
+        num_signed = int(np.count_nonzero(np.diff(signatures.starts)))
+    copy_of = _find_better_copies(clips, links)
+    group = _group_by_person(clips, links, face_clusters)
+    clip_ids = clips["clip_id"].combine_chunks()
+    # Name each group after its smallest clip id, so that the name does not depend on the order of the datasets.
+    id_order = np.argsort(clip_ids.to_numpy(zero_copy_only=False).astype("S16"), kind="stable")
+    _, first_in_group = np.unique(group[id_order], return_index=True)
+    relations = pa.table(
         {
-            "clip_id": ids,
-            "copy_of": ids.take(pa.array(copy_of, mask=copy_of < 0)),
-            "person_group": ids.take(pa.array(by_id[first][group])),
+            "clip_id": clip_ids,
+            "copy_of": clip_ids.take(pa.array(copy_of, mask=copy_of < 0)),
+            "person_group": clip_ids.take(pa.array(id_order[first_in_group][group])),
         },
         SCHEMA,
     )
-    in_order = found.take(pa.array(np.argsort(order)))
+
+    # The rows are in the order of the signatures. Restore that of the ledgers, and give each dataset its slice.
+    ordered_relations = relations.take(pa.array(np.argsort(order)))
     start = 0
     for root, record, ledger in zip(roots, records, ledgers, strict=True):
-        _write(root, record, in_order.slice(start, len(ledger)))
+        _write_relations(root, record, ordered_relations.slice(start, len(ledger)))
         start += len(ledger)
     return Relations(
         clips=len(clips),
-        unsigned=len(clips) - signed,
+        unsigned=len(clips) - num_signed,
         copies=int(np.count_nonzero(copy_of >= 0)),
-        recognised=sum(len(numbers) for numbers, _ in same),
+        recognised=sum(len(clip_indices) for clip_indices, _ in face_clusters),
         groups=int(group.max(initial=-1)) + 1,
         largest=int(np.bincount(group).max(initial=0)),
     )
 
 
 def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
-    """What was found of the dataset ``root``: one row for each kept clip, see :data:`SCHEMA`.
+    """Return the relations of the dataset ``root``, as one row of :data:`SCHEMA` per kept clip.
 
-    Raises :class:`UserError` if nobody has looked for copies since the dataset was made or clips were added to it.
+    Raises:
+        UserError: If nobody has searched for copies since the dataset was made or last changed.
     """
     root = location(root)
     table = find_relations(root)
@@ -142,35 +166,45 @@ def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
 
 
 def find_relations(root: AnyPath) -> pa.Table | None:
-    """Like :func:`read_relations`, but None if nobody has looked for copies, and without clips that were added since."""
+    """Return the stored relations of the dataset ``root``, or None if nobody has searched for copies.
+
+    The table may be out of date: clips that were added after the search have no rows.
+    """
     return _file.read_relations_table(location(root))
 
 
 def clip_of(rows: pa.Table) -> pa.Array:
-    """For each row of a ledger, the id of its clip of the manifest."""
+    """Return, for each ledger row, the id of the manifest's clip that it comes from."""
     if "of_clip" not in rows.column_names:
         return rows["clip_id"].combine_chunks()
     return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
 
 
 def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
-    """The clips with samples: ``clip_id``, ``source``, ``person``, ``samples``, ``face_px``, ``sharpness`` and ``fps``.
+    """Return one row for each clip of a dataset that has samples, sorted by id. Each track counts as a clip.
 
-    Each track counts as a clip. ``person`` is its ``person_id`` or else ``may_show``, which also has a column. Sources and
-    people begin with the name of their dataset, because they are unique only there. Raises :class:`UserError` if a fragment
-    of the ledger cannot be read.
+    Args:
+        _select: Filters each fragment (file) of the ledger. By default, rows that newer ones have replaced are dropped.
+
+    Returns:
+        A table with ``clip_id``, ``source``, ``person``, ``may_show``, the number of ``samples``, and the maxima
+        ``face_px``, ``sharpness`` and ``fps``. ``person`` is the ledger's ``person_id``, or else its ``may_show``.
+        Sources and people are prefixed with the name of their dataset, because they are unique only within it.
+
+    Raises:
+        UserError: If a fragment of the ledger cannot be read.
     """
     import duckdb  # slow to import
 
     root = location(root)
     tables = []
     select = _select or read_replaced(root).drop_replaced
-    for _, fragment in iter_ledger_fragments(root, list(_ASKED)):
+    for _, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
         table = select(fragment)
-        for name in _ASKED.keys() - set(table.column_names):
-            table = table.append_column(name, pa.nulls(len(table), _ASKED[name]))
-        tables.append(table.select(list(_ASKED)).cast(pa.schema(_ASKED.items())))
-    ledger = pa.concat_tables(tables) if tables else pa.schema(_ASKED.items()).empty_table()
+        for name in _LEDGER_COLUMN_TYPES.keys() - set(table.column_names):
+            table = table.append_column(name, pa.nulls(len(table), _LEDGER_COLUMN_TYPES[name]))
+        tables.append(table.select(list(_LEDGER_COLUMN_TYPES)).cast(pa.schema(_LEDGER_COLUMN_TYPES.items())))
+    ledger = pa.concat_tables(tables) if tables else pa.schema(_LEDGER_COLUMN_TYPES.items()).empty_table()
     with duckdb.connect() as connection:
         connection.register("ledger", ledger)
         return connection.sql(
@@ -183,67 +217,78 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
 
 
 def codes_of(column: pa.ChunkedArray) -> npt.NDArray[np.int64]:
-    """A number for each value, equal for equal ones; -1, -2, … for those that are null."""
+    """Return an integer code for each value. Equal values get the same code, and each null gets a negative code of its
+    own.
+    """
     codes = pc.dictionary_encode(column).combine_chunks().indices
     return np.asarray(pc.coalesce(codes.cast(pa.int64()), pa.array(-1 - np.arange(len(codes)))).to_numpy())
 
 
-def _copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
-    """For each clip, the number of the better one that it is a copy of; -1 if it is none."""
-    face = np.nan_to_num(clips["face_px"].to_numpy(), nan=1.0)
-    rank = np.lexsort(
+def _find_better_copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
+    """Return, for each clip, the index of the better clip of which it is a copy, or -1."""
+    face_px = np.nan_to_num(clips["face_px"].to_numpy(), nan=1.0)
+    best_first = np.lexsort(
         (
             clips["clip_id"].to_numpy().astype("S16"),
             -np.nan_to_num(clips["sharpness"].to_numpy()),
             -clips["samples"].to_numpy(),
             -np.round(np.nan_to_num(clips["fps"].to_numpy())),
-            -np.round(2 * np.log2(np.maximum(face, 1.0))),
+            -np.round(2 * np.log2(np.maximum(face_px, 1.0))),
         )
     )
-    place = np.empty(len(rank), np.int64)
-    place[rank] = np.arange(len(rank))
-    worse: dict[int, list[int]] = {}
+    rank = np.empty(len(best_first), np.int64)
+    rank[best_first] = np.arange(len(best_first))
+
+    worse_by_clip: dict[int, list[int]] = {}
     for link in links:
-        best = link.a
-        other = link.b
-        share = link.share_of_b
-        if place[link.b] < place[link.a]:
-            best = link.b
-            other = link.a
-            share = link.share_of_a
-        if share >= _COPY:
-            worse.setdefault(best, []).append(other)
+        better_clip = link.a
+        worse_clip = link.b
+        shared_fraction = link.share_of_b
+        if rank[link.b] < rank[link.a]:
+            better_clip = link.b
+            worse_clip = link.a
+            shared_fraction = link.share_of_a
+        if shared_fraction >= _MIN_COPY_FRACTION:
+            worse_by_clip.setdefault(better_clip, []).append(worse_clip)
     copy_of = np.full(len(clips), -1)
-    # From the best on, so that every copy names a clip that is none itself.
-    for best in sorted(worse, key=place.__getitem__):
-        if copy_of[best] < 0:
-            for other in worse[best]:
-                if copy_of[other] < 0:
-                    copy_of[other] = best
+    # Start with the best clip, so that every copy points to a clip that is not a copy itself.
+    for better_clip in sorted(worse_by_clip, key=rank.__getitem__):
+        if copy_of[better_clip] < 0:
+            for worse_clip in worse_by_clip[better_clip]:
+                if copy_of[worse_clip] < 0:
+                    copy_of[worse_clip] = better_clip
     return copy_of
 
 
-def _groups(
-    clips: pa.Table, links: Sequence[Link], same: Iterable[tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]]
+def _group_by_person(
+    clips: pa.Table, links: Sequence[Link], face_clusters: Iterable[tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]]
 ) -> npt.NDArray[np.int64]:
-    """A number for each clip, equal for those that are connected by a link, a source, a name or a face."""
+    """Return a group number for each clip. Clips share one if they are connected by copied footage, a source, a name or
+    a face.
+
+    Args:
+        face_clusters: For each embedding size, the indices of the clips with such an embedding, and their cluster labels.
+    """
     edges = [np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
-    nodes = len(clips)
-    # Each source, name and face is a node that its clips are connected to.
+    num_nodes = len(clips)
+    # Each source, name and face cluster becomes an extra node of the graph, to which its clips are connected.
     for columns in (("source",), ("person", "may_show")):
         codes = pc.dictionary_encode(pa.concat_arrays([clips[name].combine_chunks() for name in columns]))
-        named = np.flatnonzero(codes.is_valid().to_numpy(zero_copy_only=False))
-        edges.append(np.column_stack([named % max(1, len(clips)), codes.indices.drop_null().to_numpy() + nodes]))
-        nodes += len(codes.dictionary)
-    for numbers, person in same:
-        edges.append(np.column_stack([numbers, person + nodes]))
-        nodes += int(person.max(initial=-1)) + 1
+        valid_positions = np.flatnonzero(codes.is_valid().to_numpy(zero_copy_only=False))
+        edges.append(
+            np.column_stack([valid_positions % max(1, len(clips)), codes.indices.drop_null().to_numpy() + num_nodes])
+        )
+        num_nodes += len(codes.dictionary)
+    for clip_indices, cluster_labels in face_clusters:
+        edges.append(np.column_stack([clip_indices, cluster_labels + num_nodes]))
+        num_nodes += int(cluster_labels.max(initial=-1)) + 1
     a, b = np.concatenate(edges).T
-    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (nodes, nodes))
+    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
     labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     return np.asarray(np.unique(labels[: len(clips)], return_inverse=True)[1], np.int64)
 
 
-def _write(root: Path, record: DatasetRecord, found: pa.Table) -> None:
-    write_table(root / RELATIONS_NAME, found.replace_schema_metadata({"base": record.checksum}))
+def _write_relations(root: Path, record: DatasetRecord, relations: pa.Table) -> None:
+    """Write a dataset's ``relations.parquet``, stamped with the dataset's checksum, and add it to the inventory."""
+    write_table(root / RELATIONS_NAME, relations.replace_schema_metadata({"base": record.checksum}))
     add_to_inventory(root, [RELATIONS_NAME])

@@ -1,9 +1,18 @@
-"""Copies a dataset into other shards: of one size, in another order, or with only the clips that meet a condition.
+"""Copy a dataset into new shards: of one size, in another order, or with only the clips that meet a condition.
 
-It can also copy a dataset into the same shards under another ledger, which keeps fewer clips.
+:func:`repack` does this. :func:`rewrite` instead keeps the division into shards, but applies another *ledger* (the
+table of per-clip results), which keeps fewer clips.
 
-The bytes of every member are copied unchanged, and checked against their crc32c. Only ``meta.json`` gets the sample's
-caption and, for training, its person. An interrupted repack leaves no dataset, and can be run again.
+The bytes of every tar member are copied unchanged, and are checked against their crc32c. The exception is
+``meta.json``, which gets the sample's caption, its corrected labels and, for training, its person. An interrupted
+repack leaves no dataset, and can be run again.
+
+Terms:
+
+- A *layer* is a group of sample fields with its own tars and ledger. The *base* layer is the one that curation wrote.
+- A *part* is one numbered set of files: a tar, its index and a ledger fragment for each layer.
+- A *measure* is a plug-in that scores samples, and a *signature* is a fingerprint for finding *copies* (near-duplicates).
+- The *scope* says which samples are taken: all that were not dropped or replaced, or only those that training uses.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -58,10 +67,14 @@ from faceloom.storage.location import AnyPath, location
 
 @dataclass(frozen=True)
 class Repacked:
-    """The result of a repack. ``left_out`` are the layers and measures that were left out because they are not complete.
+    """The result of a repack.
 
-    ``held_out`` is the dataset of held-out people, if there is one. ``notes`` tell what caps and ``take`` have selected,
-    and what is doubtful about the split.
+    Attributes:
+        layers: The names of the layers that were written.
+        left_out: The layers and measures that were not copied, because they are incomplete.
+        held_out: The dataset of held-out people, if there is one.
+        notes: Messages on what the limits and ``take`` have selected, what was left out, and what is doubtful about the
+            split.
     """
 
     samples: int
@@ -74,7 +87,7 @@ class Repacked:
 
 @dataclass(frozen=True)
 class HeldOutPeople:
-    """A second dataset that a repack made, and how many samples and groups of people it has."""
+    """The held-out dataset that a repack has made, with its number of samples and of groups of people."""
 
     path: Path
     samples: int
@@ -97,24 +110,30 @@ def repack(
 ) -> Repacked:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
-    Dropped and replaced samples stay behind. With the ``scope`` "training", so do worse copies and people who were not
-    chosen. Then ``meta.json`` has each sample's caption, prompt and person, and no signatures or embeddings come along.
+    The new ledger has only the rows of the selected samples. The fingerprints are those of ``dataset``. The new
+    configuration records under ``repacked_from`` where the dataset came from and how it was made.
 
-    Every shard but the last has ``samples_per_shard`` samples. They keep their order, or are permuted across all shards
-    with the seed ``shuffle``. ``where`` is a SQL condition (DuckDB) on the columns of the ledger; only clips that meet it
-    are taken. The new ledger has only their rows. The fingerprints are those of ``dataset``. The config says under
-    ``repacked_from`` where the new dataset came from and how.
+    Args:
+        samples_per_shard: The number of samples in every shard but the last.
+        shuffle: The seed for permuting the samples across all shards. With None, they keep their order.
+        where: A SQL condition (DuckDB) on the ledger's columns. Only clips that meet it are taken.
+        hold_out_people: The approximate fraction of the samples that go to a second dataset, ``OUT-held-out``. The two
+            datasets share no person and no copy. Without ``people.parquet``, they share no source either, as far as
+            ``faceloom copies`` could tell. Lookalikes of held-out people go to neither. People stay on the side that
+            they had in earlier splits with the same fraction and ``shuffle``. If there is only one person, whole
+            sources are held out, or else the end of a video.
+        max_per_person: The limit for each person, as an amount such as ``"10min"`` or ``"200samples"``. All limits
+            apply to the clips that meet ``where``, before any are held out. See ``docs/guides/composition.md``.
+        max_per_source: The limit for each source, as such an amount.
+        take: The limit for the whole selection, as such an amount.
+        seed: The seed for choosing samples within the limits.
+        scope: ``"not_dropped"`` leaves out dropped and replaced samples. ``"training"`` also leaves out worse copies
+            and people who were not chosen. It writes each sample's caption, prompt and person into ``meta.json``, and
+            copies no signatures or embeddings.
 
-    ``max_per_person``, ``max_per_source`` and ``take`` are amounts such as ``"10min"`` or ``"200samples"``. They choose among
-    the clips that meet ``where``, by ``seed`` and before any are held out; see ``docs/guides/composition.md``.
-
-    ``hold_out_people`` is about the share of the samples that go to a second dataset, ``OUT-held-out``. The two share no
-    person and no copy. Without ``people.parquet``, they share no source either, as far as ``faceloom copies`` could tell.
-    Lookalikes of held-out people go to neither. People keep their side of earlier splits with this share and ``shuffle``.
-    Of one person, whole sources are held out, or else the end of a video.
-
-    Raises :class:`UserError` if ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is
-    selected. Also if copies or people are asked for, and nobody has looked for them.
+    Raises:
+        UserError: If ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is selected. Also
+            if copies or people are needed, but nobody has searched for them.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -123,104 +142,137 @@ def repack(
     if hold_out_people is not None and not out.name:
         raise UserError(f"the held-out people go beside --out, so give a folder below {out}")
     selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
-    adopt_derivatives(dataset)  # before a refusal makes the user delete an earlier repack
+    # Link earlier repacks to the dataset now, before an error about an existing `out` makes the user delete one.
+    adopt_derivatives(dataset)
     record, layers = open_source(dataset, out)
-    table = SampleTable(dataset, record)
+    sample_table = SampleTable(dataset, record)
     held_out = None
     notes: tuple[str, ...] = ()
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
-    if checks := inherit_checks(summarise_spot_checks(dataset, record, table.read_left_out)):
+    if checks := inherit_checks(summarise_spot_checks(dataset, record, sample_table.read_left_out)):
         origin[CHECKS_KEY] = checks
-    before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
-    with ExitStack() as held_open:
-        unfinished = {out: held_open.enter_context(create_derived_dataset(dataset, out))}
-        loaded = _load_ledgers(dataset, record, layers)
-        order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where, scope), scope)
+    earlier_origin = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
+
+    with ExitStack() as open_datasets:
+        new_datasets = {out: open_datasets.enter_context(create_derived_dataset(dataset, out))}
+        stored_layers = _load_ledgers(dataset, record, layers)
+        selected_rows, scope_notes = _restrict_to_scope(
+            sample_table, stored_layers[0], _select_rows(sample_table, stored_layers[0], where, scope), scope
+        )
         if selection is not None:
             origin["selection"] = selection.model_dump(mode="json")
             traits = read_traits(dataset, record)
-            ids = loaded[0].rows["clip_id"].take(pa.array(order))
-            allowed = traits.mask_clips(ids)
-            taken = choose_samples(traits, selection, allowed)
-            order = order[pc.is_in(ids, traits.clip_id.filter(taken)).to_numpy()]
-            notes = describe_selection(traits, selection, allowed, taken)
-        chosen = {out: order}
+            clip_ids = stored_layers[0].rows["clip_id"].take(pa.array(selected_rows))
+            is_allowed = traits.mask_clips(clip_ids)
+            is_taken = choose_samples(traits, selection, is_allowed)
+            selected_rows = selected_rows[pc.is_in(clip_ids, traits.clip_id.filter(is_taken)).to_numpy()]
+            notes = describe_selection(traits, selection, is_allowed, is_taken)
+
+        # Divide the selected rows between the training dataset and the held-out one, if that was requested.
+        rows_by_path = {out: selected_rows}
         if hold_out_people is not None:
-            beside = out.with_name(out.name + HELD_OUT_SUFFIX)
-            refuse_existing(beside)
-            unfinished[beside] = held_open.enter_context(create_derived_dataset(dataset, beside))
+            held_out_path = out.with_name(out.name + HELD_OUT_SUFFIX)
+            refuse_existing(held_out_path)
+            new_datasets[held_out_path] = open_datasets.enter_context(create_derived_dataset(dataset, held_out_path))
             origin["hold_out_people"] = hold_out_people
-            split = split_people(dataset, record, loaded[0].rows.take(order), out, hold_out_people, shuffle or 0)
-            chosen = {out: order[split.side == TRAINING_SIDE], beside: order[split.side == HELD_OUT_SIDE]}
-            held_out = HeldOutPeople(beside, len(chosen[beside]), split.groups)
-        for path, numbers in chosen.items():
-            if shuffle is not None:
-                numbers = numbers[permutation(len(numbers), "repack", shuffle)]
-            parts = [numbers[start : start + samples_per_shard] for start in range(0, len(numbers), samples_per_shard)]
-            manifest = ManifestSummary(
-                sha256=record.manifest.sha256, clips=len(numbers), blocks=len(parts), block_clips=samples_per_shard
+            split = split_people(
+                dataset, record, stored_layers[0].rows.take(selected_rows), out, hold_out_people, shuffle or 0
             )
-            update = {
-                "config": {**record.config, "repacked_from": origin | before},
-                "licences": _licences(record, loaded[0], parts),
+            rows_by_path = {
+                out: selected_rows[split.side == TRAINING_SIDE],
+                held_out_path: selected_rows[split.side == HELD_OUT_SIDE],
+            }
+            held_out = HeldOutPeople(held_out_path, len(rows_by_path[held_out_path]), split.groups)
+
+        for path, row_indices in rows_by_path.items():
+            if shuffle is not None:
+                row_indices = row_indices[permutation(len(row_indices), "repack", shuffle)]
+            parts = [
+                row_indices[start : start + samples_per_shard]
+                for start in range(0, len(row_indices), samples_per_shard)
+            ]
+            manifest = ManifestSummary(
+                sha256=record.manifest.sha256, clips=len(row_indices), blocks=len(parts), block_clips=samples_per_shard
+            )
+            record_changes = {
+                "config": {**record.config, "repacked_from": origin | earlier_origin},
+                "licences": _list_licences(record, stored_layers[0], parts),
                 "manifest": manifest,
                 "revisions": (),
                 "unlisted": None,
                 "restored": (),
             }
-            new, copied = unfinished[path], [(layer, parts) for layer in loaded]
-            new.record = _write(table, new.folder, record.model_copy(update=update), copied)
-    for path in chosen:
+            new_dataset = new_datasets[path]
+            layer_parts = [(layer, parts) for layer in stored_layers]
+            new_dataset.record = _write_dataset(
+                sample_table, new_dataset.folder, record.model_copy(update=record_changes), layer_parts
+            )
+
+    # The new datasets are now in place, so the original can record them and the split.
+    for path in rows_by_path:
         link_repack(path, dataset)
     if held_out is not None:
         notes += (*split.notes, *split.store(dataset))
-    samples = len(chosen[out])
-    made = _repacked(samples, -(-samples // samples_per_shard), loaded, layers)
+    samples = len(rows_by_path[out])
+    result = _summarise_repack(samples, -(-samples // samples_per_shard), stored_layers, layers)
     if note := SampleTable(out).describe_training_subset():
-        of_review += (f"note: {note}; --scope training writes only these",)
-    return replace(made, held_out=held_out, notes=(*notes, *of_review))
+        scope_notes += (f"note: {note}; --scope training writes only these",)
+    return replace(result, held_out=held_out, notes=(*notes, *scope_notes))
 
 
 def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[str, Any]) -> Repacked:
-    """Write ``dataset``, with its complete layers, as a new dataset ``out`` under another ledger, which keeps fewer clips.
+    """Write ``dataset``, with its complete layers, as a new dataset ``out`` under another ledger, which keeps fewer
+    clips.
 
-    ``ledger`` has one row for each row in the ledger of ``dataset``, in the same order. Every part has the same rows as
-    before, and the samples that are still kept. The fingerprints and the manifest are those of ``dataset``. ``config`` is
-    the config of the new record; ``redecided_from`` is added to it and says where the dataset came from.
+    Every part has the same ledger rows as before, and the samples that are still kept. The fingerprints and the
+    manifest are those of ``dataset``.
 
-    Raises :class:`UserError` like :func:`repack`, and ``ValueError`` if ``ledger`` has other rows.
+    Args:
+        ledger: The new ledger, with one row for each row of the old one, in the same order.
+        config: The configuration for the new record. ``redecided_from`` is added, and says where the dataset came from.
+
+    Raises:
+        UserError: If ``dataset`` is missing, incomplete or damaged, or if ``out`` exists.
+        ValueError: If ``ledger`` has other rows.
     """
     dataset = location(dataset)
     out = location(out)
     record, layers = open_source(dataset, out)
-    with create_derived_dataset(dataset, out) as unfinished:
-        _, *others = _load_ledgers(dataset, record, layers)
-        stored = KeyedLayer.read(dataset, record)
-        rows = stored.rows
-        part = stored.part
+    with create_derived_dataset(dataset, out) as new_dataset:
+        _, *other_layers = _load_ledgers(dataset, record, layers)
+        stored_base = KeyedLayer.read(dataset, record)
+        rows = stored_base.rows
+        part_of_row = stored_base.part
         if not ledger["clip_id"].combine_chunks().equals(rows["clip_id"].combine_chunks()):
             raise ValueError("the new ledger does not have the same clips in the same order")
-        was_kept, kept = (pc.equal(table["outcome"], "kept").to_numpy() for table in (rows, ledger))
-        base = StoredLayer(dataset, BASE_LAYER, record, "kept", ledger, part)
-        of_base = [np.flatnonzero(part == number) for number in range(record.manifest.blocks)]
-        # A layer has one row for each sample that was kept before.
-        still = kept[was_kept]
-        part_of_sample = part[was_kept]
-        of_layers = [np.flatnonzero(still & (part_of_sample == number)) for number in range(record.manifest.blocks)]
-        before = {name: record.config[name] for name in ("redecided_from",) if name in record.config}
-        origin = {"base": record.checksum} | before
-        rewritten = record.model_copy(update={"config": {**config, "redecided_from": origin}})
-        written = [(base, of_base), *((layer, of_layers) for layer in others)]
-        unfinished.record = _write(SampleTable(dataset, record), unfinished.folder, rewritten, written, whole=True)
+        was_kept, is_kept = (pc.equal(table["outcome"], "kept").to_numpy() for table in (rows, ledger))
+        base = StoredLayer(dataset, BASE_LAYER, record, "kept", ledger, part_of_row)
+        base_parts = [np.flatnonzero(part_of_row == part_number) for part_number in range(record.manifest.blocks)]
+        # Unlike the base, the other layers have rows only for the samples that were kept before.
+        is_still_kept = is_kept[was_kept]
+        part_of_sample = part_of_row[was_kept]
+        other_layer_parts = [
+            np.flatnonzero(is_still_kept & (part_of_sample == part_number))
+            for part_number in range(record.manifest.blocks)
+        ]
+
+        earlier_origin = {name: record.config[name] for name in ("redecided_from",) if name in record.config}
+        origin = {"base": record.checksum} | earlier_origin
+        new_record = record.model_copy(update={"config": {**config, "redecided_from": origin}})
+        layer_parts = [(base, base_parts), *((layer, other_layer_parts) for layer in other_layers)]
+        new_dataset.record = _write_dataset(
+            SampleTable(dataset, record), new_dataset.folder, new_record, layer_parts, is_whole_ledger=True
+        )
     link_repack(out, dataset)
-    return _repacked(int(np.count_nonzero(kept)), len(of_base), (base, *others), layers)
+    return _summarise_repack(int(np.count_nonzero(is_kept)), len(base_parts), (base, *other_layers), layers)
 
 
 def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[LayerRecord]]:
-    """Load the records of a dataset and of its layers, complete or not.
+    """Load the record of a dataset that is to be copied to ``out``, and the records of its layers, complete or not.
 
-    Raises :class:`UserError` if the dataset is missing or incomplete, or if ``out`` exists.
+    Raises:
+        UserError: If the dataset is missing or incomplete, or if ``out`` exists.
     """
     dataset = location(dataset)
     out = location(out)
@@ -230,137 +282,185 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
 
 
-def _repacked(samples: int, shards: int, written: Sequence["StoredLayer"], layers: Sequence[LayerRecord]) -> Repacked:
-    root = written[0].root
-    base = written[0].record
-    assert isinstance(base, DatasetRecord)
-    measures = [
-        f"{MEASURES_FOLDER}/{measure.name}" for measure in read_measures(root) if measure.explain_unusable(base)
+def _summarise_repack(
+    num_samples: int, num_shards: int, written_layers: Sequence["StoredLayer"], layer_records: Sequence[LayerRecord]
+) -> Repacked:
+    """Create the result of a repack, which lists the layers that were written and the layers and measures that were
+    left out.
+
+    Args:
+        written_layers: The layers that were copied, with the base first.
+        layer_records: The records of the source's other layers, complete or not.
+    """
+    root = written_layers[0].root
+    base_record = written_layers[0].record
+    assert isinstance(base_record, DatasetRecord)
+    unusable_measures = [
+        f"{MEASURES_FOLDER}/{measure.name}" for measure in read_measures(root) if measure.explain_unusable(base_record)
     ]
     return Repacked(
-        samples=samples,
-        shards=shards,
-        layers=tuple(layer.name for layer in written),
-        left_out=(*(layer.layer for layer in layers if not layer.complete), *measures),
+        samples=num_samples,
+        shards=num_shards,
+        layers=tuple(layer.name for layer in written_layers),
+        left_out=(*(layer.layer for layer in layer_records if not layer.complete), *unusable_measures),
     )
 
 
 def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecord]) -> list[StoredLayer]:
-    """The base and those layers that are complete. In each of them, row n is kept clip n of the dataset."""
+    """Load the rows of the base layer and of each complete layer. In all of them, row ``n`` is the dataset's ``n``-th
+    kept clip.
+
+    Raises:
+        DamageError: If a layer does not list the same clips in the same order as the base.
+    """
     base = KeyedLayer.read(root, record, only_done=True)
-    others = [KeyedLayer.read(root, layer) for layer in layers if layer.complete]
-    for layer in others:
+    other_layers = [KeyedLayer.read(root, layer) for layer in layers if layer.complete]
+    for layer in other_layers:
         if not layer.rows["clip_id"].equals(base.rows["clip_id"]) or not np.array_equal(layer.part, base.part):
             folder = root / LAYERS_FOLDER / layer.name
             raise DamageError(f"{folder}: does not list the kept clips of the base in the same order")
-    return [base, *others]
+    return [base, *other_layers]
 
 
-def _select(table: SampleTable, base: StoredLayer, where: str | None, scope: str) -> npt.NDArray[np.int64]:
-    """The numbers of the rows that meet ``where``, ascending."""
-    chosen = np.ones(len(base.rows), bool)
+def _select_rows(table: SampleTable, base: StoredLayer, where: str | None, scope: str) -> npt.NDArray[np.int64]:
+    """Return the ascending indices of the rows of ``base`` that meet ``where`` and were not taken down.
+
+    Raises:
+        UserError: If the condition is invalid, or no row is left.
+    """
+    is_selected = np.ones(len(base.rows), bool)
     if where is not None:
         from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-        ids = select_ids(table, where, "training" if scope == "training" else "not_dropped")
-        chosen &= pc.is_in(base.rows["clip_id"], ids).to_numpy()
-    # They are there only if somebody has put files back.
-    chosen &= ~kept_out(base.root).rows(base.rows)
-    if not chosen.any():
+        clip_ids = select_ids(table, where, "training" if scope == "training" else "not_dropped")
+        is_selected &= pc.is_in(base.rows["clip_id"], clip_ids).to_numpy()
+    # Skip samples that a takedown has removed. They are present only if somebody has put old files back.
+    is_selected &= ~kept_out(base.root).rows(base.rows)
+    if not is_selected.any():
         raise UserError(
             f"none of the {len(base.rows)} kept clips meets: {where}" if where else "the dataset has no kept clips"
         )
-    return np.flatnonzero(chosen)
+    return np.flatnonzero(is_selected)
 
 
-def _within_scope(
-    table: SampleTable, base: StoredLayer, order: npt.NDArray[np.int64], scope: str
+def _restrict_to_scope(
+    table: SampleTable, base: StoredLayer, row_indices: npt.NDArray[np.int64], scope: str
 ) -> tuple[npt.NDArray[np.int64], tuple[str, ...]]:
-    """The rows ``order`` that are in ``scope``, and a note on the others."""
-    ids = base.rows["clip_id"].take(pa.array(order))
-    for_training = scope == "training"
-    left_out = table.read_left_out("training" if for_training else "not_dropped")
-    outside = pc.is_in(ids, left_out["clip_id"]).to_numpy()
-    if not outside.any():
-        return order, ()
-    if for_training:
-        note = str(table.describe_training_subset(ids))
+    """Return the row indices whose samples are in ``scope``, and a note on the others if there are any.
+
+    Raises:
+        UserError: If none of the samples is in the scope.
+    """
+    clip_ids = base.rows["clip_id"].take(pa.array(row_indices))
+    is_for_training = scope == "training"
+    left_out = table.read_left_out("training" if is_for_training else "not_dropped")
+    is_left_out = pc.is_in(clip_ids, left_out["clip_id"]).to_numpy()
+    if not is_left_out.any():
+        return row_indices, ()
+    if is_for_training:
+        note = str(table.describe_training_subset(clip_ids))
         refusal = f"{note}; see why: faceloom review {quote_path(base.root)}"
     else:
-        left_out = left_out.filter(pc.is_in(left_out["clip_id"], ids))
+        left_out = left_out.filter(pc.is_in(left_out["clip_id"], clip_ids))
         note = f"left out: {describe_barred(left_out)}"
         refusal = f"all selected samples were dropped in review; restore some: faceloom review {quote_path(base.root)}"
         if table.sources.replaced.is_replaced(left_out).any():
             refusal = f"all selected samples are {note}; select others"
-    if outside.all():
+    if is_left_out.all():
         raise UserError(refusal)
-    return order[~outside], (note,)
+    return row_indices[~is_left_out], (note,)
 
 
-def _write(
+def _write_dataset(
     table: SampleTable,
     out: Path,
     record: DatasetRecord,
     layers: Sequence[tuple[StoredLayer, Sequence[npt.NDArray[np.int64]]]],
-    whole: bool = False,
+    is_whole_ledger: bool = False,
 ) -> DatasetRecord:
-    """Write all of the new dataset but ``dataset.json``, and return that record.
+    """Write all files of the new dataset except ``dataset.json``, and return the record that belongs in that file.
 
-    ``layers`` has the numbers of the rows in each part of each layer, with the base first. They may be the ``whole`` ledger.
+    Args:
+        table: The samples of the source dataset.
+        record: The new record, which does not list the new files yet.
+        layers: Each layer to copy, with the indices of its rows for each new part. The base comes first.
+        is_whole_ledger: Whether the parts have all rows of the source's ledger, and not only selected samples.
     """
     make_folder(out)
-    (base, base_parts), *others = layers
-    labels = _read_labels(
+    (base, base_parts), *other_layers = layers
+    labels = _iter_labels(
         table,
         base,
         base_parts,
         [*((*META_JSON_COLUMNS, "source_key") if record._has_labels else COLUMNS), *table.corrected_meta_keys],
     )
     in_meta = record._has_labels or bool(table.corrected_meta_keys)
-    listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
-    written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": (), "removals": ()})
-    for layer, parts in others:
+    record_changes = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
+    new_record = record.model_copy(
+        update=record_changes | {"continues": (), "grown_from": {}, "history": (), "removals": ()}
+    )
+
+    for layer, parts in other_layers:
         assert isinstance(layer.record, LayerRecord)
-        of_new_base = layer.record.model_copy(update={"base": written.checksum})
-        of_new_base.model_copy(update=copy_parts(layer, out, parts, of_new_base.run, [()] * len(parts))).save(out)
-    made = DerivedDataset(base.root, table.record, out, written, _keys(base, base_parts), whole, not record._has_labels)
+        layer_record = layer.record.model_copy(update={"base": new_record.checksum})
+        layer_record.model_copy(update=copy_parts(layer, out, parts, layer_record.run, [()] * len(parts))).save(out)
+
+    # Each kind of side file, such as signatures or measures, declares how it is carried over.
+    derived_dataset = DerivedDataset(
+        base.root,
+        table.record,
+        out,
+        new_record,
+        _build_part_keys(base, base_parts),
+        is_whole_ledger,
+        not record._has_labels,
+    )
     for kind in DATASET_FILE_KINDS:
         if callable(kind.repack):
-            kind.repack(made)
+            kind.repack(derived_dataset)
     update_inventory(out)
-    Catalogue(out, written).update([*READER_CATALOGUE_TABLES, CAPTIONS])
-    update_card(out, written)
-    return written
+    Catalogue(out, new_record).update([*READER_CATALOGUE_TABLES, CAPTIONS])
+    update_card(out, new_record)
+    return new_record
 
 
-def _read_labels(
+def _iter_labels(
     table: SampleTable, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]], columns: Sequence[str]
 ) -> Iterator[list[dict[str, Any]]]:
-    """For each of ``parts``, these ``columns`` of its samples."""
+    """Yield, for each new part, the ``clip_id`` and the given ``columns`` of its samples, with source paths redacted.
+
+    Args:
+        parts: The indices of the rows of ``base`` in each part. Rows without a sample are skipped.
+    """
     labels = table.read(["clip_id", *columns], "stored")
-    places = pc.index_in(base.rows["clip_id"], labels["clip_id"]).fill_null(-1).to_numpy()
-    places = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), places, -1)
-    for numbers in parts:
-        # Row by row, because ``take`` would first copy all captions into one array.
+    label_rows = pc.index_in(base.rows["clip_id"], labels["clip_id"]).fill_null(-1).to_numpy()
+    label_rows = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), label_rows, -1)
+    for row_indices in parts:
+        # Convert row by row, because `take` would first copy all captions into one array.
         yield [
-            redact_source_paths(labels.slice(place, 1).to_pylist()[0])
-            for place in places[numbers].tolist()
-            if place >= 0
+            redact_source_paths(labels.slice(label_row, 1).to_pylist()[0])
+            for label_row in label_rows[row_indices].tolist()
+            if label_row >= 0
         ]
 
 
-def _keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
-    """What :class:`DerivedDataset` needs of the rows in each of ``parts``."""
+def _build_part_keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
+    """Return the tables of row keys that :class:`DerivedDataset` needs, one for each new part.
+
+    Each has ``clip_id``, ``track``, ``kept``, the index of the ``row`` in ``base``, and the number of the new ``part``.
+    """
     columns = {"clip_id": base.rows["clip_id"], "track": get_track_ids(base.rows), "row": np.arange(len(base.rows))}
     keys = pa.table(columns | {"kept": pc.equal(base.rows["outcome"], base.done)}).combine_chunks()
     return [
-        keys.take(numbers).append_column("part", [np.full(len(numbers), part, np.int32)])
-        for part, numbers in enumerate(parts)
+        keys.take(row_indices).append_column("part", [np.full(len(row_indices), part, np.int32)])
+        for part, row_indices in enumerate(parts)
     ]
 
 
-def _licences(record: DatasetRecord, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> tuple[str, ...]:
-    """The licences of the selected samples, from the ledger. If it has no such column, all licences of the dataset."""
+def _list_licences(record: DatasetRecord, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> tuple[str, ...]:
+    """Return the sorted licences of the rows in ``parts``, or all licences of the dataset if its ledger has no such
+    column.
+    """
     if "licence" not in base.rows.column_names:
         return record.licences
     return tuple(sorted(base.rows["licence"].take(pa.array(np.concatenate(parts))).unique().to_pylist()))
