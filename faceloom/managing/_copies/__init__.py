@@ -1,1 +1,1 @@
-"""Finds copies and people by the signatures of clips."""
+"""Find *copies* (near-duplicate footage) and similar faces by comparing *signatures*, the stored fingerprints of clips."""

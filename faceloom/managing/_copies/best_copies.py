@@ -1,7 +1,12 @@
-"""Brings ``copies.parquet`` up to date.
+"""Update ``copies.parquet``, which says which samples are left out because the dataset has a better copy of their
+footage.
 
-Tracks that copies and seams connect are a family, and so are those of a source that repeats itself. Each family is decided by
-itself, and again only if it gets a new track, or has a replaced one.
+A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint that samples it at
+regular times, called *looks*. An *alignment* says that two tracks show the same footage, and at which offset.
+
+Tracks form a *family* if they are connected by alignments, or adjoin where a long source was cut into clips. All tracks
+of a source that repeats itself are also in one family. Each family is evaluated independently, and is evaluated again
+only if it gets a new track or has a *replaced* one, whose clip was processed again or removed.
 """
 
 from pathlib import Path
@@ -24,14 +29,20 @@ from faceloom.shards._side_tables.worse_copies import SCHEMA, get_base_checksum,
 from faceloom.shards.dataset import DatasetRecord
 
 _IN_TASK = 2048
-"""A task decides about so many tracks, or more if there would be too many tasks."""
+"""The approximate number of tracks that one task evaluates. It is raised if there would otherwise be too many tasks."""
 
 
 def choose_best_copies(root: Path, command: str) -> pa.Table:
-    """Bring ``copies.parquet`` of the complete dataset ``root`` up to date, as ``command``, and return it.
+    """Update ``copies.parquet`` of the complete dataset ``root``, and return its rows.
 
-    Nothing is searched unless the dataset has ``copies.keep=best``. A repacked one keeps what it has got from its original.
-    Raises :class:`UserError` if the dataset is damaged or in use.
+    Nothing is searched unless the dataset has ``copies.keep=best``. A repacked dataset keeps the table that it got from
+    its original.
+
+    Args:
+        command: The name of the running command, for the lease (lock file).
+
+    Raises:
+        UserError: If the dataset is damaged or in use.
     """
     record = DatasetRecord.load_complete(root)
     try:
@@ -48,82 +59,125 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         return copies
     with lease_for_writing(root, command, command):
         record = DatasetRecord.load_complete(root)
-        if any(each.cause in ("rows", "labels") for each in record.history[-1:]):  # old tracks may count again
+        # After such a change, old tracks may count again, so no earlier row can be reused.
+        if any(change.cause in ("rows", "labels") for change in record.history[-1:]):
             copies = SCHEMA.empty_table()
-        copies = _update(CopySearch(root, record), copies)
+        copies = _update_copy_rows(CopySearch(root, record), copies)
         write_copies(root, copies, record.checksum)
     return copies
 
 
-def _update(search: CopySearch, before: pa.Table) -> pa.Table:
-    found = search.find()
-    if not len(found.alignments):
+def _update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
+    """Search for copies, and return the new table. The previous rows of unchanged families are reused if they are still
+    valid.
+    """
+    result = search.find()
+    if not len(result.alignments):
         return SCHEMA.empty_table()
-    known = found.known if found.base and found.base == get_base_checksum(before) else 0
-    # Only the sources with an alignment can have families.
+    num_known_tracks = result.known if result.base and result.base == get_base_checksum(previous_rows) else 0
+    # Only sources with an alignment can have families. `pairs` holds the aligned tracks as indices into `tracks`.
     sources = search.tracks["source"]
-    numbers = np.flatnonzero(pc.is_in(sources, sources.take(found.alignments[:, :2].ravel())))
-    tracks = search.tracks.take(numbers)
-    pairs = numbers.searchsorted(found.alignments[:, :2])
+    track_numbers = np.flatnonzero(pc.is_in(sources, sources.take(result.alignments[:, :2].ravel())))
+    tracks = search.tracks.take(track_numbers)
+    pairs = track_numbers.searchsorted(result.alignments[:, :2])
     family = _find_families(tracks, pairs)
-    replaced = tracks["replaced"].to_numpy()
-    changed = np.isin(family, family[(numbers >= known) | replaced]) & np.isin(family, family[pairs])
+    is_replaced = tracks["replaced"].to_numpy()
+    needs_update = np.isin(family, family[(track_numbers >= num_known_tracks) | is_replaced]) & np.isin(
+        family, family[pairs]
+    )
+
+    # Distribute the changed families over tasks, without splitting any family.
     tables = [SCHEMA.empty_table()]
-    if changed.any():
+    if needs_update.any():
         task = np.full(len(family), -1)
-        size = max(_IN_TASK, changed.sum() // MAX_TASKS + 1)
-        task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // size
-        wanted = pa.table({"number": numbers, "replaced": replaced, "task": task})
-        of_pairs = task[pairs[:, 0]]
-        alignments = {each: found.alignments[of_pairs == each] for each in np.unique(task[changed]).tolist()}
-        tables += search.map_tracks(_decide, wanted.filter(changed), alignments)
-    if known:
-        tables.append(before.filter(pc.invert(pc.is_in(before["track"], pa.concat_tables(tables)["track"]))))
-    return _join(tables)
+        task_size = max(_IN_TASK, needs_update.sum() // MAX_TASKS + 1)
+        task[needs_update] = np.bincount(family[needs_update]).cumsum()[family[needs_update]] // task_size
+        requested_tracks = pa.table({"number": track_numbers, "replaced": is_replaced, "task": task})
+        task_of_pair = task[pairs[:, 0]]
+        alignments = {
+            task_number: result.alignments[task_of_pair == task_number]
+            for task_number in np.unique(task[needs_update]).tolist()
+        }
+        tables += search.map_tracks(_evaluate_families, requested_tracks.filter(needs_update), alignments)
+    if num_known_tracks:
+        tables.append(
+            previous_rows.filter(pc.invert(pc.is_in(previous_rows["track"], pa.concat_tables(tables)["track"])))
+        )
+    return _merge_copy_tables(tables)
 
 
 def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
-    """A number for each of ``tracks``. A sample may reach into the next piece of a better source, so that belongs to it."""
+    """Return a family number for each track.
+
+    A sample may reach into the next clip of a better source, so a track that adjoins an aligned one joins its family.
+
+    Args:
+        tracks: Rows of ``CopySearch.tracks``.
+        pairs: The indices of aligned tracks, ``[M, 2]``. A track that is paired with itself marks a source that repeats
+            itself.
+    """
     start_s = tracks["start_s"].to_numpy()
     clips = tracks["clip"].to_numpy()
-    timed = np.flatnonzero(~np.isnan(start_s))
-    starts = (factorize(tracks["source"])[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
-    ends = starts + tracks["looks"].to_numpy()[timed]
+
+    # Put the source into the high bits and the time in looks into the low bits. One binary search then finds the tracks
+    # of the same source that start within one look of each track's end.
+    timed_rows = np.flatnonzero(~np.isnan(start_s))
+    starts = (factorize(tracks["source"])[timed_rows] << 32) + np.round(start_s[timed_rows] * LOOKS_PER_S).astype(
+        np.int64
+    )
+    ends = starts + tracks["looks"].to_numpy()[timed_rows]
     order = np.argsort(starts)
     first, stop = starts[order].searchsorted([ends - 1, ends + 2])
+
     edges = [pairs]
-    aligned = np.isin(np.arange(len(tracks)), pairs)
+    is_aligned = np.isin(np.arange(len(tracks)), pairs)
     sources = factorize(tracks["source"])
-    recurring = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
-    edges.append(np.column_stack([recurring, np.unique(sources, return_index=True)[1][sources[recurring]]]))
+    recurring_rows = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
+    edges.append(np.column_stack([recurring_rows, np.unique(sources, return_index=True)[1][sources[recurring_rows]]]))
+
     for step in range((stop - first).max(initial=0)):
-        more = first + step < stop
-        a = timed[more]
-        b = timed[order[first[more] + step]]
-        edges.append(np.column_stack([a, b])[(clips[a] != clips[b]) & (aligned[a] | aligned[b])])
+        has_neighbour = first + step < stop
+        a = timed_rows[has_neighbour]
+        b = timed_rows[order[first[has_neighbour] + step]]
+        edges.append(np.column_stack([a, b])[(clips[a] != clips[b]) & (is_aligned[a] | is_aligned[b])])
     a, b = np.concatenate(edges).T
     graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (len(tracks),) * 2)
     return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
-def _decide(tracks: pa.Table, found: Ints) -> pa.Table:
-    """The rows for ``tracks``, which are whole families with the alignments ``found``."""
-    own = np.column_stack([tracks["number"].to_numpy().searchsorted(found[:, :2]), found[:, 2:]])
-    alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist() if a != b]
-    replaced = set(np.flatnonzero(tracks["replaced"]).tolist())
-    parsed = dict(enumerate(parse_tracks(tracks)))
-    rows = list(iter_copy_rows(join_signatures(tracks), alignments, parsed, replaced)) if alignments else []
-    if len(marked := own[own[:, 0] == own[:, 1], 0]):
+def _evaluate_families(tracks: pa.Table, global_alignments: Ints) -> pa.Table:
+    """Return the rows of ``copies.parquet`` for some whole families.
+
+    Args:
+        tracks: The families' tracks, with their signatures and the columns ``number`` and ``replaced``.
+        global_alignments: The alignments among them, ``[N, 4]``, which refer to tracks by their ``number``.
+    """
+    local_alignments = np.column_stack(
+        [tracks["number"].to_numpy().searchsorted(global_alignments[:, :2]), global_alignments[:, 2:]]
+    )
+    alignments = [
+        Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in local_alignments.tolist() if a != b
+    ]
+    replaced_rows = set(np.flatnonzero(tracks["replaced"]).tolist())
+    parsed_tracks = dict(enumerate(parse_tracks(tracks)))
+    rows = list(iter_copy_rows(join_signatures(tracks), alignments, parsed_tracks, replaced_rows)) if alignments else []
+    if len(recurring_rows := local_alignments[local_alignments[:, 0] == local_alignments[:, 1], 0]):
         sources = factorize_sources(tracks)
-        rows = leave_out_repeats(tracks.filter(np.isin(sources, sources[marked])), rows)
+        rows = leave_out_repeats(tracks.filter(np.isin(sources, sources[recurring_rows])), rows)
     return pa.Table.from_pylist(rows, SCHEMA)
 
 
-def _join(tables: list[pa.Table]) -> pa.Table:
-    """Each of ``tables`` has its own numbers for ``footage``. The new ones follow the ids of the tracks."""
-    own = np.concatenate([table["footage"].to_numpy() * len(tables) + at for at, table in enumerate(tables)])
+def _merge_copy_tables(tables: list[pa.Table]) -> pa.Table:
+    """Concatenate tables of copy rows that each have their own numbering of ``footage``, and sort the result by sample
+    id.
+
+    The footage is numbered again, in the order of the track ids.
+    """
+    footage = np.concatenate(
+        [table["footage"].to_numpy() * len(tables) + table_index for table_index, table in enumerate(tables)]
+    )
     copies = pa.concat_tables(tables)
     order = pc.sort_indices(copies["track"]).to_numpy()
-    own[order] = factorize(pa.array(own[order]))
-    copies = copies.set_column(SCHEMA.get_field_index("footage"), SCHEMA.field("footage"), [own])
+    footage[order] = factorize(pa.array(footage[order]))
+    copies = copies.set_column(SCHEMA.get_field_index("footage"), SCHEMA.field("footage"), [footage])
     return copies.sort_by("clip_id").combine_chunks()

@@ -1,7 +1,11 @@
-"""Decides, sample by sample, what a better copy makes needless.
+"""Decide, sample by sample, which footage is redundant because the dataset has a better copy of it.
 
-Windows of two copies need not begin at the same moment, so it is their time that is compared. A sample is left out if better
-sources have all of it, and have rejected less than half.
+The samples of two copies need not begin at the same moment, so their time spans are compared. A sample is left out if
+better sources show all of it, and their filters have rejected less than half of it.
+
+A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint that samples it at
+regular times, called *looks*, in which all times here are counted. An *alignment* says that two tracks show the same
+footage, and at which offset. A *seam* is where a long source was cut into two clips.
 """
 
 from collections import Counter, defaultdict
@@ -16,8 +20,8 @@ from faceloom.managing._copies.ranking import sort_best_first
 from faceloom.managing._copies.tracks import SignatureTrack
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S, Signatures
 
-_UNSURE = 2
-"""So many looks of a sample may seem to be missing in a better copy, because times and offsets are rounded to looks."""
+_ROUNDING_TOLERANCE_LOOKS = 2
+"""How many looks of a sample may seem to be missing from a better copy, because times and offsets are rounded to looks."""
 
 
 def iter_copy_rows(
@@ -26,73 +30,105 @@ def iter_copy_rows(
     tracks: Mapping[int, SignatureTrack],
     replaced: Collection[int],
 ) -> Iterator[dict[str, object]]:
-    """The rows of ``copies.parquet``. ``tracks`` has all that are aligned, and the tracks that adjoin these.
+    """Yield the rows of ``copies.parquet`` for the samples of all tracks that have a copy.
 
-    A ``replaced`` track is neither better nor worse than another. It has rows only so that a takedown finds it.
+    Args:
+        tracks: All aligned tracks and those that adjoin them, by their index in ``signatures``.
+        replaced: The indices of the tracks whose clips were processed again or removed. These are neither better nor
+            worse than another track. They have rows only so that a takedown (a removal of footage) finds them.
     """
-    number_of = {track.track_id: number for number, track in tracks.items()}
-    others = list_alignments(signatures, alignments, tracks)
-    choice = _Choice(signatures, tracks)
-    # A takedown follows these, so they rest only on what the search has found, not on a moment at a seam.
-    footage = {each.track_id: at for at, same in enumerate(_groups(others, alignments, tracks)) for each in same}
-    for group in _groups(others, chain.from_iterable(others.values()), tracks):
+    number_by_track_id = {track.track_id: number for number, track in tracks.items()}
+    alignments_by_track = list_alignments(signatures, alignments, tracks)
+    chooser = _CopyChooser(signatures, tracks)
+    # A takedown follows the footage numbers, so they rest only on what the search has found, and not on a brief match
+    # at a seam.
+    footage = {
+        member.track_id: group_index
+        for group_index, members in enumerate(_group_connected_tracks(alignments_by_track, alignments, tracks))
+        for member in members
+    }
+    for group in _group_connected_tracks(
+        alignments_by_track, chain.from_iterable(alignments_by_track.values()), tracks
+    ):
         for track in sort_best_first(group):
-            number = number_of[track.track_id]
-            rivals = [each for each in others[number] if each.a not in replaced and each.b not in replaced]
-            for sample, better in choice.decide(number, rivals).items():
+            number = number_by_track_id[track.track_id]
+            live_alignments = [
+                alignment
+                for alignment in alignments_by_track[number]
+                if alignment.a not in replaced and alignment.b not in replaced
+            ]
+            for sample, better_samples in chooser.decide(number, live_alignments).items():
                 yield {
                     "clip_id": sample,
                     "part": track.part,
                     "track": track.track_id,
                     "source_key": track.source[1],
                     "footage": footage[track.track_id],
-                    "better_source": choice.source_keys[better[0]] if better else None,
-                    "better_samples": better or None,
+                    "better_source": chooser.source_keys[better_samples[0]] if better_samples else None,
+                    "better_samples": better_samples or None,
                 }
 
 
 def list_alignments(
     signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, SignatureTrack]
 ) -> dict[int, list[Alignment]]:
-    """For each track that has copies, their alignments, with itself as ``a``.
+    """Map each track that has copies to its alignments, in which it is ``a``, sorted by the other track's id.
 
-    An alignment goes on where a long source was cut into pieces. The search does not find what is shorter than 2 s there.
+    An alignment is also continued across a seam if the footage still matches there, because the search does not find
+    overlaps shorter than 2 s.
     """
-    pairs = {(each.a, each.b): each for found in alignments for each in (found, found.turned())}
-    seams = _seams(tracks)
-    for a, b, mirrored, offset in list(pairs.values()):
-        for piece, later in seams[b]:
-            further = Alignment(a, piece, mirrored, offset - later)
-            if (a, piece) not in pairs and holds_in(signatures, further, range(tracks[a].looks)):
-                pairs[a, piece], pairs[piece, a] = further, further.turned()
-    others = defaultdict(list)
-    for each in sorted(pairs.values(), key=lambda each: tracks[each.b].track_id):
-        others[each.a].append(each)
-    return others
+    alignment_by_pair = {
+        (alignment.a, alignment.b): alignment
+        for searched_alignment in alignments
+        for alignment in (searched_alignment, searched_alignment.turned())
+    }
+    seams = _find_seams(tracks)
+    for a, b, mirrored, offset in list(alignment_by_pair.values()):
+        for adjoining_track, delay in seams[b]:
+            continuation = Alignment(a, adjoining_track, mirrored, offset - delay)
+            if (a, adjoining_track) not in alignment_by_pair and holds_in(
+                signatures, continuation, range(tracks[a].looks)
+            ):
+                alignment_by_pair[a, adjoining_track] = continuation
+                alignment_by_pair[adjoining_track, a] = continuation.turned()
+    alignments_by_track = defaultdict(list)
+    for alignment in sorted(alignment_by_pair.values(), key=lambda alignment: tracks[alignment.b].track_id):
+        alignments_by_track[alignment.a].append(alignment)
+    return alignments_by_track
 
 
-def _seams(tracks: Mapping[int, SignatureTrack]) -> dict[int, list[tuple[int, int]]]:
-    """For each track, those of other clips of its source that adjoin it, and how many looks later they begin."""
-    starts = {number: round(each.start_s * LOOKS_PER_S) for number, each in tracks.items() if each.start_s is not None}
-    beginning = defaultdict(list)
+def _find_seams(tracks: Mapping[int, SignatureTrack]) -> dict[int, list[tuple[int, int]]]:
+    """Map each track to the tracks that adjoin it in other clips of its source.
+
+    Each is a pair of the track's index and the number of looks by which it begins later, which is negative for a
+    preceding track.
+    """
+    starts = {
+        number: round(timed_track.start_s * LOOKS_PER_S)
+        for number, timed_track in tracks.items()
+        if timed_track.start_s is not None
+    }
+    tracks_by_start = defaultdict(list)
     seams = defaultdict(list)
     for number, start in starts.items():
-        beginning[tracks[number].source, start].append(number)
+        tracks_by_start[tracks[number].source, start].append(number)
     for number, start in starts.items():
         track = tracks[number]
-        for later in (track.looks - 1, track.looks, track.looks + 1):
-            for following in beginning[track.source, start + later]:
-                if tracks[following].clip_id != track.clip_id:
-                    seams[number].append((following, later))
-                    seams[following].append((number, -later))
+        for delay in (track.looks - 1, track.looks, track.looks + 1):
+            for next_number in tracks_by_start[track.source, start + delay]:
+                if tracks[next_number].clip_id != track.clip_id:
+                    seams[number].append((next_number, delay))
+                    seams[next_number].append((number, -delay))
     return seams
 
 
-def _groups(
+def _group_connected_tracks(
     numbers: Collection[int], alignments: Iterable[Alignment], tracks: Mapping[int, SignatureTrack]
 ) -> list[list[SignatureTrack]]:
-    """The tracks ``numbers``, as ``alignments`` connect them, in the order of their ids."""
-    a, b = np.array([each[:2] for each in alignments]).T
+    """Group the tracks with the indices ``numbers`` into those that ``alignments`` connect. Groups and their members
+    are ordered by track id.
+    """
+    a, b = np.array([alignment[:2] for alignment in alignments]).T
     edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (max(numbers) + 1,) * 2)
     labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     groups = defaultdict(list)
@@ -101,40 +137,64 @@ def _groups(
     return list(groups.values())
 
 
-class _Choice:
-    """Is asked about the tracks from the best on. ``source_keys`` has those of the samples that stay."""
+class _CopyChooser:
+    """Finds the better samples that replace each sample of a track. It must be given the tracks from the best to the
+    worst.
+
+    Attributes:
+        source_keys: The source key of each sample that is kept so far, by sample id.
+    """
 
     def __init__(self, signatures: Signatures, tracks: Mapping[int, SignatureTrack]) -> None:
         self._signatures = signatures
         self._tracks = tracks
-        self._decided: dict[int, dict[str, list[str]]] = {}
+        self._replacements_by_track: dict[int, dict[str, list[str]]] = {}
         self.source_keys: dict[str, str] = {}
 
     def decide(self, number: int, others: Sequence[Alignment]) -> dict[str, list[str]]:
-        """For each sample of a track, the samples that stay in its place, the nearest first; none if it stays itself."""
-        track = self._tracks[number]
-        better = [each for each in others if each.b in self._decided]
-        found = self._decided[number] = {sample: self._instead(span, better) for sample, span in track.samples.items()}
-        self.source_keys |= {sample: track.source[1] for sample, instead in found.items() if not instead}
-        return found
+        """Map each sample of the track ``number`` to the kept samples that replace it, with the largest overlap first.
 
-    def _instead(self, span: range, better: Sequence[Alignment]) -> list[str]:
-        shown: set[int] = set()
-        passed: set[int] = set()
-        common: Counter[str] = Counter()
-        for each in better:
-            other = self._tracks[each.b]
-            if not holds_in(self._signatures, each, span):
+        The list is empty for a sample that is kept itself.
+
+        Args:
+            others: The track's alignments. Only those with tracks that were passed earlier are used.
+        """
+        track = self._tracks[number]
+        better_alignments = [alignment for alignment in others if alignment.b in self._replacements_by_track]
+        replacements = self._replacements_by_track[number] = {
+            sample: self._find_replacements(span, better_alignments) for sample, span in track.samples.items()
+        }
+        self.source_keys |= {
+            sample: track.source[1] for sample, better_samples in replacements.items() if not better_samples
+        }
+        return replacements
+
+    def _find_replacements(self, span: range, better_alignments: Sequence[Alignment]) -> list[str]:
+        """Return the kept samples that replace the sample at ``span``, with the largest overlap first, or an empty list
+        if it must be kept.
+        """
+        covered_looks: set[int] = set()
+        usable_looks: set[int] = set()
+        overlap_by_sample: Counter[str] = Counter()
+        for alignment in better_alignments:
+            better_track = self._tracks[alignment.b]
+            if not holds_in(self._signatures, alignment, span):
                 continue
-            there = range(span.start + each.offset, span.stop + each.offset)
-            shown.update(look - each.offset for look in there if 0 <= look < other.looks)
-            for usable in (*other.samples.values(), *other.unused):
-                passed.update(look - each.offset for look in there if look in usable)
-            for sample, own in other.samples.items():
-                looks = min(own.stop, there.stop) - max(own.start, there.start)  # negative if they are apart
-                for staying in self._decided[each.b][sample] or [sample]:
-                    common[staying] = max(looks, common.get(staying, looks))
-        if not common or len(span) - len(shown) > _UNSURE or 2 * len(passed) <= len(span):
+            aligned_span = range(span.start + alignment.offset, span.stop + alignment.offset)
+            covered_looks.update(look - alignment.offset for look in aligned_span if 0 <= look < better_track.looks)
+            for usable_span in (*better_track.samples.values(), *better_track.unused):
+                usable_looks.update(look - alignment.offset for look in aligned_span if look in usable_span)
+            for sample, sample_span in better_track.samples.items():
+                # The overlap is negative if the samples are apart.
+                overlap = min(sample_span.stop, aligned_span.stop) - max(sample_span.start, aligned_span.start)
+                for kept_sample in self._replacements_by_track[alignment.b][sample] or [sample]:
+                    overlap_by_sample[kept_sample] = max(overlap, overlap_by_sample.get(kept_sample, overlap))
+
+        if (
+            not overlap_by_sample
+            or len(span) - len(covered_looks) > _ROUNDING_TOLERANCE_LOOKS
+            or 2 * len(usable_looks) <= len(span)
+        ):
             return []
-        nearest, *further = sorted(common, key=lambda sample: (-common[sample], sample))
-        return [nearest, *(sample for sample in further if common[sample] > _UNSURE)]
+        nearest, *other_samples = sorted(overlap_by_sample, key=lambda sample: (-overlap_by_sample[sample], sample))
+        return [nearest, *(sample for sample in other_samples if overlap_by_sample[sample] > _ROUNDING_TOLERANCE_LOOKS)]

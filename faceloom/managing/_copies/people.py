@@ -1,42 +1,48 @@
-"""Finds clips that may show the same person, by the embeddings of a recognition network."""
+"""Find clips that may show the same person, by comparing the unit-length embeddings of a face recognition model."""
 
 import numpy as np
 import numpy.typing as npt
 import scipy
 
-_ROWS = 1 << 10
-_COLUMNS = 1 << 16
+_TILE_ROWS = 1 << 10
+"""Similarities are computed in tiles to limit the memory. This is the number of embeddings along a tile's short side."""
+_TILE_COLUMNS = 1 << 16
+"""The number of embeddings along the long side of a tile of similarities."""
 
 
 def alike(a: npt.NDArray[np.float16], b: npt.NDArray[np.float16], min_similarity: float) -> npt.NDArray[np.bool_]:
-    """Which of the embeddings ``a[N, D]`` have a similarity (cosine) of at least ``min_similarity`` to any of ``b[M, D]``."""
-    found = np.zeros(len(a), bool)
-    for start in range(0, len(a), _COLUMNS):
-        some = a[start : start + _COLUMNS].astype(np.float32)
-        for row in range(0, len(b), _ROWS):
-            others = b[row : row + _ROWS].astype(np.float32)
-            found[start : start + _COLUMNS] |= (some @ others.T).max(axis=1) >= min_similarity
-    return found
+    """Return a mask of the embeddings ``a``, ``[N, D]``, whose cosine similarity to any of ``b``, ``[M, D]``, is at
+    least ``min_similarity``.
+    """
+    has_match = np.zeros(len(a), bool)
+    for start in range(0, len(a), _TILE_COLUMNS):
+        batch_a = a[start : start + _TILE_COLUMNS].astype(np.float32)
+        for row in range(0, len(b), _TILE_ROWS):
+            batch_b = b[row : row + _TILE_ROWS].astype(np.float32)
+            has_match[start : start + _TILE_COLUMNS] |= (batch_a @ batch_b.T).max(axis=1) >= min_similarity
+    return has_match
 
 
 def find_people(persons: npt.NDArray[np.float16], min_similarity: float) -> npt.NDArray[np.int64]:
-    """A number for each of the embeddings ``persons[N, D]``, equal for those that may be one person's.
+    """Cluster the embeddings ``persons``, ``[N, D]``, into those that may be one person's, and return each one's
+    cluster number.
 
-    Those with a similarity (cosine) of at least ``min_similarity`` are, and so are all that are connected through others.
-    Every pair is compared, so the time grows with N² · D, but the memory only with N.
+    Two embeddings are in the same cluster if their cosine similarity is at least ``min_similarity``, or if a chain of
+    such pairs connects them. Every pair is compared, so the time grows with N² · D, but the memory only with N.
     """
     group = np.arange(len(persons))
-    for row in range(0, len(persons), _ROWS):
-        some = persons[row : row + _ROWS].astype(np.float32)
-        for column in range(row, len(persons), _COLUMNS):
-            others = persons[column : column + _COLUMNS].astype(np.float32)
-            i, j = np.nonzero(some @ others.T >= min_similarity)
+    for row in range(0, len(persons), _TILE_ROWS):
+        row_embeddings = persons[row : row + _TILE_ROWS].astype(np.float32)
+        for column in range(row, len(persons), _TILE_COLUMNS):
+            column_embeddings = persons[column : column + _TILE_COLUMNS].astype(np.float32)
+            i, j = np.nonzero(row_embeddings @ column_embeddings.T >= min_similarity)
             i = group[i + row]
             j = group[j + column]
-            new = i != j
-            if new.any():
+            joins_groups = i != j
+            if joins_groups.any():
                 edges = scipy.sparse.coo_array(
-                    (np.ones(np.count_nonzero(new), bool), (i[new], j[new])), (len(group), len(group))
+                    (np.ones(np.count_nonzero(joins_groups), bool), (i[joins_groups], j[joins_groups])),
+                    (len(group), len(group)),
                 )
                 group = scipy.sparse.csgraph.connected_components(edges, directed=False)[1][group]
     return np.asarray(group, np.int64)

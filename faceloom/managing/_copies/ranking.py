@@ -1,46 +1,70 @@
-"""Which of several sources of the same footage is the best."""
+"""Rank several sources of the same footage by their quality.
+
+Sources are compared by a sequence of *merits*, such as face size and frame rate. A later merit decides only between
+sources that are nearly equal in the earlier ones. A *track* is one face, tracked through one shot, that has samples.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
 
 from faceloom.managing._copies.tracks import SignatureTrack
 
-_ENOUGH_FPS = 30
-"""No trainer takes more, so a higher rate does not make up for a smaller face."""
-_EQUAL = (1.15, 1.15, 1.25, 1.02, 1.0)
-"""Up to which ratio each of the :func:`_merits` counts as equal. Copies differ that much by where their windows lie."""
+_MAX_USEFUL_FPS = 30
+"""No trainer uses more frames per second, so a higher rate does not make up for a smaller face."""
+_TIE_RATIOS = (1.15, 1.15, 1.25, 1.02, 1.0)
+"""For each merit of :func:`_compute_merits`, the ratio up to which two values count as equal. Copies differ that much
+merely by where their samples lie.
+"""
 _SIZE_POWER = -0.1
-"""A larger copy that is no clearer was probably enlarged. At twice the size, it must be 7 % clearer. See bench.picture."""
+"""The exponent of the face size by which clarity is discounted, because a larger copy that is no clearer was probably
+upscaled. At twice the size, a copy must be 7 % clearer. See ``bench.picture``.
+"""
 
 _Source = tuple[str, str]
+"""A source's dataset and key."""
 
 
 def sort_best_first(tracks: Sequence[SignatureTrack]) -> list[SignatureTrack]:
-    """``tracks`` of the same footage, source by source. The order in which they are given does not matter."""
+    """Sort tracks of the same footage from the best source to the worst, and by id within a source. The input order
+    does not matter.
+    """
     by_source: dict[_Source, list[SignatureTrack]] = {}
     for track in sorted(tracks, key=lambda track: track.track_id):
         by_source.setdefault(track.source, []).append(track)
-    measured = all(track.clear_px and track.face_px for track in tracks)
-    merits = {source: _merits(own, measured) for source, own in by_source.items()}
-    return [track for source in _ordered(list(merits), merits) for track in by_source[source]]
+    has_clarity = all(track.clear_px and track.face_px for track in tracks)
+    merits = {source: _compute_merits(source_tracks, has_clarity) for source, source_tracks in by_source.items()}
+    return [track for source in _iter_ranked_sources(list(merits), merits) for track in by_source[source]]
 
 
-def _merits(tracks: Sequence[SignatureTrack], measured: bool) -> tuple[float, ...]:
-    """In the order in which they decide. If the picture is ``measured``, that stands for both size and sharpness."""
-    rate = fmean(track.pictures_per_s for track in tracks)
+def _compute_merits(tracks: Sequence[SignatureTrack], has_clarity: bool) -> tuple[float, ...]:
+    """Return the merits of one source's tracks, in order of priority: face size times capped frame rate, frame rate,
+    sharpness, duration, and sharpness again.
+
+    Args:
+        has_clarity: Whether the tracks have ``clear_px``. That value then stands for both face size and sharpness.
+    """
+    fps = fmean(track.pictures_per_s for track in tracks)
     face_px = fmean(track.face_px for track in tracks)
     sharpness = fmean(track.sharpness for track in tracks)
-    if measured:
+    if has_clarity:
         face_px = sharpness = fmean(track.clear_px or 0.0 for track in tracks) * face_px**_SIZE_POWER
-    return face_px * min(rate, _ENOUGH_FPS), rate, sharpness, sum(track.looks for track in tracks), sharpness
+    return face_px * min(fps, _MAX_USEFUL_FPS), fps, sharpness, sum(track.looks for track in tracks), sharpness
 
 
-def _ordered(sources: list[_Source], merits: Mapping[_Source, Sequence[float]], at: int = 0) -> Iterator[_Source]:
-    """Those that equal the best in merit ``at`` are ordered by the next. Fixed steps could part two that are nearly equal."""
-    if at == len(_EQUAL) or len(sources) == 1:
+def _iter_ranked_sources(
+    sources: list[_Source], merits: Mapping[_Source, Sequence[float]], merit_index: int = 0
+) -> Iterator[_Source]:
+    """Yield ``sources`` from the best to the worst, judging by the merits from ``merit_index`` on, and last by name.
+
+    Sources that tie with the best one are ordered by the next merit. Ties are relative to the best, because fixed steps
+    could separate two sources that are nearly equal.
+    """
+    if merit_index == len(_TIE_RATIOS) or len(sources) == 1:
         yield from sorted(sources)
         return
     while sources:
-        least = max(merits[source][at] for source in sources) / _EQUAL[at]
-        yield from _ordered([source for source in sources if not merits[source][at] < least], merits, at + 1)
-        sources = [source for source in sources if merits[source][at] < least]
+        min_tied_value = max(merits[source][merit_index] for source in sources) / _TIE_RATIOS[merit_index]
+        yield from _iter_ranked_sources(
+            [source for source in sources if not merits[source][merit_index] < min_tied_value], merits, merit_index + 1
+        )
+        sources = [source for source in sources if merits[source][merit_index] < min_tied_value]

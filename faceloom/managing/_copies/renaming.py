@@ -1,4 +1,11 @@
-"""Recognises a video under another name. A folder's name is that of its dataset, so renaming it renames all sources."""
+"""Recognise a video under another name by its checksum, between two datasets or two states of one dataset.
+
+A source is named by the *ledger's* (the table of per-clip results) columns ``dataset`` and ``source_key``. For a folder
+of videos, ``dataset`` is the folder's name, so renaming the folder renames all its sources.
+
+In this module, ``file`` is the checksum of a video. A *part* is a block of clips, and a *place* is a time span of one
+face in a source. A *replaced* row belongs to a clip that was processed again or removed.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -22,23 +29,31 @@ from faceloom.shards._side_tables.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import DatasetRecord
 
 SourceName = tuple[str, str]
-"""Dataset and source key."""
-_OF_LEDGER = pa.schema(
+"""A source's dataset and key."""
+_LEDGER_SCHEMA = pa.schema(
     dict.fromkeys(("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "file_checksum"), pa.string())
 )
+"""The ledger columns that are read."""
 
 
 def _read_sources(root: Path) -> pa.Table:
-    """For each row its source, its ``part``, and the checksum of its video as ``file``. A duplicate has none."""
+    """Return each ledger row's ``clip_id``, ``dataset``, ``source_key``, ``part``, whether it is ``replaced``, and its
+    video's checksum as ``file``.
+
+    The row of a duplicate file has no checksum.
+    """
     record = DatasetRecord.load(root)
     parts = range(len(record.ledger)) or list_committed_parts(root)
-    ledgers = [ledger for _, ledger in iter_ledger_fragments(root, _OF_LEDGER.names, parts)]
-    rows = pa.concat_tables([_OF_LEDGER.empty_table(), *ledgers], promote_options="default")
-    files = read_stored_checksums(root, parts)
-    clips = null_unless(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"])
-    # Older datasets have only the analysis.
-    stored = files["source"].take(pc.index_in(pc.coalesce(rows["of_clip"], clips), files["clip_id"]))
-    checksums = null_unless(pc.is_valid(clips), pc.coalesce(stored, rows["file_checksum"]))
+    ledgers = [ledger for _, ledger in iter_ledger_fragments(root, _LEDGER_SCHEMA.names, parts)]
+    rows = pa.concat_tables([_LEDGER_SCHEMA.empty_table(), *ledgers], promote_options="default")
+    stored_checksums = read_stored_checksums(root, parts)
+    original_ids = null_unless(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"])
+    # Older datasets have checksums only in their stored analysis. A "+" appends that of a separate audio file, which is
+    # dropped.
+    analysis_checksums = stored_checksums["source"].take(
+        pc.index_in(pc.coalesce(rows["of_clip"], original_ids), stored_checksums["clip_id"])
+    )
+    checksums = null_unless(pc.is_valid(original_ids), pc.coalesce(analysis_checksums, rows["file_checksum"]))
     rows = rows.select(["clip_id", "dataset", "source_key"]).append_column(
         "file", pc.list_element(pc.split_pattern(checksums, "+"), 0)
     )
@@ -46,22 +61,33 @@ def _read_sources(root: Path) -> pa.Table:
     return rows.append_column("part", [np.repeat(np.array(parts, np.int32), list(map(len, ledgers)))]).combine_chunks()
 
 
-def _list_files(rows: pa.Table) -> dict[SourceName, str | None]:
-    """The last known file of each source in ``rows``."""
-    found: dict[SourceName, str | None] = {}
-    for dataset, key, file in zip(*(rows[name].to_numpy() for name in ("dataset", "source_key", "file")), strict=True):
-        found[dataset, key] = file or found.get((dataset, key))
-    return found
+def _map_sources_to_checksums(rows: pa.Table) -> dict[SourceName, str | None]:
+    """Map each source in ``rows`` to the last known checksum of its video, or to None if none is known."""
+    checksums: dict[SourceName, str | None] = {}
+    for dataset, key, checksum in zip(
+        *(rows[name].to_numpy() for name in ("dataset", "source_key", "file")), strict=True
+    ):
+        checksums[dataset, key] = checksum or checksums.get((dataset, key))
+    return checksums
 
 
-def _select(rows: pa.Table, column: str, values: Iterable[str]) -> pa.Table:
+def _filter_rows(rows: pa.Table, column: str, values: Iterable[str]) -> pa.Table:
+    """Return the rows whose ``column`` has one of ``values``."""
     return rows.filter(pc.is_in(rows[column], pa.array(list(values), pa.string())))
 
 
 class SourceRenaming:
-    """From the sources of the dataset ``earlier`` to the sources of ``dataset``.
+    """Maps the sources of an earlier dataset to the sources of a current dataset that have the same video.
 
-    If both are one dataset, ``since`` is the first of its new blocks. ``old`` and ``new`` have the rows of the two sides.
+    Args:
+        earlier: The earlier dataset, which may be the same as ``dataset``.
+        dataset: The current dataset.
+        since: If both are the same dataset, the number of its first new block.
+
+    Attributes:
+        old: The earlier ledger rows, as :func:`_read_sources` returns them.
+        new: The current ledger rows that are not replaced, from the block ``since`` on.
+        by_file: Maps a checksum to the sources in ``new`` that have that video.
     """
 
     def __init__(self, earlier: Path, dataset: Path, since: int | None = None) -> None:
@@ -70,40 +96,51 @@ class SourceRenaming:
         self._rows = _read_sources(dataset)
         self.old = _read_sources(earlier) if since is None else self._rows.filter(pc.field("part") < since)
         self.new = self._rows.filter((pc.field("part") >= (since or 0)) & ~pc.field("replaced"))
-        self.before = _list_files(self.old)
-        """The last file of each earlier source."""
+        self.before = _map_sources_to_checksums(self.old)
+        """The last known checksum of each earlier source."""
         self.by_file = defaultdict(list)
-        for source, file in _list_files(self.new).items():
-            self.by_file[file].append(source)
-        same = {source: self.by_file.get(file) for source, file in self.before.items() if file}
-        self._names = {source: names for source, names in same.items() if names and names != [source]}
+        for source, checksum in _map_sources_to_checksums(self.new).items():
+            self.by_file[checksum].append(source)
+        names_by_source = {source: self.by_file.get(checksum) for source, checksum in self.before.items() if checksum}
+        self._names = {source: names for source, names in names_by_source.items() if names and names != [source]}
+        """The current names of each earlier source whose video now has other or further names."""
 
     @cached_property
     def sources(self) -> Mapping[SourceName, str | None]:
-        """All that ``dataset`` has, each with the checksum of its video."""
-        return _list_files(self._rows.filter(~pc.field("replaced")))
+        """All current sources of the dataset, each with the checksum of its video, or None if that is unknown."""
+        return _map_sources_to_checksums(self._rows.filter(~pc.field("replaced")))
 
     def is_other_video(self, source: SourceName) -> bool:
-        """Whether the video of the earlier ``source`` is known to be gone, and another one has its name."""
-        files = self.before.get(source), self.sources.get(source)
-        return source not in self._names and len({*filter(None, files)}) > 1
+        """Return whether the video of the earlier ``source`` is known to be gone, and another video now has its name."""
+        checksums = self.before.get(source), self.sources.get(source)
+        return source not in self._names and len({*filter(None, checksums)}) > 1
 
     @cached_property
     def _samples(self) -> FaceSpanIndex:
+        """An index of the current samples of the renamed sources."""
         keys = {key for names in self._names.values() for _, key in names}
-        parts = _select(self._rows, "source_key", keys)["part"].unique().to_pylist()
-        return FaceSpanIndex(_select(read_sample_spans(self.dataset, parts), "source_key", keys))
+        parts = _filter_rows(self._rows, "source_key", keys)["part"].unique().to_pylist()
+        return FaceSpanIndex(_filter_rows(read_sample_spans(self.dataset, parts), "source_key", keys))
 
     def get_current_names(self, source: SourceName) -> list[SourceName]:
-        """All names that the video of ``source`` has now."""
+        """Return all names that the video of the earlier ``source`` has now, or its own name if it is not known to be
+        renamed.
+        """
         return self._names.get(source, [source])
 
     def rename_face_spans(self, places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
-        """Each place under all names that its video has now."""
-        found = []
+        """Return the places under the names that their videos have now.
+
+        A new name is used only if it has a sample at the place. If no name is left, the first one is used.
+        """
+        renamed_places = []
         for place in places:
             names = self.get_current_names((place.dataset, place.source))
-            named = [place.model_copy(update={"dataset": dataset, "source": source}) for dataset, source in names]
-            # A list of clips may give one file many names, each for another span.
-            found += [each for each in named if each == place or len(self._samples.find_overlapping(each))] or named[:1]
-        return places if set(found) == set(places) else tuple(dict.fromkeys(found))
+            candidates = [place.model_copy(update={"dataset": dataset, "source": source}) for dataset, source in names]
+            # A list of clips may give one file many names, each for another time span.
+            renamed_places += [
+                candidate
+                for candidate in candidates
+                if candidate == place or len(self._samples.find_overlapping(candidate))
+            ] or candidates[:1]
+        return places if set(renamed_places) == set(places) else tuple(dict.fromkeys(renamed_places))
