@@ -1,1 +1,1 @@
-"""Sorts the faces of a dataset into people, and gives these their ids and names."""
+"""Cluster the faces of a dataset by identity, and give the resulting people their ids and names."""

@@ -1,7 +1,9 @@
-"""How near the faces of two sources must be to count as one person. The more lookalikes a face has, the nearer.
+"""Compute how close the faces in two sources must be to count as one person. The more lookalikes a face has, the closer.
 
-The number of strangers within a distance of a face grows like a high power of that distance. So the distance of its
-nearest strangers tells within which one there is probably none.
+The number of strangers within some distance of a face grows like a high power of that distance. So the distance to its
+nearest strangers predicts a radius within which there is probably none.
+
+A *lane* is one face tracked through one shot, and a *good* lane shows its face well enough to decide on identity.
 """
 
 import numpy as np
@@ -11,21 +13,36 @@ from faceloom.managing._people.doubts import SURE_LIMIT_FRACTION
 from faceloom.managing._people.groups import LaneClusters
 from faceloom.managing._people.index import Floats
 
-_STRANGERS, _OF_CROWD = 4, 0.72
-"""The limit is this share of the distance within which a face has so many strangers. The nearest may be its own profile."""
-_POWER = 16
-"""The narrowest limit falls like this root of the number of people."""
+_NUM_STRANGERS = 4
+"""The number of nearest other clusters whose distance is measured. One would not do, because the nearest may be the
+same person in profile.
+"""
+_CROWD_RADIUS_FRACTION = 0.72
+"""The limit is this fraction of the distance within which a cluster has :data:`_NUM_STRANGERS` others."""
+_CROWD_EXPONENT = 16
+"""The narrowest permitted limit shrinks like this root of the number of people."""
 
 
-def compute_narrow_limits(groups: LaneClusters, good: NDArray[np.bool_], limit: float) -> Floats:
-    """For each of N lanes, the limit between the sources of its group. Groups without a ``good`` lane are no strangers."""
-    own = groups.get_lane_clusters()
-    widest = SURE_LIMIT_FRACTION * limit
-    people = np.unique(own[good])
-    limits = np.full(len(own), widest, np.float32)
-    if len(people) > _STRANGERS:
-        several = people[groups.sizes[people] > 1]
-        crowd = groups.find_nearest(several, people, _STRANGERS, widest / _OF_CROWD)[1][:, -1]
-        # Among few people, a crowd is more often one person in several guises.
-        limits[several] = np.clip(_OF_CROWD * crowd, widest * (_STRANGERS / len(people)) ** (1 / _POWER), widest)
-    return np.asarray(limits[own])
+def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], limit: float) -> Floats:
+    """Return, for each lane, the distance limit for joining two sources within its cluster.
+
+    Args:
+        is_good: A mask of the good lanes. A cluster without one does not count as a stranger.
+        limit: The distance limit with which the clusters were made.
+    """
+    cluster_of_lane = clusters.get_lane_clusters()
+    max_limit = SURE_LIMIT_FRACTION * limit
+    people = np.unique(cluster_of_lane[is_good])
+    limits = np.full(len(cluster_of_lane), max_limit, np.float32)
+    if len(people) > _NUM_STRANGERS:
+        multi_lane_people = people[clusters.sizes[people] > 1]
+        crowd_radii = clusters.find_nearest(
+            multi_lane_people, people, _NUM_STRANGERS, max_limit / _CROWD_RADIUS_FRACTION
+        )[1][:, -1]
+        # Keep a lower bound, because among few people a crowd is more often one person in several guises.
+        limits[multi_lane_people] = np.clip(
+            _CROWD_RADIUS_FRACTION * crowd_radii,
+            max_limit * (_NUM_STRANGERS / len(people)) ** (1 / _CROWD_EXPONENT),
+            max_limit,
+        )
+    return np.asarray(limits[cluster_of_lane])

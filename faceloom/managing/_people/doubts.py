@@ -1,4 +1,9 @@
-"""Says of each lane whether its person is sure, and who else it may show."""
+"""Assess for each lane whether its person is certain, and who else it may show.
+
+A *lane* is one face tracked through one shot. A *good* lane shows its face well enough to decide on identity, and a
+*mixed* one seems to show somebody else in some frames. The *limit* is the largest distance between face embeddings at
+which clusters are merged into one person.
+"""
 
 from typing import NamedTuple
 
@@ -9,18 +14,28 @@ from faceloom.managing._people.groups import LaneClusters
 from faceloom.managing._people.index import Floats, Ints
 from faceloom.managing._people.lanes import LaneEmbeddings
 
-SURE_LIMIT_FRACTION, _REACH, _CLEARLY = 0.95, 1.12, 0.1
-"""Shares of the limit: for a sure lane, for somebody whom a lane may show, and between a near and a clearly nearer person."""
-_FRAGMENT = 5
-"""A group with so many times fewer lanes is more often some odd views of a person than a rival."""
-_RIVALS = 8
-_CHUNK = 2048
+SURE_LIMIT_FRACTION = 0.95
+"""A lane is sure only if its distance from the rest of its cluster is at most this fraction of the limit."""
+_DOUBT_LIMIT_FACTOR = 1.12
+"""A lane may show another person if that person is within this multiple of the limit."""
+_CLEAR_MARGIN_FRACTION = 0.1
+"""One person is clearly nearer than another if the distances differ by more than this fraction of the limit."""
+_FRAGMENT_SIZE_RATIO = 5
+"""A cluster with this many times fewer lanes than another is more often a few unusual views of a person than a real
+alternative.
+"""
+_MAX_RIVALS = 8
+"""The number of nearest other clusters that are considered as alternatives."""
+_CHUNK_LANES = 2048
 
 
 class IdentityDoubts(NamedTuple):
-    """Which of N lanes are ``sure``, and the pairs of a lane and a group that it ``may_be``: ``[P, 2]``, by lane.
+    """The certainty of the identities of ``N`` lanes.
 
-    A lane is ``clear`` if it is good, has one face, and no other group is nearly as near as its own.
+    Attributes:
+        sure: A mask of the lanes whose person is certain.
+        may_be: Pairs of a lane and another cluster that it may show, ``[P, 2]``, sorted by lane.
+        clear: A mask of the lanes that are good, are not mixed, and have no other cluster nearly as close as their own.
     """
 
     sure: NDArray[np.bool_]
@@ -28,68 +43,110 @@ class IdentityDoubts(NamedTuple):
     clear: NDArray[np.bool_]
 
 
-def find_doubts(found: LaneEmbeddings, good: NDArray[np.bool_], groups: LaneClusters, limit: float) -> IdentityDoubts:
-    """Those about the lanes ``found``, which were sorted into ``groups`` with this ``limit``."""
-    embeddings = found.embeddings
-    own = groups.get_lane_clusters()
-    apart = groups.build_apart_matrix()
-    people, number = np.unique(own, return_inverse=True)
-    # A lane may be within reach of somebody whom its group as a whole is not.
-    rivals = groups.find_nearest(people, people, _RIVALS, (_REACH + _CLEARLY) * limit)[0]
-    firm = np.bincount(own[good], minlength=len(own)) > 0
-    from_own = measure_own_cluster_distances(embeddings, groups)
-    clear = good.copy()
+def find_doubts(
+    lane_embeddings: LaneEmbeddings, is_good: NDArray[np.bool_], clusters: LaneClusters, limit: float
+) -> IdentityDoubts:
+    """Find which lanes surely belong to their cluster, and which other clusters each lane may show.
+
+    Args:
+        is_good: A mask of the good lanes.
+        limit: The distance limit with which the clusters were made.
+    """
+    embeddings = lane_embeddings.embeddings
+    cluster_of_lane = clusters.get_lane_clusters()
+    apart = clusters.build_apart_matrix()
+    people, person_of_lane = np.unique(cluster_of_lane, return_inverse=True)
+    # Search a wider radius, because a lane may be within reach of somebody whom its cluster as a whole is not.
+    rivals = clusters.find_nearest(people, people, _MAX_RIVALS, (_DOUBT_LIMIT_FACTOR + _CLEAR_MARGIN_FRACTION) * limit)[
+        0
+    ]
+    has_good_lane = np.bincount(cluster_of_lane[is_good], minlength=len(cluster_of_lane)) > 0
+    own_distances = measure_own_cluster_distances(embeddings, clusters)
+    is_clear = is_good.copy()
     pairs = [np.zeros((0, 2), np.int64)]
-    for start in range(0, len(own), _CHUNK):
-        lanes = np.arange(start, min(start + _CHUNK, len(own)))
+    for start in range(0, len(cluster_of_lane), _CHUNK_LANES):
+        lanes = np.arange(start, min(start + _CHUNK_LANES, len(cluster_of_lane)))
         faces = embeddings[lanes].astype(np.float32)
-        sizes = groups.sizes[own[lanes]]
-        at, column = np.nonzero(rivals[number[lanes]] >= 0)
-        if not len(at):
+        sizes = clusters.sizes[cluster_of_lane[lanes]]
+        row, column = np.nonzero(rivals[person_of_lane[lanes]] >= 0)
+        if not len(row):
             continue
-        lane = lanes[at]
-        mine = own[lane]
-        other = rivals[number[lane], column]
-        distance = np.sqrt(_square(faces[at], groups, other))
-        unlikely = (
-            apart[mine, other] | groups.are_exclusive(mine, other) | (_FRAGMENT * groups.sizes[other] <= sizes[at])
+        lane = lanes[row]
+        own_cluster = cluster_of_lane[lane]
+        rival = rivals[person_of_lane[lane], column]
+        distance = np.sqrt(_compute_mean_squared_distances(faces[row], clusters, rival))
+
+        # A rival that is known to be another person, or is only a fragment, counts only if it is nearly as close as the
+        # lane's own cluster.
+        is_unlikely = (
+            apart[own_cluster, rival]
+            | clusters.are_exclusive(own_cluster, rival)
+            | (_FRAGMENT_SIZE_RATIO * clusters.sizes[rival] <= sizes[row])
         )
-        as_near = np.where(sizes[at] > 1, np.minimum(from_own[lane] + _CLEARLY * limit, limit), limit)
-        may_be = (distance <= np.where(unlikely, as_near, _REACH * limit)) & (firm[other] | ~good[lane])
-        pairs.append(np.column_stack([lane, other])[may_be])
-        clear[lane[may_be & (distance <= as_near)]] = False
-    if len(found.mixed):
-        pairs.append(_strangers(found, groups, people, limit))
-    # As numbers, the pairs are sorted many times faster.
-    keys = np.sort(np.concatenate([each[:, 0] * len(own) + each[:, 1] for each in pairs]))
-    doubtful = np.column_stack(np.divmod(keys[np.diff(keys, prepend=-1) > 0], len(own)))
-    doubtful = doubtful[own[doubtful[:, 0]] != doubtful[:, 1]]
-    sure = good & (from_own <= SURE_LIMIT_FRACTION * limit)
-    sure[doubtful[:, 0]] = sure[found.mixed] = clear[found.mixed] = False
-    return IdentityDoubts(sure, doubtful, clear)
-
-
-def measure_own_cluster_distances(embeddings: NDArray[np.floating], groups: LaneClusters) -> NDArray[np.float64]:
-    """The distance of each of the lanes ``embeddings[N, D]`` from the other lanes of its group; 0 if there are none."""
-    own = groups.get_lane_clusters()
-    squares = np.zeros(len(embeddings))
-    for start in range(0, len(own), _CHUNK):
-        some = slice(start, start + _CHUNK)
-        squares[some] = _square(embeddings[some].astype(np.float32), groups, own[some])
-    return np.asarray(np.sqrt(squares * groups.sizes[own] / (groups.sizes[own] - 1).clip(1)))
-
-
-def _square(faces: Floats, groups: LaneClusters, of: Ints) -> Floats:
-    return np.asarray(np.square(faces - groups.means[of]).sum(axis=1) + groups.spreads[of])
-
-
-def _strangers(found: LaneEmbeddings, groups: LaneClusters, people: Ints, limit: float) -> Ints:
-    """The pairs of a lane that seems to show somebody else in some frames, and a group who that may be."""
-    count = len(people) + len(found.mixed)
-    both = LaneClusters(
-        np.concatenate([groups.means[people], found.strangers]), np.zeros((0, 2), np.int64), np.full(count, -1)
+        tie_distance = np.where(
+            sizes[row] > 1, np.minimum(own_distances[lane] + _CLEAR_MARGIN_FRACTION * limit, limit), limit
+        )
+        may_be = (distance <= np.where(is_unlikely, tie_distance, _DOUBT_LIMIT_FACTOR * limit)) & (
+            has_good_lane[rival] | ~is_good[lane]
+        )
+        pairs.append(np.column_stack([lane, rival])[may_be])
+        is_clear[lane[may_be & (distance <= tie_distance)]] = False
+    if len(lane_embeddings.mixed):
+        pairs.append(_match_strangers(lane_embeddings, clusters, people, limit))
+    # Sort the pairs and remove duplicates. Encoded as single numbers, they sort many times faster.
+    keys = np.sort(
+        np.concatenate([chunk_pairs[:, 0] * len(cluster_of_lane) + chunk_pairs[:, 1] for chunk_pairs in pairs])
     )
-    both.spreads[: len(people)], both.sizes[: len(people)] = groups.spreads[people], groups.sizes[people]
-    near = both.find_nearest(np.arange(len(people), count), np.arange(len(people)), _RIVALS, _REACH * limit)[0]
-    at, column = np.nonzero(near >= 0)
-    return np.column_stack([found.mixed[at], people[near[at, column]]])
+    doubtful_pairs = np.column_stack(np.divmod(keys[np.diff(keys, prepend=-1) > 0], len(cluster_of_lane)))
+    doubtful_pairs = doubtful_pairs[cluster_of_lane[doubtful_pairs[:, 0]] != doubtful_pairs[:, 1]]
+    is_sure = is_good & (own_distances <= SURE_LIMIT_FRACTION * limit)
+    is_sure[doubtful_pairs[:, 0]] = is_sure[lane_embeddings.mixed] = is_clear[lane_embeddings.mixed] = False
+    return IdentityDoubts(is_sure, doubtful_pairs, is_clear)
+
+
+def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: LaneClusters) -> NDArray[np.float64]:
+    """Return each lane's root mean square distance from the other lanes of its cluster, or 0 if there are none.
+
+    Args:
+        embeddings: The embedding of each lane, ``[N, D]``.
+    """
+    cluster_of_lane = clusters.get_lane_clusters()
+    squares = np.zeros(len(embeddings))
+    for start in range(0, len(cluster_of_lane), _CHUNK_LANES):
+        chunk = slice(start, start + _CHUNK_LANES)
+        squares[chunk] = _compute_mean_squared_distances(
+            embeddings[chunk].astype(np.float32), clusters, cluster_of_lane[chunk]
+        )
+    return np.asarray(
+        np.sqrt(squares * clusters.sizes[cluster_of_lane] / (clusters.sizes[cluster_of_lane] - 1).clip(1))
+    )
+
+
+def _compute_mean_squared_distances(faces: Floats, clusters: LaneClusters, cluster_numbers: Ints) -> Floats:
+    """Return the mean squared distance from each of ``faces`` to the lanes of the corresponding cluster in
+    ``cluster_numbers``.
+    """
+    return np.asarray(
+        np.square(faces - clusters.means[cluster_numbers]).sum(axis=1) + clusters.spreads[cluster_numbers]
+    )
+
+
+def _match_strangers(lane_embeddings: LaneEmbeddings, clusters: LaneClusters, people: Ints, limit: float) -> Ints:
+    """Return pairs of a mixed lane and a cluster that its second face may belong to, ``[P, 2]``.
+
+    Args:
+        people: The numbers of all clusters.
+    """
+    num_points = len(people) + len(lane_embeddings.mixed)
+    people_and_strangers = LaneClusters(
+        np.concatenate([clusters.means[people], lane_embeddings.strangers]),
+        np.zeros((0, 2), np.int64),
+        np.full(num_points, -1),
+    )
+    people_and_strangers.spreads[: len(people)] = clusters.spreads[people]
+    people_and_strangers.sizes[: len(people)] = clusters.sizes[people]
+    nearest = people_and_strangers.find_nearest(
+        np.arange(len(people), num_points), np.arange(len(people)), _MAX_RIVALS, _DOUBT_LIMIT_FACTOR * limit
+    )[0]
+    row, column = np.nonzero(nearest >= 0)
+    return np.column_stack([lane_embeddings.mixed[row], people[nearest[row, column]]])

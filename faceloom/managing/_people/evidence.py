@@ -1,4 +1,8 @@
-"""What tells people apart besides their faces: names, being seen at once, and how well a face is seen."""
+"""Collect what tells people apart besides their faces: names, being seen at the same time, and how well a face is seen.
+
+A *lane* is one face tracked through one shot. It is *good* if it shows the face well enough to decide on identity. The
+*limit* is the largest distance between face embeddings within one person.
+"""
 
 import numpy as np
 import pyarrow as pa
@@ -11,90 +15,113 @@ from faceloom.managing._people.index import Ints
 from faceloom.managing._people.lanes import REPLACED_IN_COLUMN, LaneEmbeddings
 from faceloom.shards._format.photos import PHOTO_DURATION_S
 
-_LEAST_FRAMES = 2
-_LEAST_PX = 48
-_MOST_TURN_DEG = 45
-_AT_ONCE_S = 1.0
-"""A lane reaches a little beyond its face. So the two lanes of somebody who has moved may overlap for less than this."""
-_DOUBLE = 0.6
-"""Faces that are seen at once and within this share of the limit are more likely a person and their picture on a screen."""
-_CHUNK = 65_536
+_MIN_FRAMES = 2
+"""The minimum number of embedded frames in a good lane, unless it is a photo."""
+_MIN_FACE_HEIGHT_PX = 48
+"""The minimum face height in a good lane."""
+_MAX_TURN_DEG = 45
+"""The maximum angle by which the face in a good lane is turned away from the camera."""
+_MIN_OVERLAP_S = 1.0
+"""How long two lanes must overlap to count as simultaneous. A lane extends a little beyond its face, so the two lanes
+of somebody who has moved may overlap briefly.
+"""
+_DOUBLE_LIMIT_FRACTION = 0.6
+"""Simultaneous faces within this fraction of the limit are probably a person and their image on a screen."""
+_CHUNK_PAIRS = 65_536
 
 
 def collect_identity_evidence(lanes: LaneEmbeddings, limit: float) -> tuple[NDArray[np.bool_], ClusterConstraints]:
-    """Which ``lanes`` are good enough to decide who is one person, and what is known of them."""
+    """Return a mask of the good lanes, and the constraints on which lanes must or must not be the same person."""
     rows = lanes.rows
-    frames, height, turn, aside = (rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside"))
-    lasts = (frames >= _LEAST_FRAMES) | (rows["t1_s"].to_numpy() == PHOTO_DURATION_S)
-    good = lasts & (height >= _LEAST_PX) & (np.abs(turn) <= _MOST_TURN_DEG) & ~aside
-    apart = seen_at_once(rows)
-    double = np.zeros(len(apart), bool)
-    for start in range(0, len(apart), _CHUNK):
-        a, b = lanes.embeddings[apart[start : start + _CHUNK].T].astype(np.float32)
-        double[start : start + _CHUNK] = np.linalg.norm(a - b, axis=1) <= _DOUBLE * limit
-    # Somebody who sits still may be taken for a poster, so the faces must agree, too.
-    pictured = double & aside[apart].any(axis=1)
-    # Any other double stays another person. But as a good lane, it would draw half of the person's lanes to its side.
-    a, b = apart[double & ~pictured].T
-    good[np.where(height[a] < height[b], a, b)] = False
-    apart = apart[~pictured]
+    num_frames, height, turn, is_poster_or_mirror = (
+        rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside")
+    )
+    is_long_enough = (num_frames >= _MIN_FRAMES) | (rows["t1_s"].to_numpy() == PHOTO_DURATION_S)
+    is_good = is_long_enough & (height >= _MIN_FACE_HEIGHT_PX) & (np.abs(turn) <= _MAX_TURN_DEG) & ~is_poster_or_mirror
+
+    # Lanes that are seen at the same time show different people, unless one is an image of the other.
+    apart_pairs = seen_at_once(rows)
+    is_double = np.zeros(len(apart_pairs), bool)
+    for start in range(0, len(apart_pairs), _CHUNK_PAIRS):
+        a, b = lanes.embeddings[apart_pairs[start : start + _CHUNK_PAIRS].T].astype(np.float32)
+        is_double[start : start + _CHUNK_PAIRS] = np.linalg.norm(a - b, axis=1) <= _DOUBLE_LIMIT_FRACTION * limit
+    # Somebody who sits still may be mistaken for a poster, so the faces must also agree.
+    is_own_image = is_double & is_poster_or_mirror[apart_pairs].any(axis=1)
+    # Any other double remains a separate person. Its smaller face must not be good, or it would attract half of the
+    # person's lanes.
+    a, b = apart_pairs[is_double & ~is_own_image].T
+    is_good[np.where(height[a] < height[b], a, b)] = False
+    apart_pairs = apart_pairs[~is_own_image]
+
+    # Lanes with the same name are one person, and different names within one corpus are different people.
     names = factorize(get_listed_names(rows))
-    named = np.flatnonzero(names >= 0)
-    first = named[np.unique(names[named], return_index=True)[1]]
+    named_lanes = np.flatnonzero(names >= 0)
+    first_lane_by_name = named_lanes[np.unique(names[named_lanes], return_index=True)[1]]
     corpus = np.full(len(rows), -1)
-    corpus[named] = factorize(rows["dataset"].take(named))
-    same = np.concatenate([np.column_stack([first[names[named]], named]), _find_twins(lanes)])
-    return good, ClusterConstraints(same, apart, corpus)
+    corpus[named_lanes] = factorize(rows["dataset"].take(named_lanes))
+    same_pairs = np.concatenate(
+        [np.column_stack([first_lane_by_name[names[named_lanes]], named_lanes]), _find_reprocessed_pairs(lanes)]
+    )
+    return is_good, ClusterConstraints(same_pairs, apart_pairs, corpus)
 
 
-def _find_twins(lanes: LaneEmbeddings) -> Ints:
-    """The pairs, ``[P, 2]``, that are one lane before and after its clip was decided again, as for a reviewer's cut."""
+def _find_reprocessed_pairs(lanes: LaneEmbeddings) -> Ints:
+    """Return the pairs, ``[P, 2]``, that are the same lane before and after its clip was processed again, as for a
+    reviewer's cut.
+    """
     rows = lanes.rows
-    first = dict[tuple[object, ...], int]()
+    first_lane_by_key = dict[tuple[object, ...], int]()
     pairs = []
     if REPLACED_IN_COLUMN in rows.column_names:
-        revised = rows["source_key"].filter(pc.greater(rows[REPLACED_IN_COLUMN], 0))
-        numbers = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised))
+        revised_keys = rows["source_key"].filter(pc.greater(rows[REPLACED_IN_COLUMN], 0))
+        lane_indices = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised_keys))
         places = rows.select(["dataset", "source_key", "lane", "t0_s"]).filter(is_revised).to_pylist()
-        for at, place in zip(numbers.tolist(), places, strict=True):
-            if (twin := first.setdefault((*place.values(), lanes.embeddings[at].tobytes()), at)) != at:
-                pairs.append((twin, at))
+        for lane_index, place in zip(lane_indices.tolist(), places, strict=True):
+            if (
+                twin := first_lane_by_key.setdefault(
+                    (*place.values(), lanes.embeddings[lane_index].tobytes()), lane_index
+                )
+            ) != lane_index:
+                pairs.append((twin, lane_index))
     return np.array(pairs, np.int64).reshape(-1, 2)
 
 
 def get_listed_names(rows: pa.Table) -> pa.ChunkedArray:
-    """The name that the user's list gives each lane, as in ``person_name``; mostly null."""
+    """Return the name that the user's list of clips gives each lane, as ``dataset/person_id``, or null if it gives none."""
     return pc.binary_join_element_wise(rows["dataset"], rows["person_id"], "/")
 
 
 def factorize_files(rows: pa.Table) -> Ints:
-    """A number for each lane, which is the same within one version of a source."""
+    """Return a number for each lane that is equal for the lanes of the same version of a source."""
     names = (name for name in ("dataset", "source_key", REPLACED_IN_COLUMN) if name in rows.column_names)
     return factorize(pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in names), "\0"))
 
 
 def seen_at_once(rows: pa.Table) -> Ints:
-    """The pairs of lanes, ``[P, 2]``, that a source shows at the same time in different places."""
-    placed = np.flatnonzero(pc.is_valid(rows["face"]))
-    source = factorize_files(rows)[placed]
-    rows = rows.select(["t0_s", "t1_s", "face"]).take(placed)
+    """Return the pairs of lanes, ``[P, 2]``, that a source shows at the same time in different positions."""
+    lanes_with_box = np.flatnonzero(pc.is_valid(rows["face"]))
+    source = factorize_files(rows)[lanes_with_box]
+    rows = rows.select(["t0_s", "t1_s", "face"]).take(lanes_with_box)
     t0_s = rows["t0_s"].to_numpy()
     t1_s = rows["t1_s"].to_numpy()
-    t1_s = np.where(t1_s == PHOTO_DURATION_S, _AT_ONCE_S, t1_s)
+    t1_s = np.where(t1_s == PHOTO_DURATION_S, _MIN_OVERLAP_S, t1_s)
     boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)
     centres = boxes.mean(axis=1)
-    halves = (boxes[:, 1] - boxes[:, 0]) / 2
+    half_sizes = (boxes[:, 1] - boxes[:, 0]) / 2
+
+    # In the order of their starts, compare each lane with the one `step` places later, for as long as the two can
+    # overlap.
     order = np.lexsort((t0_s, source))
     pairs = [np.zeros((0, 2), np.int64)]
-    at = np.arange(len(order))
+    positions = np.arange(len(order))
     step = 1
-    while len(at := at[at + step < len(order)]):
-        a = order[at]
-        b = order[at + step]
-        going_on = (source[a] == source[b]) & (t0_s[b] + _AT_ONCE_S <= t1_s[a])
-        # Clips of a list may overlap, and then have the same face twice.
-        elsewhere = (np.abs(centres[a] - centres[b]) > np.minimum(halves[a], halves[b])).any(axis=1)
-        pairs.append(np.column_stack([a, b])[going_on & elsewhere & (t0_s[b] + _AT_ONCE_S <= t1_s[b])])
-        at = at[going_on]
+    while len(positions := positions[positions + step < len(order)]):
+        a = order[positions]
+        b = order[positions + step]
+        is_still_running = (source[a] == source[b]) & (t0_s[b] + _MIN_OVERLAP_S <= t1_s[a])
+        # The positions must differ, because the clips of a list may overlap, and then have the same face twice.
+        is_elsewhere = (np.abs(centres[a] - centres[b]) > np.minimum(half_sizes[a], half_sizes[b])).any(axis=1)
+        pairs.append(np.column_stack([a, b])[is_still_running & is_elsewhere & (t0_s[b] + _MIN_OVERLAP_S <= t1_s[b])])
+        positions = positions[is_still_running]
         step = step + 1
-    return placed[np.concatenate(pairs)]
+    return lanes_with_box[np.concatenate(pairs)]

@@ -1,4 +1,10 @@
-"""Sorts lanes into people: first those with a good view of the face, and then the others, which cannot join two people."""
+"""Cluster lanes into people, first those with a good view of the face and then the others.
+
+A *lane* is one face tracked through one shot. *Good* lanes are clustered by average linkage, up to a distance *limit*
+between their face embeddings. A cluster with a good lane is *firm*, and one without is *poor*. A poor cluster then
+joins the person whom it clearly shows, so it can never connect two people. The remaining poor clusters are clustered
+among themselves.
+"""
 
 from dataclasses import dataclass
 
@@ -10,20 +16,25 @@ from faceloom.managing._people.groups import LaneClusters
 from faceloom.managing._people.index import Ints
 from faceloom.managing._people.linkage import run_average_linkage
 
-_CLEARLY = 0.05
-"""A poor lane joins a person only if the next one is further away by this share of the limit."""
-_AMONG_POOR = 0.85
-"""The share of the limit for poor lanes among themselves. Blurred faces look alike."""
-_CHOICES = 4
-_MERGED_AT_ONCE = 65_536
+_CLEAR_MARGIN_FRACTION = 0.05
+"""A poor cluster joins a person only if the next person is further away by this fraction of the limit."""
+_POOR_LIMIT_FRACTION = 0.85
+"""The fraction of the limit that applies among poor clusters. It is lower because blurred faces look alike."""
+_NUM_NEIGHBOURS = 4
+"""The number of nearest clusters that are considered for each cluster."""
+_MERGE_CHUNK = 65_536
+"""The number of clusters that are merged in one step, which limits the memory."""
 
 
 @dataclass(frozen=True)
 class ClusterConstraints:
-    """What is known of N lanes besides their faces. ``same`` and ``apart`` are pairs of lanes, ``[P, 2]``.
+    """What is known about the identities of ``N`` lanes besides their faces.
 
-    ``exclusive`` has a number for each lane, or -1. Lanes with the same number are different people, which saves listing
-    all pairs of differently named lanes. ``same`` overrules the other two.
+    Attributes:
+        same: Pairs of lanes that are one person, ``[P, 2]``. This overrules the other two.
+        apart: Pairs of lanes that are different people, ``[P, 2]``.
+        exclusive: A number for each lane, or -1. Lanes with the same number are different people. This saves listing
+            all pairs of differently named lanes.
     """
 
     same: Ints
@@ -32,114 +43,153 @@ class ClusterConstraints:
 
 
 def cluster_by_identity(
-    embeddings: NDArray[np.floating], good: NDArray[np.bool_], links: ClusterConstraints, limit: float
+    embeddings: NDArray[np.floating], is_good: NDArray[np.bool_], constraints: ClusterConstraints, limit: float
 ) -> LaneClusters:
-    """The people among N lanes with ``embeddings`` ``[N, D]``. Only ``good`` lanes decide who is one person.
+    """Cluster ``N`` lanes into people by their ``embeddings``, ``[N, D]``. The same input in the same order gives the
+    same result.
 
-    The same input in the same order gives the same result.
+    Args:
+        is_good: A mask of the lanes that show their face well enough to decide who is one person.
+        limit: The largest distance at which two clusters are merged.
     """
-    groups = LaneClusters(embeddings, links.apart, links.exclusive)
-    _connect(groups, links.same)
-    firm = np.unique(groups.get_lane_clusters()[good])
-    poor = np.setdiff1d(groups.get_lane_clusters(), firm)
-    _attach(groups, poor, run_average_linkage(groups, firm, limit), limit)
-    run_average_linkage(groups, groups.filter_remaining(poor), _AMONG_POOR * limit)
-    return groups
+    clusters = LaneClusters(embeddings, constraints.apart, constraints.exclusive)
+    _merge_linked_lanes(clusters, constraints.same)
+    firm_clusters = np.unique(clusters.get_lane_clusters()[is_good])
+    poor_clusters = np.setdiff1d(clusters.get_lane_clusters(), firm_clusters)
+    _attach_poor_clusters(clusters, poor_clusters, run_average_linkage(clusters, firm_clusters, limit), limit)
+    run_average_linkage(clusters, clusters.filter_remaining(poor_clusters), _POOR_LIMIT_FRACTION * limit)
+    return clusters
 
 
 def cluster_incrementally(
     embeddings: NDArray[np.floating],
-    good: NDArray[np.bool_],
-    links: ClusterConstraints,
+    is_good: NDArray[np.bool_],
+    constraints: ClusterConstraints,
     limit: float,
-    known: Ints,
-    again: NDArray[np.bool_] | bool = False,
+    known_person: Ints,
+    needs_recheck: NDArray[np.bool_] | bool = False,
 ) -> LaneClusters:
-    """Like :func:`cluster_by_identity`, if most lanes have the number of a person in ``known``, and new lanes have -1.
+    """Add new lanes to an existing clustering into people.
 
-    Known lanes of one person stay together. Only the people who are near a new lane are compared, and they may unite.
-    So are the people of the lanes ``again``.
+    The known lanes of one person stay together. Only the people near a new lane are compared, and they may be merged.
+
+    Args:
+        embeddings: The embeddings of all lanes, ``[N, D]``.
+        is_good: A mask of the lanes that show their face well enough to decide who is one person.
+        limit: The largest distance at which two clusters are merged.
+        known_person: The number of each lane's person so far, or -1 for a new lane.
+        needs_recheck: A mask of known lanes whose people are compared again, as if they were new.
     """
-    groups = LaneClusters(embeddings, links.apart, links.exclusive)
-    is_new = known < 0
-    decides = good | ~np.isin(known, known[good])
-    decides[links.same] = True
-    core = np.flatnonzero(~is_new & decides)
-    carried = np.flatnonzero(~is_new & ~decides)
-    founder = np.full(known.max() + 1, len(known))
-    np.minimum.at(founder, known[core], core)
-    _connect(groups, np.concatenate([links.same, np.column_stack([founder[known[core]], core])]))
-    groups.assign_lanes(carried, founder[known[carried]])
+    clusters = LaneClusters(embeddings, constraints.apart, constraints.exclusive)
 
-    def list_groups(lanes: NDArray[np.bool_]) -> Ints:
-        return np.flatnonzero(np.bincount(groups.get_lane_clusters()[lanes]))
-
-    def add_near(some: Ints, among: Ints, reach: float) -> Ints:
-        found = groups.find_nearest(some, among[~np.isin(among, some)], _CHOICES, reach)[0]
-        return np.union1d(some, found[found >= 0])
-
-    firm = list_groups(good)
-    new = list_groups(is_new | again)
-    poor = np.setdiff1d(list_groups(~good), firm, assume_unique=True)
-    changed = run_average_linkage(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
-    # A poor face may have waited for a good view of its person.
-    waiting = np.intersect1d(poor, np.union1d(new, add_near(changed, poor, limit)))
-    _attach(groups, waiting, groups.filter_remaining(firm), limit)
-    run_average_linkage(
-        groups,
-        add_near(groups.filter_remaining(waiting), groups.filter_remaining(poor), _AMONG_POOR * limit),
-        _AMONG_POOR * limit,
+    # Rebuild the known people. The poor lanes of a firm person are carried along, and affect no distance until the end.
+    is_new = known_person < 0
+    is_deciding = is_good | ~np.isin(known_person, known_person[is_good])
+    is_deciding[constraints.same] = True
+    core_lanes = np.flatnonzero(~is_new & is_deciding)
+    carried_lanes = np.flatnonzero(~is_new & ~is_deciding)
+    founder = np.full(known_person.max() + 1, len(known_person))
+    np.minimum.at(founder, known_person[core_lanes], core_lanes)
+    _merge_linked_lanes(
+        clusters, np.concatenate([constraints.same, np.column_stack([founder[known_person[core_lanes]], core_lanes])])
     )
-    own = groups.get_lane_clusters()
-    members = np.concatenate([np.unique(own[carried]), carried])
-    merge_clusters(groups, members, own[members])
-    return groups
+    clusters.assign_lanes(carried_lanes, founder[known_person[carried_lanes]])
+
+    def list_clusters(lane_mask: NDArray[np.bool_]) -> Ints:
+        return np.flatnonzero(np.bincount(clusters.get_lane_clusters()[lane_mask]))
+
+    def add_neighbours(queries: Ints, candidates: Ints, reach: float) -> Ints:
+        neighbours = clusters.find_nearest(queries, candidates[~np.isin(candidates, queries)], _NUM_NEIGHBOURS, reach)[
+            0
+        ]
+        return np.union1d(queries, neighbours[neighbours >= 0])
+
+    firm_clusters = list_clusters(is_good)
+    new_clusters = list_clusters(is_new | needs_recheck)
+    poor_clusters = np.setdiff1d(list_clusters(~is_good), firm_clusters, assume_unique=True)
+    changed_clusters = run_average_linkage(
+        clusters, add_neighbours(new_clusters[np.isin(new_clusters, firm_clusters)], firm_clusters, limit), limit
+    )
+    # An old poor cluster may have been waiting for a good view of its person.
+    waiting_clusters = np.intersect1d(
+        poor_clusters, np.union1d(new_clusters, add_neighbours(changed_clusters, poor_clusters, limit))
+    )
+    _attach_poor_clusters(clusters, waiting_clusters, clusters.filter_remaining(firm_clusters), limit)
+    run_average_linkage(
+        clusters,
+        add_neighbours(
+            clusters.filter_remaining(waiting_clusters),
+            clusters.filter_remaining(poor_clusters),
+            _POOR_LIMIT_FRACTION * limit,
+        ),
+        _POOR_LIMIT_FRACTION * limit,
+    )
+
+    cluster_of_lane = clusters.get_lane_clusters()
+    members = np.concatenate([np.unique(cluster_of_lane[carried_lanes]), carried_lanes])
+    merge_clusters(clusters, members, cluster_of_lane[members])
+    return clusters
 
 
-def _connect(groups: LaneClusters, pairs: Ints) -> None:
-    """Unite the single lanes that ``pairs`` connect."""
-    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(groups.sizes),) * 2)
-    linked = np.flatnonzero(np.bincount(pairs.ravel()))
-    merge_clusters(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
+def _merge_linked_lanes(clusters: LaneClusters, pairs: Ints) -> None:
+    """Merge the lanes that ``pairs`` connect, directly or through others. Each must still be a cluster of its own."""
+    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(clusters.sizes),) * 2)
+    linked_lanes = np.flatnonzero(np.bincount(pairs.ravel()))
+    merge_clusters(
+        clusters, linked_lanes, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked_lanes]
+    )
 
 
-def _attach(groups: LaneClusters, poor: Ints, people: Ints, limit: float) -> None:
-    """Let each of the groups ``poor`` join the one of ``people`` that it clearly is."""
-    found, distances = groups.find_nearest(poor, people, _CHOICES, (1 + _CLEARLY) * limit)
-    apart = groups.build_apart_matrix()
-    joined = np.arange(len(groups.sizes))
-    named: dict[int, list[int]] = {}
-    has_name = groups.are_exclusive(poor, poor)
-    # The nearest come first, because two that are seen at once may want the same person.
-    for at in np.argsort(distances[:, 0], kind="stable")[: (distances[:, 0] <= limit).sum()].tolist():
-        own = poor[at]
-        barred = {-1, *joined[apart.indices[apart.indptr[own] : apart.indptr[own + 1]]].tolist()}
-        if has_name[at]:
-            barred.update(
-                each
-                for each in found[at].tolist()
-                if groups.are_exclusive(own, np.array([each, *named.get(each, ())])).any()
+def _attach_poor_clusters(clusters: LaneClusters, poor_clusters: Ints, people: Ints, limit: float) -> None:
+    """Merge each poor cluster into the nearest of ``people``, if that is within ``limit``, clearly the nearest, and not
+    ruled out by a constraint.
+    """
+    neighbours, distances = clusters.find_nearest(
+        poor_clusters, people, _NUM_NEIGHBOURS, (1 + _CLEAR_MARGIN_FRACTION) * limit
+    )
+    apart = clusters.build_apart_matrix()
+    target_of_cluster = np.arange(len(clusters.sizes))
+    named_by_person: dict[int, list[int]] = {}
+    has_name = clusters.are_exclusive(poor_clusters, poor_clusters)
+    # Handle the closest matches first, because two faces that are seen at the same time may both match one person.
+    for row in np.argsort(distances[:, 0], kind="stable")[: (distances[:, 0] <= limit).sum()].tolist():
+        cluster = poor_clusters[row]
+        barred_people = {
+            -1,
+            *target_of_cluster[apart.indices[apart.indptr[cluster] : apart.indptr[cluster + 1]]].tolist(),
+        }
+        if has_name[row]:
+            barred_people.update(
+                neighbour
+                for neighbour in neighbours[row].tolist()
+                if clusters.are_exclusive(cluster, np.array([neighbour, *named_by_person.get(neighbour, ())])).any()
             )
         choices = [
-            each for each in zip(distances[at].tolist(), found[at].tolist(), strict=True) if each[1] not in barred
+            choice
+            for choice in zip(distances[row].tolist(), neighbours[row].tolist(), strict=True)
+            if choice[1] not in barred_people
         ]
-        (nearest, person), (second, _), *_ = *choices, (np.inf, -1), (np.inf, -1)
-        if nearest <= limit and second - nearest >= _CLEARLY * limit:
-            joined[own] = person
-            if has_name[at]:
-                named.setdefault(person, []).append(own)
-    moved = poor[joined[poor] != poor]
-    members = np.concatenate([np.unique(joined[moved]), moved])
-    merge_clusters(groups, members, joined[members])
+        (nearest, person), (second_nearest, _), *_ = *choices, (np.inf, -1), (np.inf, -1)
+        if nearest <= limit and second_nearest - nearest >= _CLEAR_MARGIN_FRACTION * limit:
+            target_of_cluster[cluster] = person
+            if has_name[row]:
+                named_by_person.setdefault(person, []).append(cluster)
+
+    moved_clusters = poor_clusters[target_of_cluster[poor_clusters] != poor_clusters]
+    members = np.concatenate([np.unique(target_of_cluster[moved_clusters]), moved_clusters])
+    merge_clusters(clusters, members, target_of_cluster[members])
 
 
-def merge_clusters(groups: LaneClusters, members: Ints, labels: Ints) -> None:
-    """Like :meth:`Groups.merge`, for any number of groups in little memory. The first of each label stays."""
+def merge_clusters(clusters: LaneClusters, members: Ints, labels: Ints) -> None:
+    """Merge the clusters ``members`` that have the same label into the first of them.
+
+    This calls :meth:`LaneClusters.merge` in chunks, so that any number of clusters takes little memory.
+    """
     order = np.argsort(labels, kind="stable")
     members = members[order]
-    _, first, labels = np.unique(labels[order], return_index=True, return_inverse=True)
-    for start in range(0, len(members), _MERGED_AT_ONCE):
-        at = np.arange(start, min(start + _MERGED_AT_ONCE, len(members)))
-        if first[labels[start]] < start:
-            at = np.append(first[labels[start]], at)
-        groups.merge(members[at], labels[at])
+    _, first_of_label, labels = np.unique(labels[order], return_index=True, return_inverse=True)
+    for start in range(0, len(members), _MERGE_CHUNK):
+        positions = np.arange(start, min(start + _MERGE_CHUNK, len(members)))
+        if first_of_label[labels[start]] < start:
+            positions = np.append(first_of_label[labels[start]], positions)
+        clusters.merge(members[positions], labels[positions])

@@ -1,6 +1,6 @@
-"""The index: a tree of k-means cells, so that a point is compared only with those of its cell.
+"""Divide points into small *cells* with a tree of k-means, so that each point is compared only with those in its cell.
 
-Two near points share a cell in only some of the trees. So the search is repeated with other seeds.
+Two close points share a cell in only some trees, so callers repeat their search with several seeds.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,67 +12,76 @@ Ints = NDArray[np.int64]
 Floats = NDArray[np.float32]
 
 CELL = 1024
-"""The most points in a cell. Up to this number, a search is exact."""
+"""The maximum number of points in a cell. Up to this number, a search is exact."""
 _POINTS_PER_TASK = 65_536
-"""A task gets about so many points."""
-_BRANCHES = 64
-_SAMPLE = 16
-"""Points per branch, from which the centres are computed."""
-_STEPS = 3
-_CHUNK = 8192
+"""The approximate number of points that one task gets."""
+_MAX_BRANCHES = 64
+"""The maximum number of k-means centres at one node of the tree."""
+_SAMPLES_PER_BRANCH = 16
+"""The number of points per branch from which the centres are computed."""
+_KMEANS_ITERATIONS = 3
+_CHUNK_POINTS = 8192
 
 
-def iter_kmeans_cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
-    """The rows ``among`` of ``points``, in cells of near ones. The rows of a cell may change once it is yielded."""
-    random = np.random.default_rng(seed)
-    waiting = [among]
-    while waiting:
-        rows = waiting.pop()
+def iter_kmeans_cells(points: Floats, row_indices: Ints, seed: int) -> Iterator[Ints]:
+    """Divide the given rows of ``points`` into cells of close points, and yield the row indices of each cell.
+
+    The caller may change the points of a cell once it has been yielded.
+    """
+    rng = np.random.default_rng(seed)
+    pending_nodes = [row_indices]
+    while pending_nodes:
+        rows = pending_nodes.pop()
         if len(rows) <= CELL:
             yield rows
             continue
-        centres = _centres(points, rows, random)
+        centres = _fit_centres(points, rows, rng)
         branch = np.concatenate(
-            [_nearest(points[rows[at : at + _CHUNK]], centres) for at in range(0, len(rows), _CHUNK)]
+            [
+                _assign_to_centres(points[rows[start : start + _CHUNK_POINTS]], centres)
+                for start in range(0, len(rows), _CHUNK_POINTS)
+            ]
         )
         sizes = np.bincount(branch)
-        if sizes.max() > 0.9 * len(rows):  # equal points cannot be told apart
-            waiting += np.array_split(random.permutation(rows), 2)
+        if sizes.max() > 0.9 * len(rows):  # K-means cannot separate equal points, so split such a node at random.
+            pending_nodes += np.array_split(rng.permutation(rows), 2)
         else:
-            waiting += filter(len, np.split(rows[np.argsort(branch, kind="stable")], sizes.cumsum()[:-1]))
+            pending_nodes += filter(len, np.split(rows[np.argsort(branch, kind="stable")], sizes.cumsum()[:-1]))
 
 
-def bundle_for_tasks(sets: Iterable[Ints]) -> Iterator[list[Ints]]:
-    """The ``sets`` of several rows, as many at a time as a task should get."""
-    some = []
-    rows = 0
-    for each in (each for each in sets if len(each) > 1):
-        some.append(each)
-        if (rows := rows + len(each)) >= _POINTS_PER_TASK:
-            yield some
-            some = []
-            rows = 0
-    if some:
-        yield some
+def bundle_for_tasks(row_sets: Iterable[Ints]) -> Iterator[list[Ints]]:
+    """Yield lists of ``row_sets`` that are large enough for one task. Sets with fewer than two rows are skipped."""
+    bundle = []
+    num_rows = 0
+    for row_set in (row_set for row_set in row_sets if len(row_set) > 1):
+        bundle.append(row_set)
+        if (num_rows := num_rows + len(row_set)) >= _POINTS_PER_TASK:
+            yield bundle
+            bundle = []
+            num_rows = 0
+    if bundle:
+        yield bundle
 
 
-def count_bundles(rows: int) -> int:
-    """The most that :func:`bundle_for_tasks` makes of so many ``rows``."""
-    return -(-rows // _POINTS_PER_TASK)
+def count_bundles(num_rows: int) -> int:
+    """Return the maximum number of lists that :func:`bundle_for_tasks` yields for sets with ``num_rows`` rows in total."""
+    return -(-num_rows // _POINTS_PER_TASK)
 
 
-def _centres(points: Floats, rows: Ints, random: np.random.Generator) -> Floats:
-    count = min(_BRANCHES, 2 * len(rows) // CELL + 1)
-    sample = points[random.choice(rows, count * _SAMPLE, replace=False)]
-    centres = sample[:count]
-    for _ in range(_STEPS):
-        members = (_nearest(sample, centres) == np.arange(count)[:, None]).astype(np.float32)
+def _fit_centres(points: Floats, rows: Ints, rng: np.random.Generator) -> Floats:
+    """Return k-means centres that are fitted to a random sample of the given ``rows`` of ``points``."""
+    num_centres = min(_MAX_BRANCHES, 2 * len(rows) // CELL + 1)
+    sample = points[rng.choice(rows, num_centres * _SAMPLES_PER_BRANCH, replace=False)]
+    centres = sample[:num_centres]
+    for _ in range(_KMEANS_ITERATIONS):
+        members = (_assign_to_centres(sample, centres) == np.arange(num_centres)[:, None]).astype(np.float32)
         sizes = members.sum(axis=1, keepdims=True)
         centres = np.where(sizes > 0, members @ sample / sizes.clip(1), centres)
     return np.asarray(centres, np.float32)
 
 
-def _nearest(points: Floats, centres: Floats) -> NDArray[np.uint8]:
+def _assign_to_centres(points: Floats, centres: Floats) -> NDArray[np.uint8]:
+    """Return the index of each point's nearest centre."""
     scores = points @ centres.T
     scores -= np.square(centres).sum(axis=1) / 2
     return np.asarray(scores.argmax(axis=1), np.uint8)

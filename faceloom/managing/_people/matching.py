@@ -1,4 +1,9 @@
-"""Finds the people whom photos show. A photo is compared with the mean of each person, which is surer than any one face."""
+"""Find the people of a dataset whom some photos show.
+
+The photos are compared with each person's mean embedding, which is more reliable than any single face. A *lane* is one
+face tracked through one shot. The *limit* is the largest distance between embeddings within one person. The clustering
+may have split one real person into several, so the photos may match more than one.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,15 +20,28 @@ from faceloom.managing._people.lanes import read_lanes
 from faceloom.shards._format.photos import PHOTO_DURATION_S
 from faceloom.shards._side_tables.reviewed_people import REVIEWED_COLUMN, is_reviewed
 
-_CLOSE, _SAME, _PERHAPS = 0.09, 0.25, 1.25
-"""Shares of the limit: how much further than the best match a close second is, and another group of the same person; and
-how far somebody may be who is worth a look."""
-_SHOWN = 4
+_CLOSE_SECOND_MARGIN = 0.09
+"""Another person makes a match ambiguous if they are further away than the best match by at most this fraction of the
+limit.
+"""
+_SAME_PERSON_MARGIN = 0.25
+"""Another cluster is taken for the same person if it is further away than the best match by at most this fraction of
+the limit.
+"""
+_CANDIDATE_LIMIT_FACTOR = 1.25
+"""People within this multiple of the limit are worth a look."""
+_MAX_OTHER_CANDIDATES = 4
 
 
 @dataclass(frozen=True)
 class PersonCandidate:
-    """A ``person`` at this ``distance`` from the photos, and the ``lane`` that shows them best, as a row of ``LANES``."""
+    """A person whom the photos may show.
+
+    Attributes:
+        person: The person's id.
+        distance: The distance of the person's mean embedding from the photos.
+        lane: The lane that shows the person best, with the columns of ``LANES_SCHEMA``.
+    """
 
     person: str
     distance: float
@@ -32,9 +50,12 @@ class PersonCandidate:
 
 @dataclass(frozen=True)
 class PhotoMatch:
-    """The groups that are ``taken`` for the person in the photos, and ``others`` who may be; the nearest first.
+    """The result of :meth:`PhotoMatcher.match`. If both lists are empty, nobody resembles the photos closely enough.
 
-    If none is taken, ``others`` are those among whom the user must decide. If there are none either, nobody is like them.
+    Attributes:
+        taken: The clusters that are accepted as the person in the photos, with the best match first.
+        others: Further people who may be that person, the nearest first. If none is accepted, the user must decide
+            among these.
     """
 
     taken: list[PersonCandidate]
@@ -42,77 +63,127 @@ class PhotoMatch:
 
 
 class PhotoMatcher:
-    """Matches photos to the ``people`` of the dataset ``root``, who were grouped with ``limit``."""
+    """Matches photos to the people of the dataset ``root``.
+
+    Args:
+        people: The rows of the dataset's ``people.parquet``.
+        limit: The distance limit with which the people were clustered.
+    """
 
     def __init__(self, root: Path, people: pa.Table, limit: float) -> None:
         lanes = read_lanes(root, skip_replaced=True)
         self._rows = lanes.rows
         self._limit = limit
-        own = people.take(pc.index_in(lanes.rows["lane_id"], people["lane_id"].combine_chunks()))
-        self._ids, first, self._person = np.unique(
-            np.array(own["person"].to_pylist(), str), return_index=True, return_inverse=True
+        people_rows = people.take(pc.index_in(lanes.rows["lane_id"], people["lane_id"].combine_chunks()))
+        self._ids, first_lanes, self._person = np.unique(
+            np.array(people_rows["person"].to_pylist(), str), return_index=True, return_inverse=True
         )
-        self._names = own["person_name"].take(first).to_pylist()
-        self._reviewed = own[REVIEWED_COLUMN].to_numpy()[first] if is_reviewed(own) else np.zeros(len(first), bool)
-        if not len(own):
+        self._names = people_rows["person_name"].take(first_lanes).to_pylist()
+        self._reviewed = (
+            people_rows[REVIEWED_COLUMN].to_numpy()[first_lanes]
+            if is_reviewed(people_rows)
+            else np.zeros(len(first_lanes), bool)
+        )
+        if not len(people_rows):
             return
-        good, links = collect_identity_evidence(lanes, limit)
-        self._together = self._person[links.apart]
-        self._firm = np.bincount(self._person, good) > 0
-        self._filmed = np.bincount(self._person, lanes.rows["t1_s"].to_numpy() != PHOTO_DURATION_S) > 0
-        self._weights = lanes.rows["frames"].to_numpy() * (good | ~self._firm[self._person])
-        shares = (self._weights / np.bincount(self._person, self._weights)[self._person]).astype(np.float32)
-        self._means = scipy.sparse.csr_array((shares, (self._person, np.arange(len(own))))) @ lanes.embeddings.astype(
-            np.float32
-        )
+        is_good, constraints = collect_identity_evidence(lanes, limit)
+        self._simultaneous_pairs = self._person[constraints.apart]
+        """Pairs of people who are seen at the same time, ``[P, 2]``."""
+        self._has_good_lane = np.bincount(self._person, is_good) > 0
+        """For each person, whether a lane shows their face well enough to decide on identity."""
+        self._is_in_video = np.bincount(self._person, lanes.rows["t1_s"].to_numpy() != PHOTO_DURATION_S) > 0
+        """For each person, whether they appear in a video, and not only in photos."""
+        self._weights = lanes.rows["frames"].to_numpy() * (is_good | ~self._has_good_lane[self._person])
+        """Each lane's weight in its person's mean: its number of embedded frames, or 0 for a poor lane of a person with
+        good ones.
+        """
+        fractions = (self._weights / np.bincount(self._person, self._weights)[self._person]).astype(np.float32)
+        self._means = scipy.sparse.csr_array(
+            (fractions, (self._person, np.arange(len(people_rows))))
+        ) @ lanes.embeddings.astype(np.float32)
 
     def match(self, photos: Floats) -> PhotoMatch:
-        """Who is in ``photos[N, D]``, which show one person."""
+        """Return who is shown in some photos of one person, given their embeddings, ``[N, D]``."""
         if not len(self._ids):
             return PhotoMatch([], [])
         limit = self._limit
-        distances = self._distances(photos)
-        near = np.flatnonzero(distances <= _PERHAPS * limit)
-        near = near[np.argsort(distances[near], kind="stable")]
-        # Faces that are small or turned away decide nothing, unless there are no others.
-        if not (firm := near[self._firm[near]].tolist() or near.tolist()):
+        distances = self._compute_distances(photos)
+        nearby_people = np.flatnonzero(distances <= _CANDIDATE_LIMIT_FACTOR * limit)
+        nearby_people = nearby_people[np.argsort(distances[nearby_people], kind="stable")]
+        # People whose faces are only seen small or turned away decide nothing, unless there are no others.
+        if not (candidates := nearby_people[self._has_good_lane[nearby_people]].tolist() or nearby_people.tolist()):
             return PhotoMatch([], [])
-        best = firm[0]
-        least = distances[firm[0]]
-        taken = [best] if least <= limit else []
-        # The photo itself may be in the footage. That must not make its person's videos seem far.
-        reference = next((distances[each] for each in firm if self._filmed[each] and distances[each] <= limit), least)
-        for each in near[distances[near] <= min(limit, reference + _SAME * limit)].tolist() if taken else ():
-            if each != best and not any(self._differ(each, other) for other in taken):
-                taken.append(each)
-        rest = [each for each in firm if each not in taken]
-        close = [each for each in rest if distances[each] <= least + _CLOSE * limit]
-        if close or not taken:
-            taken, others = [], [*taken, *close]
+        best = candidates[0]
+        best_distance = distances[candidates[0]]
+        accepted = [best] if best_distance <= limit else []
+        # The photo itself may be part of the footage. That must not make the person's videos seem far, so measure from
+        # the best match in a video.
+        reference_distance = next(
+            (distances[person] for person in candidates if self._is_in_video[person] and distances[person] <= limit),
+            best_distance,
+        )
+        for person in (
+            nearby_people[
+                distances[nearby_people] <= min(limit, reference_distance + _SAME_PERSON_MARGIN * limit)
+            ].tolist()
+            if accepted
+            else ()
+        ):
+            if person != best and not any(self._are_known_to_differ(person, other) for other in accepted):
+                accepted.append(person)
+
+        remaining = [person for person in candidates if person not in accepted]
+        close_seconds = [
+            person for person in remaining if distances[person] <= best_distance + _CLOSE_SECOND_MARGIN * limit
+        ]
+        if close_seconds or not accepted:
+            others = [*accepted, *close_seconds]
+            accepted = []
         else:
-            others = [each for each in rest if not any(self._differ(each, other) for other in taken)]
-        return PhotoMatch(*([self._candidate(each, distances) for each in some] for some in (taken, others[:_SHOWN])))
+            others = [
+                person
+                for person in remaining
+                if not any(self._are_known_to_differ(person, other) for other in accepted)
+            ]
+        return PhotoMatch(
+            *(
+                [self._make_candidate(person, distances) for person in people]
+                for people in (accepted, others[:_MAX_OTHER_CANDIDATES])
+            )
+        )
 
-    def are_different_people(self, one: str, other: str) -> bool:
-        """Whether the groups with these ids are known to be two people."""
-        return one != other and self._differ(*np.searchsorted(self._ids, [one, other]).tolist())
+    def are_different_people(self, first_id: str, second_id: str) -> bool:
+        """Return whether the clusters with these two person ids are known to be different people."""
+        return first_id != second_id and self._are_known_to_differ(
+            *np.searchsorted(self._ids, [first_id, second_id]).tolist()
+        )
 
-    def _distances(self, photos: Floats) -> Floats:
-        """For each person, the root mean square over the photos. So the limit is the same for any number of them."""
+    def _compute_distances(self, photos: Floats) -> Floats:
+        """Return the distance of each person's mean from the photos.
+
+        It is the root mean square over the photos, so that the same limit suits any number of them.
+        """
         mean = photos.mean(axis=0)
         spread = np.square(photos - mean).sum(axis=1).mean()
         return np.asarray(np.sqrt(np.square(self._means - mean).sum(axis=1) + spread))
 
-    def _differ(self, one: int, other: int) -> bool:
-        names = self._names[one], self._names[other]
-        if self._reviewed[[one, other]].all():  # a reviewer has left them apart
+    def _are_known_to_differ(self, first: int, second: int) -> bool:
+        """Return whether two people, given by index, are known to differ: by a review, by their names, or by being seen
+        at the same time.
+        """
+        names = self._names[first], self._names[second]
+        # A reviewer has left these two apart, so only an equal name makes them one person.
+        if self._reviewed[[first, second]].all():
             return bool(not all(names) or names[0] != names[1])
         if all(names) and names[0] != names[1] and names[0].partition("/")[0] == names[1].partition("/")[0]:
             return True
-        return bool(((self._together == one).any(axis=1) & (self._together == other).any(axis=1)).any())
+        return bool(
+            ((self._simultaneous_pairs == first).any(axis=1) & (self._simultaneous_pairs == second).any(axis=1)).any()
+        )
 
-    def _candidate(self, person: int, distances: Floats) -> PersonCandidate:
+    def _make_candidate(self, person: int, distances: Floats) -> PersonCandidate:
+        """Create the candidate for the person with this index, with the lane whose face is largest and most frontal."""
         lanes = self._rows.take(np.flatnonzero((self._person == person) & (self._weights > 0)))
-        worth = lanes["face_height_px"].to_numpy() * np.cos(np.radians(lanes["turn_deg"].to_numpy()))
-        (best,) = lanes.slice(int(worth.argmax()), 1).to_pylist()
-        return PersonCandidate(str(self._ids[person]), float(distances[person]), best)
+        scores = lanes["face_height_px"].to_numpy() * np.cos(np.radians(lanes["turn_deg"].to_numpy()))
+        (best_lane,) = lanes.slice(int(scores.argmax()), 1).to_pylist()
+        return PersonCandidate(str(self._ids[person]), float(distances[person]), best_lane)

@@ -1,7 +1,11 @@
-"""``people.strict``: parts each group of similar faces into the people who are surely one.
+"""Implement ``people.strict``: split each cluster of similar faces into parts that are surely one person each.
 
-The lanes of a group in one source stay together. Two sources are joined only by a name, or by clear lanes within the limit
-of :mod:`crowding`. The parts of a group remain each other's doubts, so a takedown finds as much as without this.
+A *lane* is one face tracked through one shot. A *piece* is a set of a cluster's lanes that must stay together, because
+they share a source or a name, or were one person before. Pieces are merged only if their *clear* (unambiguous) lanes
+are within the narrow limit from :mod:`faceloom.managing._people.crowding`.
+
+The parts of a cluster remain each other's *doubts*, the people whom a lane may also show. So a takedown, which removes
+a person from a dataset, finds as much as without this setting.
 """
 
 from itertools import pairwise
@@ -18,86 +22,138 @@ from faceloom.managing._people.lanes import LaneEmbeddings
 from faceloom.managing._people.linkage import run_average_linkage
 from faceloom.runtime._tasks import map_tasks
 
-_SMALL_PX, _OF_SMALL = 76, 0.85
-"""Small faces look alike. A source that shows somebody only smaller than this gets this share of the limit."""
+_SMALL_FACE_PX = 76
+"""A piece counts as small if all its clear faces are less high than this."""
+_SMALL_FACE_LIMIT_FRACTION = 0.85
+"""The fraction of the limit that a small piece gets, because small faces look alike."""
 _NAMED = 8
-"""Of the parts of a group, a doubt names so many of the largest. Naming all would grow with the square of their number."""
+"""A doubt names only this many of a cluster's largest parts. Naming all would grow with the square of their number."""
 
 
 def split_clusters_strictly(
-    lanes: LaneEmbeddings, group: Ints, limits: Floats, doubts: IdentityDoubts, same: Ints, known: Ints, limit: float
+    lanes: LaneEmbeddings,
+    cluster_of_lane: Ints,
+    narrow_limits: Floats,
+    doubts: IdentityDoubts,
+    same_pairs: Ints,
+    known_person: Ints,
+    limit: float,
 ) -> tuple[Ints, IdentityDoubts]:
-    """The person of each of N ``lanes``, as the number of one of their lanes, and the new doubts.
+    """Split each cluster into the people who are surely one.
 
-    Each lane has its ``group`` with the wide ``limit``, and that group's narrow one in ``limits``. ``same[P, 2]`` are lanes
-    with one name. Lanes of a group that have the same number in ``known``, other than -1, were one person and stay so.
+    Args:
+        cluster_of_lane: The cluster of each lane, as found with the wide ``limit``.
+        narrow_limits: For each lane, the narrow limit of its cluster.
+        doubts: The doubts about those clusters.
+        same_pairs: Pairs of lanes that are known to be one person, ``[P, 2]``.
+        known_person: The earlier person of each lane, or -1. Lanes of a cluster that were one person stay so.
+
+    Returns:
+        The person of each lane, as the number of one of that person's lanes, and the new doubts.
     """
-    count = len(group)
-    clear = np.flatnonzero(doubts.clear)
-    pairs = np.concatenate([same, _pair_up(group, factorize_files(lanes.rows)), _pair_up(group, known)])
-    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (count, count))
-    piece = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
-    # The other lanes of a piece come along, but have no say.
-    parts = LaneClusters(lanes.embeddings, NO_PAIRS, np.full(count, -1))
-    merge_clusters(parts, clear, piece[clear])
-    pieces = parts.filter_remaining(clear)
-    pieces = pieces[np.argsort(group[pieces], kind="stable")]
-    is_small = ~np.isin(piece[pieces], piece[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_PX)])
-    handicap = is_small * (1 - _OF_SMALL**2) * np.square(limits[pieces])
-    spreads = parts.spreads.copy()
-    parts.spreads[pieces] += handicap  # which adds to each squared distance
-    joined = np.arange(count)
-    starts = np.flatnonzero(np.diff(group[pieces], prepend=-1, append=-1))
-    bundles = map(np.concatenate, bundle_for_tasks(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
-    jobs = ((parts.copy_subset(some), group[some], limits[some], piece[some]) for some in bundles)
-    for own, into in map_tasks(_join_groups, jobs, None, count_bundles(len(pieces))):
-        joined[own] = into
-    parts.spreads = spreads
-    members = parts.filter_remaining(np.arange(count))
-    merge_clusters(parts, members, joined[piece[members]])
-    person = parts.get_lane_clusters()
-    sure = doubts.clear & (measure_own_cluster_distances(lanes.embeddings, parts) <= SURE_LIMIT_FRACTION * limit)
-    return person, IdentityDoubts(sure, _name_parts(person, group, doubts.may_be), doubts.clear)
-
-
-def _pair_up(group: Ints, label: Ints) -> Ints:
-    """Pairs ``[P, 2]`` that connect the lanes with the same ``group`` and ``label``, unless that is -1."""
-    lanes = np.flatnonzero(label >= 0)
-    _, first, at = np.unique(label[lanes] * len(group) + group[lanes], return_index=True, return_inverse=True)
-    return np.column_stack([lanes[first[at]], lanes])
-
-
-def _join_groups(job: tuple[LaneClusters, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
-    """Gets N parts, with the ascending group, the limit and the piece of each. Returns the pieces, and whom they join."""
-    parts, group, limits, piece = job
-    sets = np.split(np.arange(len(group)), np.flatnonzero(np.diff(group)) + 1)
-    return piece, piece[np.concatenate([some[_join(parts, some, float(limits[some[0]]))] for some in sets])]
-
-
-def _join(parts: LaneClusters, some: Ints, limit: float) -> Ints:
-    """Average linkage of ``some`` parts. For each, the position of the one that stands for its person."""
-    if len(some) > CELL:
-        own = LaneClusters(parts.means[some], NO_PAIRS, np.full(len(some), -1))
-        own.spreads[:] = parts.spreads[some]
-        run_average_linkage(own, np.arange(len(some)), limit)
-        return own.get_lane_clusters()
-    squares = scipy.spatial.distance.squareform(parts.compute_squared_distances(some, some).clip(0), checks=False)
-    if squares.max() <= limit**2:
-        return np.zeros(len(some), np.int64)
-    labels = scipy.cluster.hierarchy.fcluster(scipy.cluster.hierarchy.linkage(squares, "average"), limit**2, "distance")
-    _, first, at = np.unique(labels, return_index=True, return_inverse=True)
-    return np.asarray(first[at], np.int64)
-
-
-def _name_parts(person: Ints, group: Ints, may_be: Ints) -> Ints:
-    """The pairs of a lane and a person whom it may show: the parts of its own group, and of the groups that it ``may_be``."""
-    people, sizes = np.unique(person, return_counts=True)
-    people = people[np.lexsort((-sizes, group[people]))]
-    people = people[np.arange(len(people)) - group[people].searchsorted(group[people]) < _NAMED]
-    lanes, groups = np.concatenate([may_be, np.column_stack([np.arange(len(group)), group])]).T
-    near, parts = (
-        scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(group),) * 2)
-        for rows, columns in ((lanes, groups), (group[people], people))
+    num_lanes = len(cluster_of_lane)
+    clear_lanes = np.flatnonzero(doubts.clear)
+    pairs = np.concatenate(
+        [
+            same_pairs,
+            _pair_lanes_by_label(cluster_of_lane, factorize_files(lanes.rows)),
+            _pair_lanes_by_label(cluster_of_lane, known_person),
+        ]
     )
-    pairs = np.column_stack((near @ parts).sorted_indices().nonzero()).astype(np.int64)
+    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (num_lanes, num_lanes))
+    piece_of_lane = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+    # Only the clear lanes of a piece count for its distances. The others follow them.
+    parts = LaneClusters(lanes.embeddings, NO_PAIRS, np.full(num_lanes, -1))
+    merge_clusters(parts, clear_lanes, piece_of_lane[clear_lanes])
+    pieces = parts.filter_remaining(clear_lanes)
+    pieces = pieces[np.argsort(cluster_of_lane[pieces], kind="stable")]
+    is_small = ~np.isin(
+        piece_of_lane[pieces], piece_of_lane[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)]
+    )
+    handicap = is_small * (1 - _SMALL_FACE_LIMIT_FRACTION**2) * np.square(narrow_limits[pieces])
+    original_spreads = parts.spreads.copy()
+    # A larger spread adds to each squared distance of the piece, which narrows its limit.
+    parts.spreads[pieces] += handicap
+
+    target_of_piece = np.arange(num_lanes)
+    starts = np.flatnonzero(np.diff(cluster_of_lane[pieces], prepend=-1, append=-1))
+    bundles = map(np.concatenate, bundle_for_tasks(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
+    jobs = (
+        (parts.copy_subset(bundle), cluster_of_lane[bundle], narrow_limits[bundle], piece_of_lane[bundle])
+        for bundle in bundles
+    )
+    for piece_numbers, target_pieces in map_tasks(_merge_pieces_by_cluster, jobs, None, count_bundles(len(pieces))):
+        target_of_piece[piece_numbers] = target_pieces
+
+    parts.spreads = original_spreads
+    members = parts.filter_remaining(np.arange(num_lanes))
+    merge_clusters(parts, members, target_of_piece[piece_of_lane[members]])
+    person = parts.get_lane_clusters()
+    is_sure = doubts.clear & (measure_own_cluster_distances(lanes.embeddings, parts) <= SURE_LIMIT_FRACTION * limit)
+    return person, IdentityDoubts(is_sure, _list_doubtful_parts(person, cluster_of_lane, doubts.may_be), doubts.clear)
+
+
+def _pair_lanes_by_label(cluster_of_lane: Ints, label: Ints) -> Ints:
+    """Return pairs, ``[P, 2]``, that connect the lanes with the same cluster and the same ``label``. The label -1
+    connects nothing.
+    """
+    lanes = np.flatnonzero(label >= 0)
+    _, first_positions, key_indices = np.unique(
+        label[lanes] * len(cluster_of_lane) + cluster_of_lane[lanes], return_index=True, return_inverse=True
+    )
+    return np.column_stack([lanes[first_positions[key_indices]], lanes])
+
+
+def _merge_pieces_by_cluster(job: tuple[LaneClusters, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
+    """Merge the pieces within each of some clusters, as one task.
+
+    Args:
+        job: A copy of the pieces' statistics, and for each piece its cluster (in ascending order), its limit and its
+            number.
+
+    Returns:
+        The numbers of the pieces, and for each the number of the piece that stands for its person.
+    """
+    parts, cluster_of_piece, limits, piece_numbers = job
+    position_sets = np.split(np.arange(len(cluster_of_piece)), np.flatnonzero(np.diff(cluster_of_piece)) + 1)
+    return piece_numbers, piece_numbers[
+        np.concatenate(
+            [positions[_cluster_pieces(parts, positions, float(limits[positions[0]]))] for positions in position_sets]
+        )
+    ]
+
+
+def _cluster_pieces(parts: LaneClusters, positions: Ints, limit: float) -> Ints:
+    """Cluster the pieces at ``positions`` by average linkage. Return, for each, the index into ``positions`` of the
+    piece that stands for its person.
+    """
+    if len(positions) > CELL:
+        subset = LaneClusters(parts.means[positions], NO_PAIRS, np.full(len(positions), -1))
+        subset.spreads[:] = parts.spreads[positions]
+        run_average_linkage(subset, np.arange(len(positions)), limit)
+        return subset.get_lane_clusters()
+    squares = scipy.spatial.distance.squareform(
+        parts.compute_squared_distances(positions, positions).clip(0), checks=False
+    )
+    if squares.max() <= limit**2:
+        return np.zeros(len(positions), np.int64)
+    labels = scipy.cluster.hierarchy.fcluster(scipy.cluster.hierarchy.linkage(squares, "average"), limit**2, "distance")
+    _, first_of_label, label_indices = np.unique(labels, return_index=True, return_inverse=True)
+    return np.asarray(first_of_label[label_indices], np.int64)
+
+
+def _list_doubtful_parts(person: Ints, cluster_of_lane: Ints, may_be: Ints) -> Ints:
+    """Return pairs of a lane and another person whom it may show, ``[P, 2]``.
+
+    These people are the largest parts of the lane's own cluster, and of the clusters that ``may_be`` pairs it with.
+    """
+    people, sizes = np.unique(person, return_counts=True)
+    people = people[np.lexsort((-sizes, cluster_of_lane[people]))]
+    people = people[np.arange(len(people)) - cluster_of_lane[people].searchsorted(cluster_of_lane[people]) < _NAMED]
+    lanes, clusters = np.concatenate([may_be, np.column_stack([np.arange(len(cluster_of_lane)), cluster_of_lane])]).T
+    lane_to_cluster, cluster_to_person = (
+        scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(cluster_of_lane),) * 2)
+        for rows, columns in ((lanes, clusters), (cluster_of_lane[people], people))
+    )
+    pairs = np.column_stack((lane_to_cluster @ cluster_to_person).sorted_indices().nonzero()).astype(np.int64)
     return np.asarray(pairs[person[pairs[:, 0]] != pairs[:, 1]])

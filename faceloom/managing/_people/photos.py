@@ -1,4 +1,6 @@
-"""Reads photos of people, and embeds the face in each. The embeddings stay in memory."""
+"""Read the photos that the user passes to ``--person``, and compute the embedding of the face in each. The embeddings
+are not stored.
+"""
 
 import hashlib
 from collections.abc import Sequence
@@ -23,101 +25,131 @@ from faceloom.weights.models import model_path, to_fetch
 from faceloom.weights.node_models import bring_to_node
 
 SUFFIXES = (*OF_PHOTOS, ".gif")
+"""The extensions of the files that count as photos in a folder."""
 _OPTION = "--person"
-_LONGEST_PX = 2048
-_LEAST_FACE_PX = 40
-_TILES = 8  # finds the face of somebody who is seen from head to foot
-_NAMED = 10
+"""The command-line option that messages name."""
+_MAX_SIDE_PX = 2048
+"""A photo is scaled down if its longer side exceeds this."""
+_MIN_FACE_HEIGHT_PX = 40
+_SMALL_FACE_TILES = 8
+"""The number of tiles per side in the search for small faces. It finds the face of somebody who is seen from head to
+foot.
+"""
+_MAX_REPORTED_PHOTOS = 10
+"""The maximum number of unusable photos that an error message lists."""
 
 
 @dataclass(frozen=True, eq=False)
 class EmbeddedPhoto:
-    """The file ``path``, and the ``embedding`` of its face: float32 ``[D]``."""
+    """A photo's file and its digest, with the ``embedding`` of its face as float32 ``[D]``."""
 
     path: Path
     sha256: str
     embedding: np.ndarray
     turn_deg: float = 0.0
-    """How far the face is turned from the camera."""
+    """The angle by which the face is turned away from the camera."""
 
 
 def list_photo_files(given: Path) -> list[Path]:
-    """The file ``given``, or the pictures in that folder. Raises :class:`UserError` if it has none."""
+    """Return the sorted photos directly in a folder, or just the path itself if it is not a folder.
+
+    Args:
+        given: The path that the user has passed.
+
+    Raises:
+        UserError: If the folder cannot be read or has no photos.
+    """
     if not given.is_dir():
         return [given]
     try:
-        found = [each for each in given.iterdir() if each.suffix.lower() in SUFFIXES and not each.name.startswith(".")]
+        photo_paths = [
+            entry for entry in given.iterdir() if entry.suffix.lower() in SUFFIXES and not entry.name.startswith(".")
+        ]
     except OSError as error:
         raise UserError(f"{_OPTION} {given}: {error.strerror}; fix its permissions, or give a photo") from None
-    if not found:
+    if not photo_paths:
         raise UserError(
             f"{_OPTION} {given}: this folder itself has no photos; give one with JPEG, PNG, WebP or HEIC files"
         )
-    return sorted(found)
+    return sorted(photo_paths)
 
 
 def needs_download(model: str) -> bool:
-    """Whether :func:`read_photos` would have to fetch a network."""
-    return bool(to_fetch(_weights(model)))
+    """Return whether :func:`read_photos` would have to download weights for the recognition ``model`` or for face
+    detection.
+    """
+    return bool(to_fetch(_list_needed_weights(model)))
 
 
 def read_photos(paths: Sequence[Path], model: str) -> tuple[list[EmbeddedPhoto], float]:
-    """The photos at ``paths`` by the network ``model``, and the distance beyond which two photos show two people.
+    """Embed the face in each photo with the recognition ``model``.
 
-    Raises :class:`UserError` that names the photos that cannot be read, or that do not show exactly one face.
+    Returns:
+        The photos, and the distance beyond which two photos show different people.
+
+    Raises:
+        UserError: If a photo cannot be read, or does not show exactly one usable face. The message names these photos.
     """
-    bring_to_node(_weights(model))
+    bring_to_node(_list_needed_weights(model))
     embedder = Embedder(model)
     task_file = model_path("face_landmarker", _OPTION)
-    canonical = read_geometry(task_file)
+    canonical_face = read_geometry(task_file)
     photos = []
-    faults = []
+    problems = []
     with ExitStack() as stack:
         finders = [
-            stack.enter_context(closing(FaceFinder(task_file, CensusConfig(tiles=each)))) for each in (0, _TILES)
+            stack.enter_context(closing(FaceFinder(task_file, CensusConfig(tiles=num_tiles))))
+            for num_tiles in (0, _SMALL_FACE_TILES)
         ]
         for path in paths:
             try:
-                picture, face = _only_face(path, *finders)
-                embedding = embedder.embed(picture, face)
+                image, face = _find_single_face(path, *finders)
+                embedding = embedder.embed(image, face)
                 if not np.isfinite(embedding).all():
                     raise UserError(f"{path}: too little of the face is in the picture; give another photo")
                 (turn_deg,) = measure_head_turns_deg(
-                    face.points[None], (picture.shape[1], picture.shape[0]), canonical
+                    face.points[None], (image.shape[1], image.shape[0]), canonical_face
                 ).tolist()
                 photos.append(EmbeddedPhoto(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding, turn_deg))
             except UserError as error:
-                faults.append(f"{_OPTION}: {error}")
-    if faults:
-        more = [f"and {len(faults) - _NAMED} more"] * (len(faults) > _NAMED)
-        raise UserError("\n".join([*faults[:_NAMED], *more]))
+                problems.append(f"{_OPTION}: {error}")
+    if problems:
+        overflow_lines = [f"and {len(problems) - _MAX_REPORTED_PHOTOS} more"] * (len(problems) > _MAX_REPORTED_PHOTOS)
+        raise UserError("\n".join([*problems[:_MAX_REPORTED_PHOTOS], *overflow_lines]))
     return photos, embedder.stranger_distance
 
 
-def _weights(model: str) -> dict[str, str]:
+def _list_needed_weights(model: str) -> dict[str, str]:
+    """Map the name of each downloadable model file that is needed with ``model`` to the option that needs it."""
     return dict.fromkeys(["face_landmarker", FULL_RANGE_FILE, *[DLIB_FILE] * (model == "dlib")], _OPTION)
 
 
-def _only_face(path: Path, finder: FaceFinder, of_small: FaceFinder) -> tuple[Picture, Face]:
-    """The face, and the picture in which it was found."""
-    picture = read_image(path, _OPTION.removeprefix("--"))
-    if (scale := _LONGEST_PX / max(picture.shape[:2])) < 1:
-        size = [max(1, round(side * scale)) for side in picture.shape[1::-1]]
-        picture = cv2.resize(picture, size, interpolation=cv2.INTER_AREA)
+def _find_single_face(path: Path, finder: FaceFinder, small_face_finder: FaceFinder) -> tuple[Picture, Face]:
+    """Return a photo's image, which may be scaled or padded, and the face in it.
+
+    Raises:
+        UserError: If the photo cannot be read, has no face or several, or its face is too small.
+    """
+    image = read_image(path, _OPTION.removeprefix("--"))
+    if (scale := _MAX_SIDE_PX / max(image.shape[:2])) < 1:
+        size = [max(1, round(side * scale)) for side in image.shape[1::-1]]
+        image = cv2.resize(image, size, interpolation=cv2.INTER_AREA)
     faces: list[Face] = []
-    if min(picture.shape[:2]) >= _LEAST_FACE_PX and not (faces := finder.census(picture) or of_small.census(picture)):
-        # The detector misses a face that fills the picture.
-        margin = min(picture.shape[:2]) // 2
-        picture = np.pad(picture, ((margin, margin), (margin, margin), (0, 0)))
-        faces = finder.census(picture)
+    if min(image.shape[:2]) >= _MIN_FACE_HEIGHT_PX and not (
+        faces := finder.census(image) or small_face_finder.census(image)
+    ):
+        # The detector misses a face that fills the image, so try again with a border.
+        margin = min(image.shape[:2]) // 2
+        image = np.pad(image, ((margin, margin), (margin, margin), (0, 0)))
+        faces = finder.census(image)
     if not faces:
         raise UserError(
             f"{path} shows no face; give an upright photo in which the face is large and seen from the front"
         )
     if len(faces) > 1:
         raise UserError(f"{path} shows {len(faces)} faces; crop it to the person whom you mean")
-    if (height := float(face_height_px(faces[0].points, *picture.shape[1::-1]))) < _LEAST_FACE_PX:
+    if (height := float(face_height_px(faces[0].points, *image.shape[1::-1]))) < _MIN_FACE_HEIGHT_PX:
         raise UserError(
-            f"{path}: the face is {height:.0f} px high, but {_LEAST_FACE_PX} are needed; give a closer photo"
+            f"{path}: the face is {height:.0f} px high, but {_MIN_FACE_HEIGHT_PX} are needed; give a closer photo"
         )
-    return picture, faces[0]
+    return image, faces[0]

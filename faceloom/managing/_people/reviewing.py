@@ -1,4 +1,8 @@
-"""Applies the decisions of reviewers to the table of people. No face is compared for that."""
+"""Apply reviewers' decisions to ``people.parquet``, without comparing any faces.
+
+The table has one row per *lane*, a face tracked through one shot. Reviewers can name, merge and split people. These
+edits are always replayed from the result of the automatic clustering, which the table keeps in separate columns.
+"""
 
 import hashlib
 import json
@@ -22,95 +26,127 @@ from faceloom.shards._side_tables.reviewed_people import (
     revert_review,
 )
 
-_SORTING = ("name", "merge", "split")
+_EDIT_ACTIONS = ("name", "merge", "split")
+"""The actions that change who is who, or a person's name."""
 
 
 def reflects_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]) -> bool:
-    """Whether the table ``people`` is as all ``decisions`` of its dataset have it."""
-    return not len(people) or (people.schema.metadata or {}).get(APPLIED_DECISIONS_KEY, b"") == _digest(
-        _concerning(decisions)
+    """Return whether the table ``people`` is up to date with ``decisions``, which are all decisions of its dataset."""
+    return not len(people) or (people.schema.metadata or {}).get(APPLIED_DECISIONS_KEY, b"") == _hash_decisions(
+        _select_relevant_decisions(decisions)
     )
 
 
 def apply_people_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]) -> pa.Table:
-    """The whole table ``people`` after all ``decisions`` of its dataset, whichever it showed before."""
-    found = revert_review(people)
-    if not len(found) or not (steps := _concerning(decisions)):
-        return found
-    sorting = PeopleEditor(found)
+    """Return the table ``people`` with all ``decisions`` of its dataset applied, in place of any that it reflected
+    before.
+
+    The table must have been read with all its columns.
+    """
+    unreviewed = revert_review(people)
+    if not len(unreviewed) or not (relevant_decisions := _select_relevant_decisions(decisions)):
+        return unreviewed
+    editor = PeopleEditor(unreviewed)
     marks = {}
-    for step in steps:
-        if step.action in _SORTING:
-            sorting.apply(step)
-        elif (person := sorting.find_person_at(step.places)) is not None:
-            marks[step.id] = sorting.mark(person)
-    ids = pa.array(sorting.ids, pa.string())
+    for decision in relevant_decisions:
+        if decision.action in _EDIT_ACTIONS:
+            editor.apply(decision)
+        elif (person := editor.find_person_at(decision.places)) is not None:
+            marks[decision.id] = editor.mark(person)
+
+    ids = pa.array(editor.ids, pa.string())
     people = with_columns(
-        found,
-        person=ids.take(sorting.person),
-        person_name=pa.array(sorting.list_names(), pa.string()).take(sorting.person),
-        may_be=remap_may_be(found["may_be"].combine_chunks(), ids, _heirs(sorting), sorting.person, sorting.parted),
-        chosen=pa.array(sorting.list_chosen_flags()).take(sorting.person),
+        unreviewed,
+        person=ids.take(editor.person),
+        person_name=pa.array(editor.list_names(), pa.string()).take(editor.person),
+        may_be=remap_may_be(
+            unreviewed["may_be"].combine_chunks(), ids, _find_heirs(editor), editor.person, editor.parted
+        ),
+        chosen=pa.array(editor.list_chosen_flags()).take(editor.person),
     )
-    for name, kept_as in PRE_REVIEW_COLUMNS.items():
-        people = people.append_column(SCHEMA.field(name).with_name(kept_as), found[name])
-    people = people.append_column(REVIEWED_COLUMN, [sorting.reviewed]).append_column(
-        SPLIT_OFF_COLUMN, [sorting.split_off]
+    for column_name, pre_review_name in PRE_REVIEW_COLUMNS.items():
+        people = people.append_column(SCHEMA.field(column_name).with_name(pre_review_name), unreviewed[column_name])
+    people = people.append_column(REVIEWED_COLUMN, [editor.reviewed]).append_column(
+        SPLIT_OFF_COLUMN, [editor.split_off]
     )
-    followed = json.dumps({name: sorting.ids[mark.person] for name, mark in marks.items()})
+    decision_targets = json.dumps({decision_id: editor.ids[mark.person] for decision_id, mark in marks.items()})
     return people.replace_schema_metadata(
-        {**(found.schema.metadata or {}), APPLIED_DECISIONS_KEY: _digest(steps), DECISION_TARGETS_KEY: followed}
+        {
+            **(unreviewed.schema.metadata or {}),
+            APPLIED_DECISIONS_KEY: _hash_decisions(relevant_decisions),
+            DECISION_TARGETS_KEY: decision_targets,
+        }
     )
 
 
 def list_active_people_edits(decisions: Sequence[ReviewDecision]) -> set[str]:
-    """The ids of the names, merges and splits that are not undone."""
-    return {each.id for each in list_active_decisions(decisions) if each.action in _SORTING}
+    """Return the ids of the decisions that name, merge or split people, and have not been undone."""
+    return {decision.id for decision in list_active_decisions(decisions) if decision.action in _EDIT_ACTIONS}
 
 
 def remap_may_be(
-    may_be: pa.ListArray, ids: pa.Array, heirs: RowIndices, own: RowIndices, parted: Collection[tuple[int, int]] = ()
+    may_be: pa.ListArray,
+    ids: pa.Array,
+    heirs: RowIndices,
+    person_of_lane: RowIndices,
+    parted: Collection[tuple[int, int]] = (),
 ) -> pa.ListArray:
-    """The column ``may_be`` with the heir of each of the ``ids`` in its place. People are positions in ``ids``.
+    """Return the column ``may_be``, the other people whom each lane may show, with each person replaced by their
+    successor.
 
-    No lane may be its ``own`` person, or one from whom that is ``parted``.
+    A lane's own person is removed from its list. People are given as positions in ``ids``.
+
+    Args:
+        heirs: The successor of each person.
+        person_of_lane: The present person of each lane.
+        parted: Pairs of people whom a reviewer has split. Neither is listed for the lanes of the other.
     """
-    other = pc.index_in(pc.list_flatten(may_be), ids)
-    lane = np.asarray(pc.list_parent_indices(may_be).filter(other.is_valid()), np.int64)
-    count = len(ids)
-    lane, now = np.divmod(np.unique(lane * count + heirs[np.asarray(other.drop_null())]), count)
-    barred = [one * count + two for pair in parted for one, two in (pair, pair[::-1])]
-    stay = (now != own[lane]) & ~np.isin(own[lane] * count + now, barred)
-    starts = np.searchsorted(lane[stay], np.arange(len(own) + 1)).astype(np.int32)
-    return pa.ListArray.from_arrays(starts, ids.take(now[stay]))
+    other_person = pc.index_in(pc.list_flatten(may_be), ids)
+    lane = np.asarray(pc.list_parent_indices(may_be).filter(other_person.is_valid()), np.int64)
+    num_people = len(ids)
+    lane, heir = np.divmod(np.unique(lane * num_people + heirs[np.asarray(other_person.drop_null())]), num_people)
+    barred_keys = [first * num_people + second for pair in parted for first, second in (pair, pair[::-1])]
+    is_kept = (heir != person_of_lane[lane]) & ~np.isin(person_of_lane[lane] * num_people + heir, barred_keys)
+    starts = np.searchsorted(lane[is_kept], np.arange(len(person_of_lane) + 1)).astype(np.int32)
+    return pa.ListArray.from_arrays(starts, ids.take(heir[is_kept]))
 
 
-def _concerning(decisions: Sequence[ReviewDecision]) -> list[ReviewDecision]:
-    """The decisions that sort people, and the drops and keeps of people that a split follows, in their order.
+def _select_relevant_decisions(decisions: Sequence[ReviewDecision]) -> list[ReviewDecision]:
+    """Return, in order, the active edits of people, and the drops and keeps of people that come before an active split.
 
-    Those count even if they are undone, so that only a decision about who is who ever outdates the table.
+    The drops and keeps count even if they are undone, so that only an edit can make the table out of date.
     """
-    sorting = list_active_people_edits(decisions)
-    splits = (at for at, each in enumerate(decisions) if each.action == "split" and each.id in sorting)
-    last = max(splits, default=0)
+    edit_ids = list_active_people_edits(decisions)
+    split_positions = (
+        position
+        for position, decision in enumerate(decisions)
+        if decision.action == "split" and decision.id in edit_ids
+    )
+    last_split = max(split_positions, default=0)
     return [
-        each
-        for at, each in enumerate(decisions)
-        if each.id in sorting or (at < last and each.of == "person" and each.action not in _SORTING)
+        decision
+        for position, decision in enumerate(decisions)
+        if decision.id in edit_ids
+        or (position < last_split and decision.of == "person" and decision.action not in _EDIT_ACTIONS)
     ]
 
 
-def _digest(steps: Sequence[ReviewDecision]) -> bytes:
-    text = "".join(step.model_dump_json() for step in steps)
-    return hashlib.sha256(text.encode()).hexdigest().encode() if steps else b""
+def _hash_decisions(decisions: Sequence[ReviewDecision]) -> bytes:
+    """Return the hexadecimal SHA-256 of ``decisions``, or empty bytes if there are none."""
+    text = "".join(decision.model_dump_json() for decision in decisions)
+    return hashlib.sha256(text.encode()).hexdigest().encode() if decisions else b""
 
 
-def _heirs(sorting: PeopleEditor) -> RowIndices:
-    """For each person, themselves. For one who has no lanes any more, the person who has most of them."""
-    count = len(sorting.ids)
-    heirs = np.arange(count)
-    gone = np.bincount(sorting.person, minlength=count)[sorting.found_person] == 0
-    pairs, lanes = np.unique(sorting.found_person[gone] * count + sorting.person[gone], return_counts=True)
-    for pair in pairs[np.argsort(lanes, kind="stable")].tolist():
-        heirs[pair // count] = pair % count
+def _find_heirs(editor: PeopleEditor) -> RowIndices:
+    """Return the successor of each person: the person who now has most of their lanes if they have none left, and
+    otherwise themselves.
+    """
+    num_people = len(editor.ids)
+    heirs = np.arange(num_people)
+    has_lost_person = np.bincount(editor.person, minlength=num_people)[editor.found_person] == 0
+    pairs, lane_counts = np.unique(
+        editor.found_person[has_lost_person] * num_people + editor.person[has_lost_person], return_counts=True
+    )
+    for pair in pairs[np.argsort(lane_counts, kind="stable")].tolist():
+        heirs[pair // num_people] = pair % num_people
     return heirs

@@ -1,4 +1,9 @@
-"""People as reviewers sort them, one decision after the other."""
+"""Replay reviewers' decisions to name, merge and split people, one after the other.
+
+A *lane* is one face tracked through one shot. A decision identifies people by *places*, the time spans and positions of
+their faces in the sources, which are also called *anchors*. A person is *chosen* if their samples may reach exports and
+training.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
@@ -19,9 +24,13 @@ _NO_LANES: RowIndices = np.zeros(0, np.intp)
 
 @dataclass
 class PersonMark:
-    """Something that was said of some ``lanes``, and the ``person`` whom it is about now.
+    """A reference to a person that follows them through later merges and splits.
 
-    After a split, that is the one who keeps the id, unless all those lanes have left.
+    After a split, it stays with the person who keeps the id, unless none of the marked lanes has stayed.
+
+    Attributes:
+        person: The person whom the mark refers to now.
+        lanes: The lanes that the person had when the mark was made.
     """
 
     person: int
@@ -29,41 +38,55 @@ class PersonMark:
 
 
 class PeopleEditor:
-    """Begins with the table ``found``. A person is a number, which indexes ``ids``; ``person`` has that of each lane."""
+    """The people of a dataset while decisions are applied to them. A person is a number, which indexes ``ids``.
 
-    def __init__(self, found: pa.Table) -> None:
-        self._found = found
-        self._places = FaceSpanIndex(found)
-        coded = pc.dictionary_encode(found["person"].combine_chunks())
-        self.ids: list[str] = coded.dictionary.to_pylist()
-        self.found_person = np.asarray(coded.indices, np.intp)
+    Args:
+        unreviewed: ``people.parquet`` as the automatic clustering has made it.
+
+    Attributes:
+        ids: The id of each person. A split appends one.
+        found_person: The person of each lane before any decision.
+        person: The present person of each lane.
+        reviewed: A mask of the lanes whose person a decision concerns.
+        split_off: A mask of the lanes that a split has moved to a new person.
+    """
+
+    def __init__(self, unreviewed: pa.Table) -> None:
+        self._unreviewed = unreviewed
+        self._places = FaceSpanIndex(unreviewed)
+        encoded = pc.dictionary_encode(unreviewed["person"].combine_chunks())
+        self.ids: list[str] = encoded.dictionary.to_pylist()
+        self.found_person = np.asarray(encoded.indices, np.intp)
         self.person = self.found_person.copy()
-        self.reviewed, self.split_off = np.zeros((2, len(found)), bool)
-        firsts = found.select(["person_name", "chosen"]).take(np.unique(self.person, return_index=True)[1])
-        self.listed: list[str | None] = firsts["person_name"].to_pylist()
-        """The name that each person has from the user's list."""
+        self.reviewed, self.split_off = np.zeros((2, len(unreviewed)), bool)
+        first_rows = unreviewed.select(["person_name", "chosen"]).take(np.unique(self.person, return_index=True)[1])
+        self.listed: list[str | None] = first_rows["person_name"].to_pylist()
+        """The name that each person has in the user's list of clips, or None."""
         self.parted: list[tuple[int, int]] = []
-        """The two people of each split."""
+        """For each split, the person who lost lanes and the new person."""
         self._given: dict[int, str] = {}
-        self._chosen: list[bool] = firsts["chosen"].to_pylist()
-        self._has_choice = has_person_choice(found)
-        self._chosen_splits = get_chosen_split_ids(found)
+        """The names that reviewers have given, by person."""
+        self._chosen: list[bool] = first_rows["chosen"].to_pylist()
+        self._has_choice = has_person_choice(unreviewed)
+        self._chosen_splits = get_chosen_split_ids(unreviewed)
         self._merged_choices: list[PersonMark] = []
+        """Marks of the chosen people who were merged into another person, who then counts as chosen too."""
         self._marks: defaultdict[int, list[PersonMark]] = defaultdict(list)
         self._lanes: dict[int, RowIndices] = {}
-        self._taken = set(self.ids)
+        """A cache for :meth:`get_person_lanes`."""
+        self._taken_ids = set(self.ids)
 
     def list_names(self) -> list[str | None]:
-        """That of each person."""
-        return [self._given.get(person, listed) for person, listed in enumerate(self.listed)]
+        """Return the name of each person: a reviewer's, or else the one from the user's list, or None."""
+        return [self._given.get(person, listed_name) for person, listed_name in enumerate(self.listed)]
 
     def list_chosen_flags(self) -> list[bool]:
-        """Whether each person is chosen, or has been merged with somebody who is."""
-        merged = {mark.person for mark in self._merged_choices}
-        return [chosen or person in merged for person, chosen in enumerate(self._chosen)]
+        """Return for each person whether they are chosen, or have been merged with somebody who is."""
+        merged_people = {mark.person for mark in self._merged_choices}
+        return [is_chosen or person in merged_people for person, is_chosen in enumerate(self._chosen)]
 
     def get_person_lanes(self, person: int | None) -> RowIndices:
-        """Those that ``person`` has now."""
+        """Return the indices of the lanes that ``person`` has now. None has no lanes."""
         if person is None:
             return _NO_LANES
         if person not in self._lanes:
@@ -71,21 +94,25 @@ class PeopleEditor:
         return self._lanes[person]
 
     def find_lanes_at(self, place: FaceSpan) -> RowIndices:
-        """See :meth:`Places.match_lanes`."""
+        """Return the indices of the lanes that equal ``place`` or, failing that, lie mostly within it."""
         return self._places.match_lanes(place)
 
     def find_person_at(self, anchors: Iterable[FaceSpan]) -> int | None:
-        """Who has most of the ``anchors``; in a tie, the first of them. None if this dataset has none."""
-        votes = Counter(each for place in anchors for each in np.unique(self.person[self._showing(place)]).tolist())
+        """Return the person who appears at most of the ``anchors``, or None if this dataset has none of them. The first
+        one wins a tie.
+        """
+        votes = Counter(
+            person for place in anchors for person in np.unique(self.person[self._find_anchor_lanes(place)]).tolist()
+        )
         return max(votes, key=votes.__getitem__, default=None)
 
     def mark(self, person: int) -> PersonMark:
-        """Follow ``person`` through the decisions to come."""
+        """Return a mark that follows ``person`` through the later decisions."""
         self._marks[person].append(mark := PersonMark(person, self.get_person_lanes(person)))
         return mark
 
     def apply(self, decision: ReviewDecision) -> None:
-        """Carry out a name, merge or split, as far as this dataset has its lanes."""
+        """Apply a decision to name, merge or split, as far as this dataset has its lanes."""
         if decision.action == "split":
             self._split(self.find_all_lanes_at(decision.places), decision.id)
         elif (person := self.find_person_at(decision.places)) is None:
@@ -99,11 +126,14 @@ class PeopleEditor:
             self._merge(person, other)
 
     def find_all_lanes_at(self, places: Sequence[FaceSpan]) -> RowIndices:
-        """The lanes at all ``places``."""
+        """Return the sorted indices of the lanes at any of ``places``."""
         return np.unique(np.concatenate([_NO_LANES, *map(self.find_lanes_at, places)]))
 
-    def _showing(self, anchor: FaceSpan) -> RowIndices:
-        """The lanes at ``anchor``, or the longer one that another analysis has made of it and its neighbours."""
+    def _find_anchor_lanes(self, anchor: FaceSpan) -> RowIndices:
+        """Return the lanes at ``anchor`` or, failing that, those that cover its middle.
+
+        Another analysis may have made one longer lane of the anchor and its neighbours.
+        """
         if len(rows := self.find_lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
             return rows
         rows = self._places.find_overlapping(anchor)
@@ -111,6 +141,7 @@ class PeopleEditor:
         return rows[(self._places.t0_s[rows] <= middle_s) & (middle_s < self._places.t1_s[rows])]
 
     def _merge(self, person: int, other: int) -> None:
+        """Move all lanes and marks of ``other`` to ``person``, who also takes over the name if they have none."""
         self.reviewed[self.get_person_lanes(person)] = self.reviewed[self.get_person_lanes(other)] = True
         if other == person:
             return
@@ -126,31 +157,33 @@ class PeopleEditor:
             mark.person = person
             self._marks[person].append(mark)
 
-    def _split(self, lanes: RowIndices, decision: str) -> None:
+    def _split(self, lanes: RowIndices, decision_id: str) -> None:
+        """Move ``lanes`` to a new person, whose id is derived from ``decision_id``."""
         if not len(lanes):
             return
-        new = len(self.ids)
-        left = np.unique(self.person[lanes]).tolist()
-        self.ids.append(make_person_id(decision, self._taken))
-        self._taken.add(self.ids[new])
-        self._chosen.append(not self._has_choice or self.ids[new] in self._chosen_splits)
-        self.person[lanes] = new
+        new_person = len(self.ids)
+        former_people = np.unique(self.person[lanes]).tolist()
+        self.ids.append(make_person_id(decision_id, self._taken_ids))
+        self._taken_ids.add(self.ids[new_person])
+        self._chosen.append(not self._has_choice or self.ids[new_person] in self._chosen_splits)
+        self.person[lanes] = new_person
         self.split_off[lanes] = True
         self.reviewed[lanes] = True
-        # A name of the list comes along only if it is that of these lanes alone, as after a wrong merge.
-        names = self._listed_names(lanes)
-        for person in left:
+        # A name from the user's list comes along only if it belongs to these lanes alone, as after a wrong merge.
+        names = self._collect_listed_names(lanes)
+        for person in former_people:
             self._lanes.pop(person, None)
             self.reviewed[self.get_person_lanes(person)] = True
-            self.parted.append((person, new))
+            self.parted.append((person, new_person))
             if names:
-                names -= {self.listed[person], *self._listed_names(self.get_person_lanes(person))}
+                names -= {self.listed[person], *self._collect_listed_names(self.get_person_lanes(person))}
             for mark in self._marks.pop(person, ()):
-                now = self.person[mark.lanes]
-                if not (now == person).any() and (now == new).any():
-                    mark.person = new
+                current_people = self.person[mark.lanes]
+                if not (current_people == person).any() and (current_people == new_person).any():
+                    mark.person = new_person
                 self._marks[mark.person].append(mark)
         self.listed.append(min(names, default=None))
 
-    def _listed_names(self, lanes: RowIndices) -> set[str]:
-        return set(self._found["person_name"].take(lanes).unique().drop_null().to_pylist())
+    def _collect_listed_names(self, lanes: RowIndices) -> set[str]:
+        """Return the names that ``lanes`` had before any decision, which come from the user's list."""
+        return set(self._unreviewed["person_name"].take(lanes).unique().drop_null().to_pylist())

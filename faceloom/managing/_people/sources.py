@@ -1,4 +1,8 @@
-"""Who is known to be in the samples of each source."""
+"""List who is known to appear in a dataset's samples, by track and by source.
+
+A *track* is one face, tracked through one shot, that has samples. People are known by the clustering of their faces,
+and by the names in the user's list of clips.
+"""
 
 from collections import defaultdict
 from pathlib import Path
@@ -12,15 +16,22 @@ from faceloom.shards._side_tables.people import COLUMNS, join_people_columns, re
 
 
 def list_sample_people(root: Path, clips: pa.Table) -> pa.Table:
-    """``source``, ``person`` and ``name`` of the :func:`kept_clips`. The face overrules a name that a track only may show."""
-    seen = join_people_columns(clips.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))
-    overruled = pc.and_(seen["person"].is_valid(), pc.equal(clips["person"], clips["may_show"]).fill_null(False))
-    name = pc.coalesce(null_where(overruled, clips["person"]), seen["person_name"])
-    return pa.table({"source": clips["source"], "person": seen["person"], "name": name})
+    """Return the ``source``, the ``person`` id and the ``name`` for each row of ``clips``, which come from
+    :func:`kept_clips`.
+
+    If the list only says that a track may show somebody, that name is ignored where the clustering has identified the
+    face.
+    """
+    clustered = join_people_columns(clips.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))
+    is_overruled = pc.and_(
+        clustered["person"].is_valid(), pc.equal(clips["person"], clips["may_show"]).fill_null(False)
+    )
+    name = pc.coalesce(null_where(is_overruled, clips["person"]), clustered["person_name"])
+    return pa.table({"source": clips["source"], "person": clustered["person"], "name": name})
 
 
 def list_people_by_source(root: Path) -> defaultdict[str, set[str]]:
-    """The ids and names of the people in each ``dataset/source_key``."""
+    """Map each source, as ``dataset/source_key``, to the ids and names of the people in its samples."""
     people: defaultdict[str, set[str]] = defaultdict(set)
     for track in list_sample_people(root, kept_clips(root)).to_pylist():
         people[track["source"]].update(filter(None, (track["person"], track["name"])))

@@ -1,4 +1,4 @@
-"""The lease under which ``people.parquet`` is changed."""
+"""Provide the *lease* (lock file) that a command must hold to change ``people.parquet``."""
 
 from pathlib import Path
 from time import sleep
@@ -7,20 +7,21 @@ from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import read_holder
 from faceloom.shards._format.leases import lease_for_writing
 
-_REVIEW = "review"
-_TRIES = 300
-_PAUSE_S = 0.1
+_REVIEW_COMMAND = "review"
+_MAX_WAIT_ATTEMPTS = 300
+_WAIT_INTERVAL_S = 0.1
 
 
 def lease_people_table(root: Path, command: str) -> Lease:
-    """The lease for ``command``, as in :func:`lease_for_writing`.
+    """Return the lease under which ``command`` may change the table of people. The caller must still enter it.
 
-    A review takes it for a moment after a decision, and must not make a build fail. So the two wait for each other a while.
+    A review takes the lease for a moment after each decision, and must not make a build fail. So if either ``command``
+    or the present holder is a review, this first waits up to about 30 s for the lease to become free.
     """
     lease = lease_for_writing(root, command, "people")
-    for _ in range(_TRIES):
+    for _ in range(_MAX_WAIT_ATTEMPTS):
         holder = read_holder(lease.path)
-        if holder is None or holder.alive is False or _REVIEW not in (command, holder.doing):
+        if holder is None or holder.alive is False or _REVIEW_COMMAND not in (command, holder.doing):
             break
-        sleep(_PAUSE_S)
+        sleep(_WAIT_INTERVAL_S)
     return lease
