@@ -1,1 +1,1 @@
-"""Splits a dataset into people for training and held-out people."""
+"""Split a dataset into people for training and people who are held out for validation."""

@@ -1,4 +1,8 @@
-"""Splits a dataset without copying it: each side is the list of the samples that its reader skips."""
+"""Split a dataset into training and validation samples without copying it.
+
+Each side is described by the list of the samples that its reader skips. The result is the same as that of a *repack*,
+which copies the two sides into new datasets.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -23,15 +27,23 @@ from faceloom.shards._side_tables.people import COLUMNS as OF_PEOPLE
 from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards.dataset import DatasetRecord
 
-_COLUMNS = (
+_SAMPLE_COLUMNS = (
     *("clip_id", "part", "track", "of_clip", "dataset", "source_key", "duplicate_of"),
     *("person_id", "may_show", *OF_PEOPLE),
 )
+"""The columns that a split reads, as far as a dataset has them."""
 
 
 @dataclass(frozen=True)
 class InPlaceSplit:
-    """``data`` is what training skips, and ``held_out`` what validation skips."""
+    """The result of :func:`split_in_place`.
+
+    Attributes:
+        data: The samples that training skips.
+        held_out: The samples that validation skips.
+        split: The side of each sample, which the caller can store.
+        notes: Messages for the user.
+    """
 
     data: SkippedSamples
     held_out: SkippedSamples
@@ -43,60 +55,100 @@ def split_in_place(
     root: Path,
     others: Sequence[Path],
     out: Path,
-    share: float,
+    fraction: float,
     before: tuple[SkippedSamples, SkippedSamples] = ({}, {}),
 ) -> InPlaceSplit:
-    """Split ``root`` as a repack to ``out`` would with ``--scope training --shuffle 0``. Nothing is written.
+    """Split the dataset ``root`` as a repack to ``out`` with ``--scope training --shuffle 0`` would. Nothing is written.
 
-    The ``others`` are trained on too, and lose what they share with the held-out samples. ``before`` is ``data`` and
-    ``held_out`` of a split to continue. Raises :class:`UserError` if the dataset cannot be split.
+    Args:
+        others: Further training datasets. Training skips what they share with the held-out samples.
+        fraction: The approximate fraction of the samples to hold out.
+        before: The ``data`` and ``held_out`` of an earlier :class:`InPlaceSplit` that this one continues.
+
+    Raises:
+        UserError: If the dataset cannot be split.
     """
-    table, rows = _read(root)
-    untrained, unheld = (np.asarray(pc.is_in(rows["clip_id"], _list_ids(each, table.record))) for each in before)
-    known = np.select([unheld & ~untrained, untrained & ~unheld], [TRAINING_SIDE, HELD_OUT_SIDE], NO_SIDE)
-    split = split_people(root, table.record, rows, out, share, 0, known)
-    data = _skip(table, rows.filter(split.side != TRAINING_SIDE))
-    held = rows.filter(split.side == HELD_OUT_SIDE)
-    who = f", with {pluralize(split.groups, 'person', 'people', grouped=True)}" if split.by == "people" else ""
-    notes = [f"held out of {root}: {len(held):,} of {len(rows):,} samples{who}", *split.notes]
-    for other in others:
-        if DatasetRecord.load(other).checksum not in data:
-            its_table, its_rows = _read(other)
-            shared = its_rows.filter(_find_shared(root, held, other, its_rows, split.by == "people"))
-            data |= _skip(its_table, shared)
-            lost = pluralize(len(shared), "sample", grouped=True)
-            notes.append(f"left out of {other}: {lost} with held-out footage, ids or names; faces were not compared")
-    return InPlaceSplit(data, _skip(table, rows.filter(split.side != HELD_OUT_SIDE)), split, tuple(notes))
+    table, rows = _read_training_samples(root)
+    training_skipped, validation_skipped = (
+        np.asarray(pc.is_in(rows["clip_id"], _list_skipped_ids(skipped, table.record))) for skipped in before
+    )
+    known_sides = np.select(
+        [validation_skipped & ~training_skipped, training_skipped & ~validation_skipped],
+        [TRAINING_SIDE, HELD_OUT_SIDE],
+        NO_SIDE,
+    )
+    split = split_people(root, table.record, rows, out, fraction, 0, known_sides)
+    training_skips = _build_skip_list(table, rows.filter(split.side != TRAINING_SIDE))
+    held_out_rows = rows.filter(split.side == HELD_OUT_SIDE)
+    people_text = f", with {pluralize(split.groups, 'person', 'people', grouped=True)}" if split.by == "people" else ""
+    notes = [f"held out of {root}: {len(held_out_rows):,} of {len(rows):,} samples{people_text}", *split.notes]
+
+    for other_root in others:
+        if DatasetRecord.load(other_root).checksum not in training_skips:
+            other_table, other_rows = _read_training_samples(other_root)
+            shared_rows = other_rows.filter(
+                _find_shared_rows(root, held_out_rows, other_root, other_rows, split.by == "people")
+            )
+            training_skips |= _build_skip_list(other_table, shared_rows)
+            lost_text = pluralize(len(shared_rows), "sample", grouped=True)
+            notes.append(
+                f"left out of {other_root}: {lost_text} with held-out footage, ids or names; faces were not compared"
+            )
+    return InPlaceSplit(
+        training_skips, _build_skip_list(table, rows.filter(split.side != HELD_OUT_SIDE)), split, tuple(notes)
+    )
 
 
-def _read(root: Path) -> tuple[SampleTable, pa.Table]:
+def _read_training_samples(root: Path) -> tuple[SampleTable, pa.Table]:
+    """Return a dataset's sample table, and the rows of the samples that training may use. Raise :class:`UserError` if
+    there are none.
+    """
     table = SampleTable(root, DatasetRecord.load_complete(root))
-    rows = table.read([name for name in _COLUMNS if name in table.schema.names])
+    rows = table.read([name for name in _SAMPLE_COLUMNS if name in table.schema.names])
     if not len(rows):
         raise UserError(f"{root} holds no samples to train on; curate more footage, or leave this dataset out")
     return table, rows
 
 
-def _list_ids(skipped: SkippedSamples, record: DatasetRecord) -> pa.Array:
-    parts = (part for state in (record.checksum, *record.continues) for part in skipped.get(state, {}).values())
-    return pa.array(" ".join(parts).split(), pa.string())
+def _list_skipped_ids(skipped: SkippedSamples, record: DatasetRecord) -> pa.Array:
+    """Return the sample ids in ``skipped`` that belong to the dataset ``record``, or to an earlier state that it
+    continues.
+    """
+    id_lists = (
+        id_list for checksum in (record.checksum, *record.continues) for id_list in skipped.get(checksum, {}).values()
+    )
+    return pa.array(" ".join(id_lists).split(), pa.string())
 
 
-def _skip(table: SampleTable, rows: pa.Table) -> SkippedSamples:
-    """List ``rows``, and what training leaves out anyway."""
-    both = pa.concat_tables(each.select(["part", "clip_id"]) for each in (table.read_left_out(), rows))
-    return serialise_skipped(table.record.checksum, group_ids_by_part(both))
+def _build_skip_list(table: SampleTable, rows: pa.Table) -> SkippedSamples:
+    """Return a skip list with the samples in ``rows``, and those that training leaves out anyway."""
+    skipped_rows = pa.concat_tables(samples.select(["part", "clip_id"]) for samples in (table.read_left_out(), rows))
+    return serialise_skipped(table.record.checksum, group_ids_by_part(skipped_rows))
 
 
-def _find_shared(root: Path, held: pa.Table, other: Path, rows: pa.Table, by_people: bool) -> NDArray[np.bool_]:
-    """Which ``rows`` of ``other`` share a source or footage with the rows ``held`` of ``root``, or else a person."""
-    ours = get_track_ids(held).unique()
-    theirs = get_track_ids(rows).unique()
-    with gathered([root, other], [ours, theirs]) as (signatures, order):
-        links = find_links(signatures, order, order < len(ours))
-    copies = theirs.take(np.array([max(order[link.a], order[link.b]) - len(ours) for link in links], np.int64))
-    pairs = [(get_track_ids(rows), copies), (name_sources(rows), name_sources(held))]
+def _find_shared_rows(
+    root: Path, held_out_rows: pa.Table, other_root: Path, other_rows: pa.Table, by_people: bool
+) -> NDArray[np.bool_]:
+    """Return a mask of the samples of another dataset that share a source or copied footage with the held-out samples
+    of ``root``.
+
+    Args:
+        by_people: Also mark the samples that share a person's id or name. Faces are not compared.
+    """
+    held_out_tracks = get_track_ids(held_out_rows).unique()
+    other_tracks = get_track_ids(other_rows).unique()
+    with gathered([root, other_root], [held_out_tracks, other_tracks]) as (signatures, order):
+        links = find_links(signatures, order, order < len(held_out_tracks))
+    copied_tracks = other_tracks.take(
+        np.array([max(order[link.a], order[link.b]) - len(held_out_tracks) for link in links], np.int64)
+    )
+    pairs = [(get_track_ids(other_rows), copied_tracks), (name_sources(other_rows), name_sources(held_out_rows))]
     if by_people:
-        names = {"person_id", *OF_PEOPLE}.intersection(held.column_names, rows.column_names)
-        pairs += [(rows[name], held[name].filter(pc.not_equal(held[name], ""))) for name in names]
-    return np.asarray(np.any([np.asarray(pc.is_in(values, among)) for values, among in pairs], axis=0))
+        person_columns = {"person_id", *OF_PEOPLE}.intersection(held_out_rows.column_names, other_rows.column_names)
+        pairs += [
+            (other_rows[name], held_out_rows[name].filter(pc.not_equal(held_out_rows[name], "")))
+            for name in person_columns
+        ]
+    return np.asarray(
+        np.any([np.asarray(pc.is_in(values, held_out_values)) for values, held_out_values in pairs], axis=0)
+    )

@@ -1,4 +1,8 @@
-"""Holds out the end of a video, if there is neither a second person nor a second source."""
+"""Hold out the end of a video for validation, if the samples cannot be split by person or by source.
+
+Samples close in time to the held-out ones go to neither side, and so do *copies* (near-duplicates) of the held-out
+tracks in other sources.
+"""
 
 from pathlib import Path
 
@@ -15,41 +19,75 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.places import read_sample_spans
 
 _WIDE_GAP_S = 10
-_LEAST_GAP_S = 2
-"""Between the sides. The wide gap is taken unless it costs more than half of the training samples."""
+"""The preferred gap between the two sides. It is used unless it costs more than half of the training samples."""
+_MIN_GAP_S = 2
+"""The gap between the two sides if the wide one costs too many samples."""
 
 
 def hold_out_stretch(
-    root: Path, rows: pa.Table, footage: FootageGroups, chosen: NDArray[np.bool_], was: Ints, share: float
+    root: Path,
+    rows: pa.Table,
+    footage: FootageGroups,
+    is_chosen: NDArray[np.bool_],
+    earlier_sides: Ints,
+    fraction: float,
 ) -> tuple[Ints, int]:
-    """Give each of these ``rows`` of the ledger a side. Also returns the least number of seconds between the sides.
+    """Hold out the last samples of the source that has the most samples, or else keep those that were held out before.
 
-    What ``was`` held out stays so. Raises :class:`UserError` if nothing would be left for training.
+    Args:
+        rows: The samples' rows in the ledger (the table of per-clip results) of the dataset ``root``.
+        is_chosen: A mask of the samples whose person is chosen for training. Only these are held out or counted.
+        earlier_sides: The side of each sample in an earlier split.
+        fraction: The fraction of the chosen samples to hold out.
+
+    Returns:
+        The side of each sample, and the minimum gap between the two sides in seconds.
+
+    Raises:
+        UserError: If nothing would be left for training.
     """
     t0_s, t1_s = _read_times(root, rows)
-    held = chosen & (was == HELD_OUT_SIDE)
-    if not held.any() and chosen.any():
-        longest = np.flatnonzero(chosen & (footage.source == np.bincount(footage.source, chosen).argmax()))
-        held[longest[np.argsort(t0_s[longest], kind="stable")][-max(1, int(share * chosen.sum())) :]] = True
-    apart_s = np.where(np.isin(footage.copies, footage.copies[held]), 0, np.inf)
-    for source in np.unique(footage.source[held]):
-        same = footage.source == source
-        apart_s[same] = np.maximum(t0_s[same & held].min() - t1_s[same], t0_s[same] - t1_s[same & held].max())
-    wide, narrow = (np.count_nonzero(chosen & (apart_s >= gap_s)) for gap_s in (_WIDE_GAP_S, _LEAST_GAP_S))
-    if not narrow:
+    is_held_out = is_chosen & (earlier_sides == HELD_OUT_SIDE)
+    if not is_held_out.any() and is_chosen.any():
+        largest_source_rows = np.flatnonzero(
+            is_chosen & (footage.source == np.bincount(footage.source, is_chosen).argmax())
+        )
+        is_held_out[
+            largest_source_rows[np.argsort(t0_s[largest_source_rows], kind="stable")][
+                -max(1, int(fraction * is_chosen.sum())) :
+            ]
+        ] = True
+
+    # Measure each sample's distance from the held-out span of its source. In other sources, it is 0 for copies and
+    # infinite otherwise.
+    distance_s = np.where(np.isin(footage.copies, footage.copies[is_held_out]), 0, np.inf)
+    for source in np.unique(footage.source[is_held_out]):
+        is_in_source = footage.source == source
+        distance_s[is_in_source] = np.maximum(
+            t0_s[is_in_source & is_held_out].min() - t1_s[is_in_source],
+            t0_s[is_in_source] - t1_s[is_in_source & is_held_out].max(),
+        )
+
+    num_beyond_wide_gap, num_beyond_min_gap = (
+        np.count_nonzero(is_chosen & (distance_s >= gap_s)) for gap_s in (_WIDE_GAP_S, _MIN_GAP_S)
+    )
+    if not num_beyond_min_gap:
         raise UserError(
-            f"the samples of {root} show only one person in too little footage: none is {_LEAST_GAP_S} s away from the "
+            f"the samples of {root} show only one person in too little footage: none is {_MIN_GAP_S} s away from the "
             "held-out end; add another video, or leave out --hold-out-people"
         )
-    gap_s = _WIDE_GAP_S if 2 * wide >= narrow else _LEAST_GAP_S
-    return np.select([held, apart_s >= gap_s], [HELD_OUT_SIDE, TRAINING_SIDE], NO_SIDE), gap_s
+    gap_s = _WIDE_GAP_S if 2 * num_beyond_wide_gap >= num_beyond_min_gap else _MIN_GAP_S
+    return np.select([is_held_out, distance_s >= gap_s], [HELD_OUT_SIDE, TRAINING_SIDE], NO_SIDE), gap_s
 
 
 def _read_times(root: Path, rows: pa.Table) -> list[NDArray[np.float64]]:
-    """Start and end of each sample in its source. Without stretches, a first sample may be anywhere in its clip."""
-    widest = {"t0_s": 0.0, "t1_s": np.inf}
+    """Return the start and the end of each sample in its source, in seconds.
+
+    If the ledger has no time span for a sample, that of its clip is used, and failing that the whole source.
+    """
+    default_times = {"t0_s": 0.0, "t1_s": np.inf}
     samples, clips = (
         table.take(pc.index_in(rows["clip_id"], table["clip_id"].combine_chunks()))
-        for table in (read_sample_spans(root), SampleTable(root).read(["clip_id", *widest], "stored"))
+        for table in (read_sample_spans(root), SampleTable(root).read(["clip_id", *default_times], "stored"))
     )
-    return [pc.coalesce(samples[name], clips[name], limit).to_numpy() for name, limit in widest.items()]
+    return [pc.coalesce(samples[name], clips[name], default_s).to_numpy() for name, default_s in default_times.items()]

@@ -1,8 +1,13 @@
-"""Which samples must be on one side when people are held out of a dataset that has ``people.parquet``.
+"""Find which samples must be on the same side when people are held out of a dataset that has ``people.parquet``.
 
-Tracks are tied if they have one person or name, or are copies. Tracks without a person are tied to the others without one in
-their source, or in their ``person_group``. Doubts are weaker: a track may show another person, or it has no person and so
-may show anybody in its source. They join nobody, because they chain: among many people, they connect all typical faces.
+A *track* is one face, tracked through one shot, that has samples. Tracks are *tied* into one group if they have the
+same person or name, or are *copies* (near-duplicates). A track without a person is tied to the other such tracks in its
+source, or in its ``person_group`` from ``faceloom copies``.
+
+A *doubt* is weaker than a tie: a track may show another person, or it has no person and so may show anybody in its
+source. Doubts do not join groups, because they form chains: among many people, they would connect all typical faces.
+
+The *ledger* is the table of per-clip results, with one row for each sample.
 """
 
 from dataclasses import dataclass
@@ -22,123 +27,160 @@ from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.relations import related
 from faceloom.shards._side_tables.signatures import gathered
 
-_Numbers = npt.NDArray[np.int64]
+_IntArray = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True)
 class IdentityGroups:
-    """For each of N samples, its ``group``, its ``person`` or null, and whether its lane is ``chosen``.
+    """The grouping of ``N`` samples by person.
 
-    Groups are numbered from 0. ``doubts[M, 2]`` are pairs of them that may be one person.
+    Attributes:
+        group: The group of each sample, numbered from 0.
+        person: The person id of each sample, or null.
+        chosen: A mask of the samples whose person is chosen for training.
+        doubts: Pairs of groups that may be the same person, ``[M, 2]``.
     """
 
-    group: _Numbers
+    group: _IntArray
     person: pa.Array
     chosen: npt.NDArray[np.bool_]
-    doubts: _Numbers
+    doubts: _IntArray
 
 
 @dataclass(frozen=True)
 class FootageGroups:
-    """Numbers from 0 for each of N samples: equal within a ``source``, among ``copies``, and in the ``group`` of both."""
+    """The grouping of ``N`` samples by footage. Each array has one number per sample, counting from 0.
 
-    source: _Numbers
-    copies: _Numbers
-    group: _Numbers
+    Attributes:
+        source: Equal for the samples of one source.
+        copies: Equal for the samples of one track and of its copies.
+        group: Equal for the samples of all sources that are connected by copies.
+    """
+
+    source: _IntArray
+    copies: _IntArray
+    group: _IntArray
 
 
 def name_sources(rows: pa.Table) -> pa.ChunkedArray:
-    """Name the source of each row of a ledger. Duplicates have one name."""
-    return _within_dataset(rows, "duplicate_of", "source_key")
+    """Return the source of each ledger row as ``dataset/source_key``. A duplicate file gets the name of its original."""
+    return _qualify_with_dataset(rows, "duplicate_of", "source_key")
 
 
 def find_footage_groups(root: Path, rows: pa.Table) -> FootageGroups:
-    """Find which of these ``rows`` of the ledger of ``root`` share footage, whomever they show."""
-    _, first, track = np.unique(
+    """Group the ledger ``rows`` of the dataset ``root`` by source and by copied footage, whomever they show."""
+    _, first_rows, track_of_row = np.unique(
         codes_of(pa.chunked_array([get_track_ids(rows)])), return_index=True, return_inverse=True
     )
-    links = _link_copies(root, rows.take(first))
+    links = _link_copies(root, rows.take(first_rows))
     source = codes_of(name_sources(rows))
     return FootageGroups(
-        source, _connect(links, len(first))[track], _connect(source[first[links]], source.max() + 1)[source]
+        source,
+        _label_components(links, len(first_rows))[track_of_row],
+        _label_components(source[first_rows[links]], source.max() + 1)[source],
     )
 
 
 def find_identity_groups(root: Path, rows: pa.Table) -> IdentityGroups:
-    """The groups of these ``rows`` of the ledger of ``root``."""
-    _, first, track = np.unique(
+    """Group the ledger ``rows`` of the dataset ``root`` by person, and find the groups that may be the same person."""
+    _, first_rows, track_of_row = np.unique(
         codes_of(pa.chunked_array([get_track_ids(rows)])), return_index=True, return_inverse=True
     )
-    tracks = rows.take(first)
+    tracks = rows.take(first_rows)
     people = read_people(root, ["track", "person", "person_name", "may_be", "chosen"])
-    everybody = pc.all(people["chosen"], min_count=0)  # after a choice, a sample without a person is left out
+    # Once some people have been chosen, a sample without a person is left out.
+    is_everybody_chosen = pc.all(people["chosen"], min_count=0)
     people = people.take(pc.index_in(get_track_ids(tracks), people["track"].combine_chunks()))
     source = name_sources(tracks)
-    tied = _tied(root, tracks, people, source)
-    chosen = np.asarray(people["chosen"].fill_null(everybody).to_numpy(), bool)[track]
+    group_of_track = _group_tied_tracks(root, tracks, people, source)
+    is_chosen = np.asarray(people["chosen"].fill_null(is_everybody_chosen).to_numpy(), bool)[track_of_row]
     return IdentityGroups(
-        tied[track], people["person"].combine_chunks().take(track), chosen, _doubts(tied, people, codes_of(source))
+        group_of_track[track_of_row],
+        people["person"].combine_chunks().take(track_of_row),
+        is_chosen,
+        _find_doubtful_pairs(group_of_track, people, codes_of(source)),
     )
 
 
-def _within_dataset(tracks: pa.Table, *columns: str) -> pa.ChunkedArray:
-    """The first of these ``columns`` that is not empty, after the dataset. Older ledgers lack some."""
-    found = pa.chunked_array([pa.nulls(len(tracks), pa.string())])
+def _qualify_with_dataset(tracks: pa.Table, *columns: str) -> pa.ChunkedArray:
+    """Return, for each row, ``dataset/value`` with the first non-empty value in ``columns``, or null if there is none.
+
+    Columns that an older ledger lacks are skipped.
+    """
+    values = pa.chunked_array([pa.nulls(len(tracks), pa.string())])
     for name in columns:
         if name in tracks.column_names:
-            found = pc.coalesce(found, null_where(pc.equal(tracks[name], ""), tracks[name]))
-    return pc.binary_join_element_wise(tracks["dataset"], found, "/")
+            values = pc.coalesce(values, null_where(pc.equal(tracks[name], ""), tracks[name]))
+    return pc.binary_join_element_wise(tracks["dataset"], values, "/")
 
 
-def _tied(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArray) -> _Numbers:
-    """A number for each track, from 0, equal for those that are tied."""
+def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArray) -> _IntArray:
+    """Return a group number for each track, counting from 0, that is equal for tied tracks.
+
+    Args:
+        people: The row of ``people.parquet`` for each track, with nulls if it has none.
+        source: The name of each track's source.
+    """
 
     def without_person(values: pa.ChunkedArray) -> pa.ChunkedArray:
         return null_unless(people["person"].is_null(), values)
 
-    count = len(tracks)
-    ids = get_track_ids(tracks)
-    names = _within_dataset(tracks, "person_id"), people["person_name"]
-    kinds = [
+    num_tracks = len(tracks)
+    track_ids = get_track_ids(tracks)
+    names = _qualify_with_dataset(tracks, "person_id"), people["person_name"]
+    tie_columns = [
         [people["person"]],
         [without_person(source)],
-        [*names, without_person(_within_dataset(tracks, "may_show"))],
+        [*names, without_person(_qualify_with_dataset(tracks, "may_show"))],
     ]
     if (relations := find_relations(root)) is not None:
-        kinds.append([without_person(related(pa.table({"clip_id": ids}), relations)["person_group"])])
+        tie_columns.append([without_person(related(pa.table({"clip_id": track_ids}), relations)["person_group"])])
+
+    # Within each list of columns, connect every track to the first track that has the same value.
     edges = [_link_copies(root, tracks)]
-    for columns in kinds:
+    for columns in tie_columns:
         codes = codes_of(pa.chunked_array([column.combine_chunks() for column in columns]))
-        _, first, value = np.unique(codes, return_index=True, return_inverse=True)
-        edges.append(np.column_stack([np.arange(len(codes)), first[value]]) % count)
-    return _connect(np.concatenate(edges), count)
+        _, first_positions, value_indices = np.unique(codes, return_index=True, return_inverse=True)
+        edges.append(np.column_stack([np.arange(len(codes)), first_positions[value_indices]]) % num_tracks)
+    return _label_components(np.concatenate(edges), num_tracks)
 
 
-def _link_copies(root: Path, tracks: pa.Table) -> _Numbers:
-    """Pairs ``[M, 2]`` of ``tracks`` that show the same footage."""
+def _link_copies(root: Path, tracks: pa.Table) -> _IntArray:
+    """Return the pairs of indices of the ``tracks`` that show the same footage, ``[M, 2]``."""
     with gathered([root], [get_track_ids(tracks)]) as (signatures, order):
-        links = find_links(signatures, codes_of(_within_dataset(tracks, "source_key"))[order])
+        links = find_links(signatures, codes_of(_qualify_with_dataset(tracks, "source_key"))[order])
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
 
 
-def _connect(edges: _Numbers, count: int) -> _Numbers:
+def _label_components(edges: _IntArray, num_nodes: int) -> _IntArray:
+    """Return the connected component of each node in an undirected graph with the given ``edges``, ``[M, 2]``."""
     a, b = edges.T
-    graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (count, count))
+    graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
     return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
-def _doubts(tied: _Numbers, people: pa.Table, source: _Numbers) -> _Numbers:
-    """Pairs ``[M, 2]`` of ``tied`` groups that may be one person, each once."""
+def _find_doubtful_pairs(group_of_track: _IntArray, people: pa.Table, source: _IntArray) -> _IntArray:
+    """Return the distinct pairs of groups that may be the same person, ``[M, 2]``.
+
+    Args:
+        people: The row of ``people.parquet`` for each track, with nulls if it has none.
+        source: The source number of each track.
+    """
     may_be = people["may_be"].combine_chunks()
     person = people["person"].combine_chunks()
-    other = pc.index_in(pc.list_flatten(may_be), person)
-    track = pc.list_parent_indices(may_be).filter(other.is_valid()).to_numpy()
-    pairs = [np.column_stack([tied[track], tied[other.drop_null().to_numpy()]])]
-    # All tracks without a person in a source are tied, so one of them stands for the others.
-    unknown = person.is_null().to_numpy(zero_copy_only=False)
-    stands_for = np.full(source.max() + 1, -1)
-    stands_for[source[unknown]] = tied[unknown]
-    beside = ~unknown & (stands_for[source] >= 0)
-    pairs.append(np.column_stack([stands_for[source[beside]], tied[beside]]))
-    found = np.concatenate(pairs)
-    return np.asarray(np.unique(np.sort(found[found[:, 0] != found[:, 1]]), axis=0), np.int64)
+    lookalike_track = pc.index_in(pc.list_flatten(may_be), person)
+    track = pc.list_parent_indices(may_be).filter(lookalike_track.is_valid()).to_numpy()
+    pairs = [np.column_stack([group_of_track[track], group_of_track[lookalike_track.drop_null().to_numpy()]])]
+    # A track without a person may show anybody in its source. All such tracks of a source are tied, so one stands for
+    # the others.
+    has_no_person = person.is_null().to_numpy(zero_copy_only=False)
+    unknown_group_by_source = np.full(source.max() + 1, -1)
+    unknown_group_by_source[source[has_no_person]] = group_of_track[has_no_person]
+    shares_source_with_unknown = ~has_no_person & (unknown_group_by_source[source] >= 0)
+    pairs.append(
+        np.column_stack(
+            [unknown_group_by_source[source[shares_source_with_unknown]], group_of_track[shares_source_with_unknown]]
+        )
+    )
+    all_pairs = np.concatenate(pairs)
+    return np.asarray(np.unique(np.sort(all_pairs[all_pairs[:, 0] != all_pairs[:, 1]]), axis=0), np.int64)
