@@ -1,1 +1,1 @@
-"""Changes to a complete dataset that need no footage: corrected labels, and which rows count."""
+"""Make those changes to a complete dataset that need no footage: correct labels, and change which rows count."""

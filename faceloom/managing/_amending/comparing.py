@@ -1,4 +1,10 @@
-"""Compares the rows of a ledger with the clips that are listed now. Writes nothing."""
+"""Compare the rows of a dataset's ledger with the clips that the user lists now. Nothing is written.
+
+The *ledger* is the table of per-clip results. A *block* is a run of clips that are committed together, and its number
+is called ``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A
+*revision* processes clips again under new ids, and their old rows are then *replaced*. A listed row is *absent* if its
+file is missing.
+"""
 
 import json
 import math
@@ -28,6 +34,7 @@ from faceloom.shards.dataset import DatasetRecord
 
 Row = dict[str, Any]
 LABEL_COLUMNS = ("licence", "person_id", "may_show", "labels")
+"""The ledger columns that can be corrected without processing a clip again."""
 CLIPS = pa.schema(
     {
         **dict.fromkeys(("clip_id", "dataset", "source_key", "path", *LABEL_COLUMNS), pa.string()),
@@ -35,186 +42,249 @@ CLIPS = pa.schema(
         "box": pa.list_(pa.float64()),
     }
 )
-_MANY_CLIPS = CLIPS.set(CLIPS.get_field_index("labels"), pa.field("labels", pa.large_string()))
-"""The captions of millions of rows have more than the 2 GiB of a plain column."""
-_OF_LEDGER = pa.schema(
+"""The columns by which clips are compared."""
+_LARGE_CLIPS_SCHEMA = CLIPS.set(CLIPS.get_field_index("labels"), pa.field("labels", pa.large_string()))
+""":data:`CLIPS` with a large string column, because the captions of millions of rows exceed the 2 GiB of a plain one."""
+_LEDGER_SCHEMA = pa.schema(
     [*CLIPS, *((name, pa.string()) for name in ("of_clip", "file_checksum", "duplicate_of")), ("part", pa.int32())]
 )
-_OF_CLIP = ["clip_id", "part", "dataset", "source_key", "path", "duplicate_of"]
-_START = ["dataset", "source_key", "t0_s"]
-_UNKNOWN = "unknown"
+"""The ledger columns that are read, followed by the number of the block."""
+_CLIP_COLUMNS = ["clip_id", "part", "dataset", "source_key", "path", "duplicate_of"]
+_CLIP_START_COLUMNS = ["dataset", "source_key", "t0_s"]
+"""The columns that identify where a clip starts, whatever its id."""
+_UNKNOWN_LICENCE = "unknown"
 
 
 @dataclass
 class Difference:
-    """``clips`` has the ledger's clips, their ``source``, and whether each is ``listed``, or has ``moved`` in time."""
+    """The result of :func:`compare_rows`.
+
+    Attributes:
+        clips: The ledger's clips that no revision has replaced, with the hash of their ``source``. ``listed`` says
+            whether a clip is still listed, and ``moved`` whether it only overlaps a listed clip.
+    """
 
     clips: pa.Table
     revised: pa.Array
-    """The sources of the replaced clips that are still listed, under new ids."""
+    """The source hashes of the replaced clips that are still listed, under new ids."""
     labels: dict[int, dict[str, Row]] = field(default_factory=dict)
-    """By part and id, the new :data:`LABEL_COLUMNS` of the clips that differ."""
+    """The new values of :data:`LABEL_COLUMNS` for the clips whose labels differ, by part and clip id."""
 
 
 def compare_rows(
     root: Path, record: DatasetRecord, listed: pa.Table, absent: pa.Table, retired: pa.ChunkedArray, *, erases: bool
 ) -> Difference:
-    """Compare with the ``listed`` pieces, and with the rows of a list whose files are ``absent``. Both are :data:`CLIPS`.
+    """Find which clips of a dataset are still listed, and which of them have new labels.
 
-    ``retired`` sources are missing and belong to no list, so an absent file of their name may be another one.
-    Unless the listing ``erases``, it only adds a licence and labels: a folder cannot say that a video has none.
+    Args:
+        listed: The listed clips, with long ones cut into pieces, in the format of :data:`CLIPS`.
+        absent: The rows of a list whose files are missing, in the same format.
+        retired: The hashes of the sources that are missing and belong to no list. An absent file with such a name may
+            be another video.
+        erases: Whether the listing may change and remove labels. Otherwise it only sets a known licence and adds
+            missing labels, because a folder cannot say that a video has none.
     """
-    # Most absent rows have the ids of the ledger, which is far cheaper than comparing spans.
-    known = pa.concat_tables([listed, absent]).cast(_MANY_CLIPS).combine_chunks()
-    index = IdIndex(known["clip_id"])
+    # Look up the absent rows by id too. Most have the ids of the ledger, and this is far cheaper than comparing time
+    # spans.
+    known_clips = pa.concat_tables([listed, absent]).cast(_LARGE_CLIPS_SCHEMA).combine_chunks()
+    index = IdIndex(known_clips["clip_id"])
     replaced = IdIndex(list_replaced_ids(record.revisions))
-    moves = MovedSources(root) if len(absent) else None
+    moved_sources = MovedSources(root) if len(absent) else None
     tables = []
-    lost = []
-    former = []
+    unmatched_batches = []
+    replaced_starts = []
     labels = defaultdict[int, dict[str, Row]](dict)
-    for batch in _read_rows(root):
+
+    for batch in _iter_ledger_batches(root):
         is_clip = batch["of_clip"].is_null()
-        counts = replaced.find(batch["clip_id"]).is_null()
-        rows = batch.filter(pc.and_(is_clip, counts))
-        former.append(batch.select(_START).filter(pc.and_not(is_clip, counts)))
-        at = index.find(rows["clip_id"])
-        if moves is not None:
-            is_same = pc.equal(moves.update_paths(rows)["path"], known["path"].take(at))
-            at = null_unless(
-                pc.or_(pc.less(at, len(listed)), pc.and_not(is_same, np.isin(hash_sources(rows), retired))), at
+        is_current = replaced.find(batch["clip_id"]).is_null()
+        rows = batch.filter(pc.and_(is_clip, is_current))
+        replaced_starts.append(batch.select(_CLIP_START_COLUMNS).filter(pc.and_not(is_clip, is_current)))
+        positions = index.find(rows["clip_id"])
+        if moved_sources is not None:
+            has_same_path = pc.equal(moved_sources.update_paths(rows)["path"], known_clips["path"].take(positions))
+            positions = null_unless(
+                pc.or_(
+                    pc.less(positions, len(listed)), pc.and_not(has_same_path, np.isin(hash_sources(rows), retired))
+                ),
+                positions,
             )
-        now = known.take(at).cast(CLIPS)
-        tables.append(with_columns(rows.select(_OF_CLIP), listed=now["clip_id"].is_valid()))
-        lost.append(rows.filter(now["clip_id"].is_null()) if erases else rows.schema.empty_table())
-        is_doubted = pc.and_(rows["person_id"].is_valid(), now["person_id"].is_null())
-        differs = pc.or_(is_doubted, pc.not_equal(_join_labels(rows), _join_labels(now)))
-        differs = pc.and_(differs, now["clip_id"].is_valid())
-        for row, clip in zip(rows.filter(differs).to_pylist(), now.filter(differs).to_pylist(), strict=True):
-            if new := _find_labels(row, clip, erases=erases):
-                labels[row["part"]][row["clip_id"]] = new
-    found = list[str]()
-    moved = list[str]()
-    rest = pa.concat_tables(lost)
-    for row, clip in _match_spans(root, rest.filter(~np.isin(hash_sources(rest), retired)), listed, absent):
-        (found if clip else moved).append(row["clip_id"])
-        if clip and (new := _find_labels(row, clip, erases=erases)):
-            labels[row["part"]][row["clip_id"]] = new
+        listed_rows = known_clips.take(positions).cast(CLIPS)
+        tables.append(with_columns(rows.select(_CLIP_COLUMNS), listed=listed_rows["clip_id"].is_valid()))
+        unmatched_batches.append(rows.filter(listed_rows["clip_id"].is_null()) if erases else rows.schema.empty_table())
+        has_lost_name = pc.and_(rows["person_id"].is_valid(), listed_rows["person_id"].is_null())
+        may_differ = pc.or_(has_lost_name, pc.not_equal(_join_labels(rows), _join_labels(listed_rows)))
+        may_differ = pc.and_(may_differ, listed_rows["clip_id"].is_valid())
+        for row, clip in zip(
+            rows.filter(may_differ).to_pylist(), listed_rows.filter(may_differ).to_pylist(), strict=True
+        ):
+            if new_labels := _compute_new_labels(row, clip, erases=erases):
+                labels[row["part"]][row["clip_id"]] = new_labels
+
+    # Match the remaining rows by their time spans.
+    found_ids = list[str]()
+    moved_ids = list[str]()
+    unmatched_rows = pa.concat_tables(unmatched_batches)
+    for row, clip in _match_spans(
+        root, unmatched_rows.filter(~np.isin(hash_sources(unmatched_rows), retired)), listed, absent
+    ):
+        (found_ids if clip else moved_ids).append(row["clip_id"])
+        if clip and (new_labels := _compute_new_labels(row, clip, erases=erases)):
+            labels[row["part"]][row["clip_id"]] = new_labels
+
     clips = pa.concat_tables(tables)
-    is_found, has_moved = (pc.is_in(clips["clip_id"], pa.array(ids, pa.string())) for ids in (found, moved))
+    is_found, has_moved = (pc.is_in(clips["clip_id"], pa.array(ids, pa.string())) for ids in (found_ids, moved_ids))
     clips = with_columns(clips, source=hash_sources(clips), listed=pc.or_(clips["listed"], is_found), moved=has_moved)
-    old = pa.concat_tables(former)
-    near = listed.select(_START).filter(pc.is_in(listed["source_key"], old["source_key"]))
-    revised = old.filter(np.isin(hash_texts(*old.columns), hash_texts(*near.columns)))
+    old_starts = pa.concat_tables(replaced_starts)
+    listed_starts = listed.select(_CLIP_START_COLUMNS).filter(pc.is_in(listed["source_key"], old_starts["source_key"]))
+    revised = old_starts.filter(np.isin(hash_texts(*old_starts.columns), hash_texts(*listed_starts.columns)))
     return Difference(clips, pa.array(hash_sources(revised)), dict(labels))
 
 
 def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> tuple[str, ...]:
-    """The rows of overwritten files that count: the record's, and all of the sources ``keys``, unless the file is back.
+    """Return the sorted ids of the rows of overwritten videos that are to count again.
 
-    Raises :class:`UserError` for a key whose file was never overwritten.
+    These are the rows that the record has already restored, and those of the source ``keys``. A video's rows are left
+    out if that same video is in the dataset again.
+
+    Raises:
+        UserError: If the file of one of ``keys`` was never overwritten.
     """
     if not keys and not record.restored:
         return ()
-    rows = pa.concat_tables(batch.select([*_OF_CLIP, "file_checksum"]) for batch in _read_rows(root))
+    rows = pa.concat_tables(batch.select([*_CLIP_COLUMNS, "file_checksum"]) for batch in _iter_ledger_batches(root))
     is_restored = pc.is_in(rows["clip_id"], pa.array(record.restored, pa.string()))
     rows = rows.filter(pc.field("source_key").isin([*keys, *rows["source_key"].filter(is_restored).to_pylist(), ""]))
-    numbers = {row: at for at, each in enumerate(record.revisions) for row in each.replaced}
-    overwritten = {(at, int(source, 16)) for at, each in enumerate(record.revisions) for source in each.sources}
+    revision_by_row = {row: index for index, revision in enumerate(record.revisions) for row in revision.replaced}
+    overwritten = {
+        (index, int(source, 16)) for index, revision in enumerate(record.revisions) for source in revision.sources
+    }
+
+    # Group the rows by video, and then by the revision that replaced them. Infinity stands for the current rows.
     versions = defaultdict[object, dict[float, list[Row]]](lambda: defaultdict(list))
-    known = set()
+    overwritten_keys = set()
     for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
-        number = numbers.get(row["clip_id"], math.inf)
-        video = (row["file_checksum"] or "").partition("+")[0]
-        if (number, source) in overwritten:
-            known.add(row["source_key"])
-        if (number, source) in overwritten or (number == math.inf and video):
-            versions[source, video][number].append(row)
-    if unknown := sorted(set(keys) - known):
-        raise UserError(f"--restore {unknown[0]}: {root} has no samples of an earlier file with this source key")
-    old = (row for each in versions.values() if math.inf not in each for row in each[max(each)])
-    before = set(record.restored)
-    return tuple(sorted(row["clip_id"] for row in old if row["source_key"] in keys or row["clip_id"] in before))
+        revision_number = revision_by_row.get(row["clip_id"], math.inf)
+        checksum = (row["file_checksum"] or "").partition("+")[0]
+        if (revision_number, source) in overwritten:
+            overwritten_keys.add(row["source_key"])
+        if (revision_number, source) in overwritten or (revision_number == math.inf and checksum):
+            versions[source, checksum][revision_number].append(row)
+    if unknown_keys := sorted(set(keys) - overwritten_keys):
+        raise UserError(f"--restore {unknown_keys[0]}: {root} has no samples of an earlier file with this source key")
+    restorable_rows = (
+        row
+        for rows_by_revision in versions.values()
+        if math.inf not in rows_by_revision
+        for row in rows_by_revision[max(rows_by_revision)]
+    )
+    restored_before = set(record.restored)
+    return tuple(
+        sorted(
+            row["clip_id"] for row in restorable_rows if row["source_key"] in keys or row["clip_id"] in restored_before
+        )
+    )
 
 
-def _read_rows(root: Path) -> Iterator[pa.Table]:
-    yield (empty := _OF_LEDGER.empty_table())
-    stored = iter_ledger_fragments(root, _OF_LEDGER.names[:-1])
-    blocks = (rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows))) for part, rows in stored)
-    while some := list(islice(blocks, VOLUME_BLOCKS)):
-        yield pa.concat_tables([empty, *some], promote_options="permissive").combine_chunks()
+def _iter_ledger_batches(root: Path) -> Iterator[pa.Table]:
+    """Yield an empty table with :data:`_LEDGER_SCHEMA`, and then the ledger's rows, a few blocks at a time."""
+    yield (empty := _LEDGER_SCHEMA.empty_table())
+    fragments = iter_ledger_fragments(root, _LEDGER_SCHEMA.names[:-1])
+    blocks = (rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows))) for part, rows in fragments)
+    while batch := list(islice(blocks, VOLUME_BLOCKS)):
+        yield pa.concat_tables([empty, *batch], promote_options="permissive").combine_chunks()
 
 
 def _join_labels(rows: pa.Table) -> pa.ChunkedArray:
+    """Join each row's labels into one string for a quick comparison. A single name gives the same string in
+    ``person_id`` as in ``may_show``.
+    """
     name = pc.coalesce(rows["person_id"], rows["may_show"])
     columns = rows["licence"], rows["labels"], name, pc.coalesce(rows["may_show"], name)
     return pc.binary_join_element_wise(*columns, "\0", null_handling="replace")
 
 
-def _find_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
-    """None if ``row`` has the labels of ``clip``. Curation moves the name to ``may_show`` if it finds several faces."""
-    old, new = ({name: each[name] for name in LABEL_COLUMNS} for each in (row, clip))
-    licence = row["licence"] if clip["licence"] == _UNKNOWN else clip["licence"]
+def _compute_new_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
+    """Return the labels that the ledger ``row`` should get from the listed ``clip``, or None if it already has them.
+
+    Curation moves the name to ``may_show`` if it finds several faces, and the name then stays in that column.
+
+    Args:
+        erases: Whether the listing may change and remove labels, and not only set a known licence and add missing labels.
+    """
+    old_labels, new_labels = ({name: labelled_row[name] for name in LABEL_COLUMNS} for labelled_row in (row, clip))
+    licence = row["licence"] if clip["licence"] == _UNKNOWN_LICENCE else clip["licence"]
     if not erases:
-        new = old | {"licence": licence, "labels": row["labels"] or clip["labels"]}
+        new_labels = old_labels | {"licence": licence, "labels": row["labels"] or clip["labels"]}
     elif row["may_show"] and not row["person_id"] and not clip["may_show"]:
-        new |= {"person_id": None, "may_show": clip["person_id"]}
-    with suppress(ValueError, TypeError, KeyError):  # the details of a download are deleted with its video
+        new_labels |= {"person_id": None, "may_show": clip["person_id"]}
+    # Keep the address and the licence of a downloaded video, because the details of a download are deleted with it.
+    with suppress(ValueError, TypeError, KeyError):
         address = json.loads(row["labels"])[ADDRESS_LABEL]
-        cells = json.loads(new["labels"] or "{}")
+        cells = json.loads(new_labels["labels"] or "{}")
         if ADDRESS_LABEL not in cells:
             text = json.dumps(
                 cells | {ADDRESS_LABEL: address}, ensure_ascii=False, sort_keys=True, separators=(",", ":")
             )
-            new |= {"licence": licence, "labels": text}
-    return None if new == old else new
+            new_labels |= {"licence": licence, "labels": text}
+    return None if new_labels == old_labels else new_labels
 
 
 def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table) -> Iterator[tuple[Row, Row | None]]:
-    """The ``rows`` that are listed under another id, each with its clip; and with None, the rows that overlap a clip.
+    """Yield each ledger row that overlaps a listed or absent clip, with the clip that it is under another id, or None
+    if it merely overlaps.
 
-    Absent files are not cut into pieces, a takedown changes ids, and released versions took boxes for labels.
+    Ids can differ for three reasons: absent files are not cut into pieces, a takedown (a removal of footage) changes
+    ids, and released versions treated boxes as labels.
     """
     if not len(rows):
         return
     rows = MovedSources(root).update_paths(rows)
     taken_down = kept_out(root)
     clips = pa.concat_tables(
-        [with_columns(each, absent=pa.repeat(each is absent, len(each))) for each in (listed, absent)]
-    )
-    near = defaultdict[object, list[Row]](list)
-    for clip in _select_near(clips, rows):
-        near[clip["dataset"], clip["source_key"]].append(clip)
-        if clip["absent"]:
-            near[clip["path"]].append(clip)
-    for row in _select_near(rows, clips):
-        start_s, end_s = _span(row)
-        name = row["path"].rpartition("/")[2]  # the key of a renamed file may be another file's name now
-        own = [
-            each
-            for each in near[row["dataset"], row["source_key"]]
-            if not each["absent"] or each["path"].endswith(f"/{name}")
+        [
+            with_columns(clip_table, absent=pa.repeat(clip_table is absent, len(clip_table)))
+            for clip_table in (listed, absent)
         ]
-        own = own or near[row["path"]]
-        own = [clip for clip in own if _span(clip)[0] < end_s and start_s < _span(clip)[1]]
-        around = [
+    )
+    clips_by_source = defaultdict[object, list[Row]](list)
+    for clip in _select_same_source(clips, rows):
+        clips_by_source[clip["dataset"], clip["source_key"]].append(clip)
+        if clip["absent"]:
+            clips_by_source[clip["path"]].append(clip)
+    for row in _select_same_source(rows, clips):
+        start_s, end_s = _get_span(row)
+        # Compare the file names too, because the key of a renamed file may now be another file's name.
+        file_name = row["path"].rpartition("/")[2]
+        candidates = [
+            candidate
+            for candidate in clips_by_source[row["dataset"], row["source_key"]]
+            if not candidate["absent"] or candidate["path"].endswith(f"/{file_name}")
+        ]
+        candidates = candidates or clips_by_source[row["path"]]
+        candidates = [clip for clip in candidates if _get_span(clip)[0] < end_s and start_s < _get_span(clip)[1]]
+        enclosing_clips = [
             clip
-            for clip in own
-            if _span(clip)[0] <= start_s and end_s <= _span(clip)[1]
+            for clip in candidates
+            if _get_span(clip)[0] <= start_s and end_s <= _get_span(clip)[1]
             if clip["absent"] or taken_down.may_show(row) or (clip["box"] and not row["box"])
         ]
-        if own:
-            nearest = min(
-                around, key=lambda clip: (clip["box"] != row["box"], -clip["t0_s"], _span(clip)), default=None
+        if candidates:
+            best_clip = min(
+                enclosing_clips,
+                key=lambda clip: (clip["box"] != row["box"], -clip["t0_s"], _get_span(clip)),
+                default=None,
             )
-            yield row, nearest
+            yield row, best_clip
 
 
-def _select_near(rows: pa.Table, others: pa.Table) -> Sequence[Row]:
+def _select_same_source(rows: pa.Table, other_rows: pa.Table) -> Sequence[Row]:
+    """Return, as dictionaries, the ``rows`` whose source key or path occurs in ``other_rows``."""
     return list(
-        rows.filter(pc.or_(*(pc.is_in(rows[name], others[name]) for name in ("source_key", "path")))).to_pylist()
+        rows.filter(pc.or_(*(pc.is_in(rows[name], other_rows[name]) for name in ("source_key", "path")))).to_pylist()
     )
 
 
-def _span(row: Mapping[str, Any]) -> tuple[float, float]:
+def _get_span(row: Mapping[str, Any]) -> tuple[float, float]:
+    """Return a clip's start and end in seconds. An open end is infinity."""
     return row["t0_s"], row["t1_s"] or math.inf

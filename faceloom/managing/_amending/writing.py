@@ -1,4 +1,10 @@
-"""Amends a dataset, whole or not at all. Its tars stay as they are, so layers and training runs remain valid."""
+"""Amend a dataset's labels, and which of its rows count, either completely or not at all.
+
+The new files are prepared in a separate folder and then committed together. The tars stay as they are, so added layers
+and training runs remain valid.
+
+The *ledger* is the table of per-clip results. It has one *fragment* per block of clips, whose number is called ``part``.
+"""
 
 import hashlib
 from collections.abc import Mapping
@@ -28,80 +34,116 @@ from faceloom.storage._whole_files import make_folder, map_parts, read_bytes, wr
 def amend_dataset(
     root: Path, labels: Mapping[int, Mapping[str, Row]], unlisted: pa.Table, restored: tuple[str, ...]
 ) -> None:
-    """Give clips new ``labels``, by part and id, and set which clips are ``unlisted`` and which rows ``restored``.
+    """Give clips new labels, and set which clips are no longer listed and which rows are restored.
 
-    ``unlisted`` has ``clip_id`` and ``part``. Raises :class:`UserError` if the dataset is damaged or in use.
+    Args:
+        labels: The new values of :data:`LABEL_COLUMNS`, by part and clip id.
+        unlisted: The ``clip_id`` and ``part`` of all clips that were removed from their list. Their samples no longer
+            count.
+        restored: The ids of all rows of overwritten videos that count again.
+
+    Raises:
+        UserError: If the dataset is damaged or in use.
     """
     with lease_for_writing(root, "build"), lease_for_writing(root, "build", "captions"):
-        old = DatasetRecord.load_complete(root)
-        new = old.model_copy(update={"unlisted": _with_windows(root, unlisted), "restored": restored})
-        if new == old and not labels:
+        old_record = DatasetRecord.load_complete(root)
+        new_record = old_record.model_copy(
+            update={"unlisted": _make_unlisted_revision(root, unlisted), "restored": restored}
+        )
+        if new_record == old_record and not labels:
             return
+
         discard_prepared(root)
-        make_folder(prepared := root / NEXT_FOLDER)
-        written = dict(zip(labels, map_parts(root, partial(_relabel, root, old, labels), list(labels)), strict=True))
-        update = {
-            "ledger": tuple(written.get(part, sha256) for part, sha256 in enumerate(old.ledger)),
-            "licences": _list_licences(root, old, set(written)) if written else old.licences,
-            "continues": (*old.continues, old.checksum),
-            "grown_from": {**old.grown_from, old.checksum: old.manifest.blocks},
+        make_folder(prepared_folder := root / NEXT_FOLDER)
+        new_digests = dict(
+            zip(labels, map_parts(root, partial(_relabel_part, root, old_record, labels), list(labels)), strict=True)
+        )
+        record_changes = {
+            "ledger": tuple(new_digests.get(part, sha256) for part, sha256 in enumerate(old_record.ledger)),
+            "licences": _list_licences(root, old_record, set(new_digests)) if new_digests else old_record.licences,
+            "continues": (*old_record.continues, old_record.checksum),
+            "grown_from": {**old_record.grown_from, old_record.checksum: old_record.manifest.blocks},
         }
-        new = new.model_copy(update=update)._with_history_from(old, "labels" if written else "rows")
-        for layer in (LayerRecord.load(root, name, old, may_lag=True) for name in layer_names(root)):
-            if layer.complete and layer.base == old.checksum:
-                layer.model_copy(update={"base": new.checksum}).save(prepared)
-        new.save(prepared)
-        old._commit_prepared_files(root)
-        Catalogue(root, new).update([LEDGER_CATALOGUE_TABLE])
-        update_card(root, new)
+        new_record = new_record.model_copy(update=record_changes)._with_history_from(
+            old_record, "labels" if new_digests else "rows"
+        )
+
+        # Point the up-to-date layers to the dataset's new checksum, so that they stay valid.
+        for layer in (LayerRecord.load(root, name, old_record, may_lag=True) for name in layer_names(root)):
+            if layer.complete and layer.base == old_record.checksum:
+                layer.model_copy(update={"base": new_record.checksum}).save(prepared_folder)
+        new_record.save(prepared_folder)
+        old_record._commit_prepared_files(root)
+        Catalogue(root, new_record).update([LEDGER_CATALOGUE_TABLE])
+        update_card(root, new_record)
 
 
-def _with_windows(root: Path, clips: pa.Table) -> _Revision | None:
-    wanted = set(clips["clip_id"].to_pylist())
+def _make_unlisted_revision(root: Path, clips: pa.Table) -> _Revision | None:
+    """Return a revision that lists the ledger rows of ``clips`` and of their further samples, or None if there are none."""
+    clip_ids = set(clips["clip_id"].to_pylist())
     parts = sorted(clips["part"].unique().to_pylist())
     rows = (row for _, block in iter_ledger_fragments(root, ["clip_id", "of_clip"], parts) for row in block.to_pylist())
-    ids = tuple(row["clip_id"] for row in rows if (row.get("of_clip") or row["clip_id"]) in wanted)
-    return _Revision(replaced=ids, parts=tuple(parts)) if ids else None
+    row_ids = tuple(row["clip_id"] for row in rows if (row.get("of_clip") or row["clip_id"]) in clip_ids)
+    return _Revision(replaced=row_ids, parts=tuple(parts)) if row_ids else None
 
 
-def _relabel(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:
-    """Prepare the files of ``part``. Returns the sha256 of its new fragment."""
-    prepared = root / NEXT_FOLDER
+def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:
+    """Write the relabelled files of one part into the folder of prepared files. Return the SHA-256 of its new ledger
+    fragment.
+    """
+    prepared_folder = root / NEXT_FOLDER
     fragment = read_verified_fragment(root, part, record.ledger[part])
-    needed = {"clip_id", "of_clip", "box", "stretches", *LABEL_COLUMNS}.intersection(fragment.column_names)
-    rows = fragment.select(list(needed)).to_pylist()
-    own = {row["clip_id"]: _as_curated(row, new) for row in rows if (new := labels[part].get(row["clip_id"]))}
-    changed = {row["clip_id"]: new for row in rows if (new := own.get(row.get("of_clip") or row["clip_id"]))}
+    needed_columns = {"clip_id", "of_clip", "box", "stretches", *LABEL_COLUMNS}.intersection(fragment.column_names)
+    rows = fragment.select(list(needed_columns)).to_pylist()
+    labels_by_clip = {
+        row["clip_id"]: _adjust_name_like_curation(row, new_labels)
+        for row in rows
+        if (new_labels := labels[part].get(row["clip_id"]))
+    }
+    labels_by_row = {
+        row["clip_id"]: new_labels
+        for row in rows
+        if (new_labels := labels_by_clip.get(row.get("of_clip") or row["clip_id"]))
+    }
     cells = {
-        name: pa.array([changed.get(row["clip_id"], row).get(name) for row in rows], pa.string())
+        name: pa.array([labels_by_row.get(row["clip_id"], row).get(name) for row in rows], pa.string())
         for name in LABEL_COLUMNS
     }
-    write_table(path := ledger_path(prepared, part), with_columns(fragment, **cells))
+    write_table(path := ledger_path(prepared_folder, part), with_columns(fragment, **cells))
     sha256 = hashlib.sha256(read_bytes(path)).hexdigest()
+
+    # The record of the stored analysis names its ledger fragment, so it needs the new digest.
     with suppress(AnalysisError):
         analysis = read_record(root, part, record.ledger[part])
-        make_folder(record_path(prepared, part).parent)
-        analysis.model_copy(update={"ledger": sha256}).write(record_path(prepared, part))
-    # Readers fall back on the new label, and the build stores it.
+        make_folder(record_path(prepared_folder, part).parent)
+        analysis.model_copy(update={"ledger": sha256}).write(record_path(prepared_folder, part))
+    # Drop the captions that came from an old label. Readers fall back on the new label, and the build then stores it.
     captions = read_captions(root, part)
-    staying = {
-        clip: each for clip, each in captions.items() if clip not in changed or each.source != CAPTION_FROM_LABEL
+    kept_captions = {
+        clip_id: caption
+        for clip_id, caption in captions.items()
+        if clip_id not in labels_by_row or caption.source != CAPTION_FROM_LABEL
     }
-    if staying != captions:
-        write_captions(prepared, part, staying)
+    if kept_captions != captions:
+        write_captions(prepared_folder, part, kept_captions)
     return sha256
 
 
-def _as_curated(row: Row, new: Row) -> Row:
-    """A clip that gets its first name only may show that person, if it has several faces and no box."""
-    faces = {(each["lane"], *each["face"]) for each in row.get("stretches") or () if each["face"]}
-    if len(faces) > 1 and not (row.get("box") or row.get("person_id") or new["may_show"]):
-        return new | {"person_id": None, "may_show": new["person_id"]}
-    return new
+def _adjust_name_like_curation(row: Row, new_labels: Row) -> Row:
+    """Return the new labels of a clip as curation would store them.
+
+    If the clip had no ``person_id``, has several faces and has no box, its name goes to ``may_show``, because it is
+    unknown which face is meant.
+    """
+    faces = {(stretch["lane"], *stretch["face"]) for stretch in row.get("stretches") or () if stretch["face"]}
+    if len(faces) > 1 and not (row.get("box") or row.get("person_id") or new_labels["may_show"]):
+        return new_labels | {"person_id": None, "may_show": new_labels["person_id"]}
+    return new_labels
 
 
-def _list_licences(root: Path, record: DatasetRecord, changed: set[int]) -> tuple[str, ...]:
-    folders = {root: set(range(record.manifest.blocks)) - changed, root / NEXT_FOLDER: changed}
+def _list_licences(root: Path, record: DatasetRecord, changed_parts: set[int]) -> tuple[str, ...]:
+    """Return the sorted licences in the whole ledger, reading the prepared fragments for ``changed_parts``."""
+    folders = {root: set(range(record.manifest.blocks)) - changed_parts, root / NEXT_FOLDER: changed_parts}
     blocks = (
         rows
         for folder, parts in folders.items()
