@@ -1,6 +1,8 @@
-"""What the page of a build may decode, and which frames of a source are cheap.
+"""Limit how much video is decoded for the audit page of a build, and choose frames that are cheap to decode.
 
-A frame costs all those since its key frame. So the middles of all stretches would cost nearly the whole source.
+To decode a frame, all frames since the previous key frame must be decoded too. Their number is the frame's *preroll*.
+The page illustrates *stretches*, which are time spans of one tracked face with one outcome. Showing the middle of every
+stretch would decode nearly the whole source, so frames shortly after a key frame are preferred.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,19 +17,33 @@ from faceloom.curation.footage.seeking import SAME_INSTANT_S
 from faceloom.curation.footage.video import Probe
 from faceloom.host.machine import cores
 
-_FRAME_S, _LOOP_S, _PROCESS_S = 1.5, 400.0, 1800.0
-"""The seconds of footage that pay for a decoded frame, for the loop of a rejected clip, and for another process."""
-_PICTURE = 4
-"""Seeking, scaling and compressing a picture count as so many frames."""
-_LONGEST_WAY = 300
-"""The frames that an important picture may cost. x264 writes a key frame at least every 250."""
-_EDGE_S = 0.1
-"""The ends of a stretch are known only to an analysed frame, so a key frame there may belong to its neighbour."""
+_FOOTAGE_S_PER_FRAME = 1.5
+"""The budget allows one decoded frame for this many seconds of footage."""
+_LOOP_S = 400.0
+"""The budget allows one looping preview of a rejected clip for this many seconds of footage."""
+_FOOTAGE_S_PER_PROCESS = 1800.0
+"""The budget allows one additional reader process for this many seconds of footage."""
+_THUMBNAIL_COST_FRAMES = 4
+"""The cost of seeking, scaling and compressing one image, in decoded frames."""
+_MAX_IMPORTANT_PREROLL = 300
+"""The longest preroll with which an important image is exempt from the budget. x264 writes a key frame at least every
+250 frames.
+"""
+_EDGE_MARGIN_S = 0.1
+"""The time that is avoided at either end of a stretch. The ends are only accurate to one analysed frame, so a key frame
+there may belong to the neighbouring stretch.
+"""
 
 
 @dataclass(frozen=True)
 class DecodeBudget:
-    """The ``frames`` that timelines may decode, the ``loops`` that are made from sources, and the ``readers`` for both."""
+    """The amount of source video that may be decoded for one page.
+
+    Attributes:
+        frames: The number of frames that may be decoded for the timelines' thumbnails.
+        loops: The number of looping previews that may be made from source videos.
+        readers: The processes that decode both.
+    """
 
     frames: int
     loops: int
@@ -36,14 +52,19 @@ class DecodeBudget:
 
 @contextmanager
 def open_decode_budget(footage_s: float) -> Iterator[DecodeBudget]:
-    """A budget in proportion to the footage. Its processes end with the block."""
-    with closing(ReaderProcessPool(min(cores(), 1 + int(footage_s / _PROCESS_S)))) as readers:
-        yield DecodeBudget(int(footage_s / _FRAME_S), int(footage_s / _LOOP_S), readers)
+    """Provide a budget in proportion to the duration of the footage, and stop its reader processes on exit."""
+    with closing(ReaderProcessPool(min(cores(), 1 + int(footage_s / _FOOTAGE_S_PER_PROCESS)))) as readers:
+        yield DecodeBudget(int(footage_s / _FOOTAGE_S_PER_FRAME), int(footage_s / _LOOP_S), readers)
 
 
 @dataclass(frozen=True)
 class FrameRequest:
-    """A picture of ``[t0_s, t1_s)``. An ``important`` one is from the middle half, and outside the budget."""
+    """A request for an image of any frame in the time span ``[t0_s, t1_s)``.
+
+    Attributes:
+        important: Take the frame from the middle half of the span, and do not charge it to the budget. Both apply
+            unless its preroll is unusually long.
+    """
 
     t0_s: float
     t1_s: float
@@ -51,67 +72,105 @@ class FrameRequest:
 
 
 def count_preroll_frames(probed: Probe) -> np.ndarray:
-    """How many frames must be decoded in front of each frame; int ``[N]``."""
-    numbers = np.arange(len(probed.pts_s))
-    keys = np.zeros(1, np.int64)
-    if probed.timed and not probed.joined and len(numbers) > 1:
+    """Return, for each frame of a video, how many earlier frames must be decoded to reach it, as integers ``[N]``."""
+    frame_indices = np.arange(len(probed.pts_s))
+    key_indices = np.zeros(1, np.int64)
+    if probed.timed and not probed.joined and len(frame_indices) > 1:
         # An interlaced frame needs the one before it.
-        keys = np.union1d(
-            keys, np.searchsorted(probed.pts_s, _find_keys_s(probed) - SAME_INSTANT_S) + probed.interlaced
+        key_indices = np.union1d(
+            key_indices,
+            np.searchsorted(probed.pts_s, _find_key_frame_times(probed) - SAME_INSTANT_S) + probed.interlaced,
         )
-    return np.asarray(numbers - keys[np.searchsorted(keys, numbers, "right") - 1])
+    return np.asarray(frame_indices - key_indices[np.searchsorted(key_indices, frame_indices, "right") - 1])
 
 
-def find_cheapest_frame(ways: np.ndarray, frames: np.ndarray) -> int:
-    """The position in ``frames[K]`` of the one with the shortest way; of several, the one nearest to the middle."""
-    return int(np.lexsort((np.abs(np.arange(len(frames)) - len(frames) // 2), ways[frames]))[0])
+def find_cheapest_frame(prerolls: np.ndarray, frames: np.ndarray) -> int:
+    """Return the index into ``frames`` of the frame with the shortest preroll. A tie goes to the one nearest to the
+    middle.
+
+    Args:
+        prerolls: For each frame of the video, how many earlier frames must be decoded to reach it, ``[N]``.
+        frames: The indices of the candidate frames, ``[K]``.
+    """
+    return int(np.lexsort((np.abs(np.arange(len(frames)) - len(frames) // 2), prerolls[frames]))[0])
 
 
 def choose_frames(
-    shown_s: np.ndarray, ways: np.ndarray, wishes: Sequence[FrameRequest], frames: int
+    frame_times_s: np.ndarray, prerolls: np.ndarray, requests: Sequence[FrameRequest], budget_frames: int
 ) -> list[int | None]:
-    """The number of a frame for each wish, or None where about so many decoded ``frames`` do not suffice.
+    """Choose a frame for each request, so that decoding them costs about ``budget_frames`` frames at most.
 
-    ``shown_s[N]`` are the times of all frames. The wishes with most seconds per decoded frame come first.
+    Important requests are served first, and then those that cover the most seconds per decoded frame.
+
+    Args:
+        frame_times_s: The times of all frames of the video, ``[N]``.
+        prerolls: For each frame, how many earlier frames must be decoded to reach it, ``[N]``.
+
+    Returns:
+        A frame index for each request, or None if it has no frame or the budget does not suffice.
     """
-    frames = max(frames, 2 * _PICTURE)
-    left = ways.copy()
-    inside = [_list_candidates(shown_s, ways, wish, frames // len(wishes)) for wish in wishes]
-    worth = {
-        at: (wish.important, (wish.t1_s - wish.t0_s) / (_PICTURE + ways[own].min()))
-        for at, (wish, own) in enumerate(zip(wishes, inside, strict=True))
-        if len(own)
+    budget_frames = max(budget_frames, 2 * _THUMBNAIL_COST_FRAMES)
+    remaining_prerolls = prerolls.copy()
+    candidates = [
+        _list_candidates(frame_times_s, prerolls, request, budget_frames // len(requests)) for request in requests
+    ]
+    priorities = {
+        index: (
+            request.important,
+            (request.t1_s - request.t0_s) / (_THUMBNAIL_COST_FRAMES + prerolls[request_candidates].min()),
+        )
+        for index, (request, request_candidates) in enumerate(zip(requests, candidates, strict=True))
+        if len(request_candidates)
     }
-    chosen: list[int | None] = [None] * len(wishes)
-    for at in sorted(worth, key=worth.__getitem__, reverse=True):
-        frame = int(inside[at][find_cheapest_frame(left, inside[at])])
-        if not (wishes[at].important and left[frame] <= _LONGEST_WAY):
-            if (cost := _PICTURE + left[frame]) > frames:
+
+    chosen_frames: list[int | None] = [None] * len(requests)
+    for index in sorted(priorities, key=priorities.__getitem__, reverse=True):
+        frame = int(candidates[index][find_cheapest_frame(remaining_prerolls, candidates[index])])
+        if not (requests[index].important and remaining_prerolls[frame] <= _MAX_IMPORTANT_PREROLL):
+            if (cost := _THUMBNAIL_COST_FRAMES + remaining_prerolls[frame]) > budget_frames:
                 continue
-            frames -= cost
-        passed = slice(frame - ways[frame], frame)
-        left[passed] = np.minimum(left[passed], 0)
-        chosen[at], left[frame] = frame, -_PICTURE  # other lanes share it for nothing
-    return chosen
+            budget_frames -= cost
+
+        # The frames on the way to this one are now decoded anyway. The frame itself gets a total cost of zero, so that
+        # a request for another face at the same time can share it.
+        preroll_span = slice(frame - prerolls[frame], frame)
+        remaining_prerolls[preroll_span] = np.minimum(remaining_prerolls[preroll_span], 0)
+        chosen_frames[index] = frame
+        remaining_prerolls[frame] = -_THUMBNAIL_COST_FRAMES
+    return chosen_frames
 
 
-def _list_candidates(shown_s: np.ndarray, ways: np.ndarray, wish: FrameRequest, affordable: int) -> np.ndarray:
-    """The frames of the middle half, which show the reason best; if their way is not ``affordable``, nearly all."""
-    quarter_s = (wish.t1_s - wish.t0_s) / 4
-    for edge_s in (quarter_s, min(quarter_s, _EDGE_S)):
-        first, last = np.searchsorted(shown_s, [wish.t0_s + edge_s, wish.t1_s - edge_s], "right") - 1
+def _list_candidates(
+    frame_times_s: np.ndarray, prerolls: np.ndarray, request: FrameRequest, max_cost: int
+) -> np.ndarray:
+    """Return the indices of the frames from which a request may be served.
+
+    These are the frames in the middle half of its span, which show the reason for the outcome best. If even the
+    cheapest of them is too expensive, nearly the whole span is returned.
+
+    Args:
+        max_cost: The number of decoded frames that the request may cost. An important request has a fixed limit instead.
+    """
+    quarter_s = (request.t1_s - request.t0_s) / 4
+    for margin_s in (quarter_s, min(quarter_s, _EDGE_MARGIN_S)):
+        first, last = np.searchsorted(frame_times_s, [request.t0_s + margin_s, request.t1_s - margin_s], "right") - 1
         frames = np.arange(max(0, first), last + 1)
-        frames = frames[shown_s[frames] > wish.t0_s - SAME_INSTANT_S]
-        if len(frames) and ways[frames].min() <= (_LONGEST_WAY if wish.important else max(0, affordable - _PICTURE)):
+        frames = frames[frame_times_s[frames] > request.t0_s - SAME_INSTANT_S]
+        if len(frames) and prerolls[frames].min() <= (
+            _MAX_IMPORTANT_PREROLL if request.important else max(0, max_cost - _THUMBNAIL_COST_FRAMES)
+        ):
             break
     return frames
 
 
-def _find_keys_s(probed: Probe) -> np.ndarray:
+def _find_key_frame_times(probed: Probe) -> np.ndarray:
+    """Return the timestamps of a video's key frames in seconds. The file is read if the probe has no list of its packets."""
     if probed._packets is not None:
         return np.asarray(probed._packets.times_s[probed._packets.keys])
     with probed._open() as container:
         stream = _find_video_stream(container)
         assert stream is not None
-        ticks = [each.pts for each in packets_of(container, stream) if each.is_keyframe and each.pts is not None]
+        ticks = [
+            packet.pts for packet in packets_of(container, stream) if packet.is_keyframe and packet.pts is not None
+        ]
         return np.array(ticks, np.float64) * float(stream.time_base or 0)

@@ -1,4 +1,8 @@
-"""Stills and loops of kept samples as the trainer gets them, from the videos of an export."""
+"""Make the audit page's thumbnails and previews of kept samples from the videos of an export.
+
+They then show exactly what the trainer gets. Samples are identified by their row in the *ledger*, the table of per-clip
+results.
+"""
 
 import base64
 from collections.abc import Mapping
@@ -17,35 +21,42 @@ from faceloom.shards.video import encode_video
 
 
 def get_exported_prompt(export: ExportLookup, row: Mapping[str, Any]) -> str | None:
-    """The prompt of the exported sample of the ledger's ``row``."""
+    """Return the prompt with which the sample in a ledger row was exported, or None if the export has none for it."""
     return export.prompts(row[PART_COLUMN]).get(row["clip_id"])
 
 
 def read_exported_thumbnail(export: ExportLookup, row: Mapping[str, Any]) -> dict[str, Any]:
-    """The first frame of the exported sample of ``row`` with its prompt, as JSON. If it cannot be read, ``note`` says why."""
-    made = {"source": row["source_key"], "sample": row["clip_id"], "prompt": get_exported_prompt(export, row)}
+    """Return a gallery entry with the first frame of an exported sample, as a base64 JPEG, and its prompt.
+
+    If the video cannot be read, the entry's ``picture`` is None and its ``note`` says why.
+    """
+    entry = {"source": row["source_key"], "sample": row["clip_id"], "prompt": get_exported_prompt(export, row)}
     try:
-        (frame,) = FrameReader(probe(str(_video(export, row)))).frames(np.zeros(1, np.int64))
-    except Exception as error:  # the page then lacks only this picture
-        return made | {"picture": None, "note": format_error_note(error)}
-    return made | {"picture": base64.b64encode(encode_thumbnail(frame)).decode("ascii"), "note": ""}
+        (frame,) = FrameReader(probe(str(_find_video(export, row)))).frames(np.zeros(1, np.int64))
+    except Exception as error:  # Any error should cost the page only this image.
+        return entry | {"picture": None, "note": format_error_note(error)}
+    return entry | {"picture": base64.b64encode(encode_thumbnail(frame)).decode("ascii"), "note": ""}
 
 
 def make_exported_preview(export: ExportLookup, row: Mapping[str, Any]) -> Preview:
-    """The whole exported sample of ``row``, small and silent. Nothing is drawn on it."""
+    """Return a small, silent preview of a whole exported sample, with nothing drawn on it.
+
+    If the video cannot be read, the preview has only a note that says why.
+    """
     try:
-        probed = probe(str(_video(export, row)))
+        probed = probe(str(_find_video(export, row)))
         frames = FrameReader(probed).frames(sample_indices(probed.pts_s, _PREVIEW_FPS))
         return Preview(
             encode_video(
                 (resize_frame(frame, _compute_preview_size(frame)) for frame in frames), _PREVIEW_FPS, _PREVIEW_CRF
             )
         )
-    except Exception as error:  # the page then lacks only this preview
+    except Exception as error:  # Any error should cost the page only this preview.
         return Preview(None, format_error_note(error))
 
 
-def _video(export: ExportLookup, row: Mapping[str, Any]) -> Path:
+def _find_video(export: ExportLookup, row: Mapping[str, Any]) -> Path:
+    """Return the path of a sample's exported video, or raise ``FileNotFoundError`` if the export lacks it."""
     if (video := export.video(row["clip_id"], row[PART_COLUMN])) is None:
         raise FileNotFoundError("the video of this clip is missing from the export")
     return video

@@ -1,4 +1,8 @@
-"""The pictures of kept samples that the page opens with. Those from the shards need no source and no export."""
+"""Choose and read the thumbnails of kept samples at the top of the audit page.
+
+The thumbnails are read from the dataset's tars, so they need neither the source videos nor an export. Samples are
+identified by their row in the *ledger*, the table of per-clip results. A *lane* is one face tracked through one shot.
+"""
 
 import base64
 from collections import Counter
@@ -20,59 +24,82 @@ from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError
 
 PICTURES = 10
-_CANDIDATES = 200
+"""The maximum number of thumbnails in the gallery."""
+_MAX_CANDIDATES = 200
+"""The number of samples that are drawn at random, and among which the gallery is then chosen."""
 _COLUMNS = (ROW_COLUMN, PART_COLUMN, "clip_id", "dataset", "source_key", "lane", "track")
 
 
 class SampleGallery:
-    """Chooses among the rows of a ledger that are ``kept[N]``: at random, but each source and person before any repeats."""
+    """Chooses random samples for the gallery, preferring people and source videos that it does not show yet.
 
-    def __init__(self, kept: npt.NDArray[np.bool_]) -> None:
-        rows = np.flatnonzero(kept)
-        self._drawn = np.random.default_rng(0).choice(rows, min(len(rows), _CANDIDATES), replace=False)
-        self.candidates = np.sort(self._drawn)
+    Pass every batch of the ledger to :meth:`collect_candidates`, and then call :meth:`look_up_people` and
+    :meth:`choose_rows`.
+
+    Args:
+        is_eligible: For each ledger row, whether it is a sample that may be shown, ``[N]``.
+
+    Attributes:
+        candidates: The sorted row numbers of the samples that were drawn at random.
+    """
+
+    def __init__(self, is_eligible: npt.NDArray[np.bool_]) -> None:
+        rows = np.flatnonzero(is_eligible)
+        self._shuffled_candidates = np.random.default_rng(0).choice(
+            rows, min(len(rows), _MAX_CANDIDATES), replace=False
+        )
+        self.candidates = np.sort(self._shuffled_candidates)
         self._rows: dict[int, dict[str, Any]] = {}
         self._people: dict[str | None, str] = {}
 
     def collect_candidates(self, batch: pa.Table) -> None:
-        """Note the candidates in the next batch."""
-        if len(found := locate_rows_in_batch(batch, self.candidates)):
-            taken = batch.select([name for name in _COLUMNS if name in batch.column_names]).take(found)
-            self._rows |= {row[ROW_COLUMN]: row for row in taken.to_pylist()}
+        """Store the rows of the candidates that lie in this batch of the ledger."""
+        if len(indices := locate_rows_in_batch(batch, self.candidates)):
+            candidate_rows = batch.select([name for name in _COLUMNS if name in batch.column_names]).take(indices)
+            self._rows |= {row[ROW_COLUMN]: row for row in candidate_rows.to_pylist()}
 
     def look_up_people(self, dataset: Path) -> None:
-        """Learn whom the candidates show, after all batches were taken. Else a lane's number stands for a person."""
+        """Look up which person each collected candidate shows.
+
+        Where that is unknown, each lane number of a source video is treated as one person.
+        """
         tracks = pa.array([row["track"] for row in self._rows.values() if row.get("track")], pa.string())
         lanes = read_matching_lanes(dataset, "track", tracks, ["track", "person"]).to_pylist()
         self._people = {lane["track"]: lane["person"] for lane in lanes}
 
     def choose_rows(self) -> list[dict[str, Any]]:
-        """Up to :data:`PICTURES` rows in the order of the ledger, after all batches were taken."""
-        seen: Counter[object] = Counter()
+        """Return up to :data:`PICTURES` ledger rows for the gallery, in ledger order. All batches must have been
+        collected.
+        """
+        # Rank each candidate by how many earlier candidates show the same person, and then the same source.
+        occurrences: Counter[object] = Counter()
         repeats: dict[int, tuple[int, int]] = {}
-        for number in self._drawn.tolist():
-            row = self._rows[number]
+        for row_number in self._shuffled_candidates.tolist():
+            row = self._rows[row_number]
             source = row["dataset"], row["source_key"]
             person = self._people.get(row.get("track")) or (*source, row.get("lane"))
-            repeats[number] = seen[person], seen[source]
-            seen.update([person, source])
-        return [self._rows[number] for number in sorted(sorted(repeats, key=repeats.__getitem__)[:PICTURES])]
+            repeats[row_number] = occurrences[person], occurrences[source]
+            occurrences.update([person, source])
+        return [self._rows[row_number] for row_number in sorted(sorted(repeats, key=repeats.__getitem__)[:PICTURES])]
 
 
 def read_sample_thumbnail(fields: SampleFieldReader, row: Mapping[str, Any]) -> dict[str, Any]:
-    """The reference frame of the sample of ``row``, as JSON. If it cannot be read, ``note`` says why."""
-    made = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
+    """Return a gallery entry with the reference frame of the sample in a ledger row, as a base64 JPEG.
+
+    If the frame cannot be read, the entry's ``picture`` is None and its ``note`` says why.
+    """
+    entry = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
     index = index_path(fields.dataset, row[PART_COLUMN])
     tar = tar_path(fields.dataset, row[PART_COLUMN])
     try:
-        stored = fields.read(row[PART_COLUMN], row["clip_id"], "reference.jpg")
-        frame = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR) if stored else None
+        jpeg = fields.read(row[PART_COLUMN], row["clip_id"], "reference.jpg")
+        frame = cv2.imdecode(np.frombuffer(jpeg, np.uint8), cv2.IMREAD_COLOR) if jpeg else None
     except KeyError:
-        return made | {"note": f"{index} lists no reference frame of this sample"}
+        return entry | {"note": f"{index} lists no reference frame of this sample"}
     except (DamageError, OSError, cv2.error) as error:
-        return made | {"note": str(error)}
+        return entry | {"note": str(error)}
     if frame is None:
-        return made | {"note": f"{tar}: the reference frame of this sample is not a valid JPEG"}
-    return made | {
+        return entry | {"note": f"{tar}: the reference frame of this sample is not a valid JPEG"}
+    return entry | {
         "picture": base64.b64encode(encode_thumbnail(cv2.cvtColor(frame, cv2.COLOR_BGR2RGB))).decode("ascii")
     }

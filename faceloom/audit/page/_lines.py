@@ -1,20 +1,33 @@
-"""Places the stretches of a source in the lines of its timeline."""
+"""Arrange the stretches of a source video in the horizontal lines of its timeline on the audit page.
+
+A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome. Stretches
+that overlap in time are spread over several lines. If people have been identified, the main ones each get their own.
+"""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-_SAME_S = 0.05  # clips are cut at times, and stretches at frames
+_TIME_TOLERANCE_S = 0.05
+"""Times that differ by no more than this count as equal, because clips are cut at arbitrary times but stretches at
+frames.
+"""
 MOST_OWN_LINES = 12
+"""The maximum number of people who get a line of their own."""
 MOST_SHARED_LINES = 6
-_PASSING_S = 3.0
-"""Somebody without a sample needs to be seen for so long to get a line."""
+"""The maximum number of further lines, which all other faces share."""
+_MIN_OWN_LINE_S = 3.0
+"""How long a person without a sample must be visible to get a line of their own."""
 
 
 @dataclass
 class _Appearance:
-    """The stretches of one lane that follow each other, by their positions."""
+    """A run of consecutive stretches of one lane.
+
+    Attributes:
+        stretches: The indices of the stretches in the source's list.
+    """
 
     t0_s: float
     t1_s: float
@@ -23,61 +36,91 @@ class _Appearance:
 
 
 def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list[int], dict[str, Any] | None]:
-    """The line of each of the ``stretches``, and who is in them; :func:`assign_timeline_lines` and None if none has a ``person``.
+    """Assign each stretch to a line of the timeline, so that each of the main people has a line of their own.
 
-    Those with most time get a line each, and all others share the lines below. ``known`` has the id and name of each person,
-    of whom the first ``own`` have a line. ``of`` has the position of each stretch's person there, or None.
+    People are ranked by their kept time and then by their visible time. All others share the lines below. If no stretch
+    has a ``person``, the lines come from :func:`assign_timeline_lines`.
+
+    Returns:
+        The line of each stretch, and a description of the people, which is None if there are none. In it, ``known`` has
+        the id and name of each person by rank, ``own`` is the number of people with their own line, and ``of`` has the
+        rank of each stretch's person, or None.
     """
-    seconds: defaultdict[str, list[float]] = defaultdict(lambda: [0.0, 0.0])
+    kept_and_seen_s: defaultdict[str, list[float]] = defaultdict(lambda: [0.0, 0.0])
     names = {}
     for stretch in stretches:
         if person := stretch.get("person"):
             length_s = stretch["t1_s"] - stretch["t0_s"]
-            seconds[person][0] += length_s * (stretch["outcome"] == "kept")
-            seconds[person][1] += length_s
+            kept_and_seen_s[person][0] += length_s * (stretch["outcome"] == "kept")
+            kept_and_seen_s[person][1] += length_s
             names[person] = stretch["person_name"]
-    if not seconds:
+    if not kept_and_seen_s:
         return assign_timeline_lines(stretches), None
-    place = {person: at for at, person in enumerate(sorted(seconds, key=seconds.__getitem__, reverse=True))}
-    own = min(MOST_OWN_LINES, sum(kept_s > 0 or seen_s >= _PASSING_S for kept_s, seen_s in seconds.values()))
-    of = [place.get(stretch["person"]) for stretch in stretches]
-    lines = [at or 0 for at in of]
-    others = [n for n, at in enumerate(of) if (at is None or at >= own) and not _is_empty_picture(stretches[n])]
-    for number, line in zip(others, assign_timeline_lines([stretches[number] for number in others]), strict=True):
-        lines[number] = own + line % MOST_SHARED_LINES
-    return lines, {"known": [[person, names[person]] for person in place], "own": own, "of": of}
+
+    rank_by_person = {
+        person: rank
+        for rank, person in enumerate(sorted(kept_and_seen_s, key=kept_and_seen_s.__getitem__, reverse=True))
+    }
+    num_own_lines = min(
+        MOST_OWN_LINES, sum(kept_s > 0 or seen_s >= _MIN_OWN_LINE_S for kept_s, seen_s in kept_and_seen_s.values())
+    )
+    person_ranks = [rank_by_person.get(stretch["person"]) for stretch in stretches]
+    lines = [rank or 0 for rank in person_ranks]
+    shared_indices = [
+        index
+        for index, rank in enumerate(person_ranks)
+        if (rank is None or rank >= num_own_lines) and not _shows_nobody(stretches[index])
+    ]
+    for index, line in zip(
+        shared_indices, assign_timeline_lines([stretches[index] for index in shared_indices]), strict=True
+    ):
+        lines[index] = num_own_lines + line % MOST_SHARED_LINES
+    return lines, {
+        "known": [[person, names[person]] for person in rank_by_person],
+        "own": num_own_lines,
+        "of": person_ranks,
+    }
 
 
-def _is_empty_picture(stretch: Mapping[str, Any]) -> bool:
-    """Whether nobody is seen, in any clip. The page draws that across all lines."""
-    return bool(stretch["lane"] is None and stretch["seconds"] >= stretch["t1_s"] - stretch["t0_s"] - _SAME_S / 2)
+def _shows_nobody(stretch: Mapping[str, Any]) -> bool:
+    """Return whether no clip shows anybody during a stretch. The page draws such a stretch across all lines."""
+    # Overlapping stretches share their `seconds`, so one that has its full length overlaps no stretch with a face.
+    return bool(
+        stretch["lane"] is None and stretch["seconds"] >= stretch["t1_s"] - stretch["t0_s"] - _TIME_TOLERANCE_S / 2
+    )
 
 
 def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
-    """The line of each of the ``stretches``, which are in the order of time.
+    """Assign each stretch, given in chronological order, to the first line of the timeline that is free.
 
-    A person stays in one line until they leave, and somebody else may then take it. So there are only as many lines as
-    people are seen at once, or as clips and windows overlap. People who appear together are in reading order.
+    A face stays in one line until it disappears, and another may then take that line. So there are only as many lines
+    as there are people visible at once, or as clips and samples overlap. People who appear together are in reading
+    order.
     """
     lines = [0] * len(stretches)
-    ends_s: list[float] = []
-    for appearance in sorted(_appearances(stretches), key=lambda each: (each.t0_s, each.lane)):
-        line = next((at for at, end_s in enumerate(ends_s) if end_s <= appearance.t0_s + _SAME_S), len(ends_s))
-        ends_s[line : line + 1] = [appearance.t1_s]
-        for at in appearance.stretches:
-            lines[at] = line
+    line_ends_s: list[float] = []
+    for appearance in sorted(_group_appearances(stretches), key=lambda appearance: (appearance.t0_s, appearance.lane)):
+        line = next(
+            (index for index, end_s in enumerate(line_ends_s) if end_s <= appearance.t0_s + _TIME_TOLERANCE_S),
+            len(line_ends_s),
+        )
+        line_ends_s[line : line + 1] = [appearance.t1_s]
+        for index in appearance.stretches:
+            lines[index] = line
     return lines
 
 
-def _appearances(stretches: Sequence[Mapping[str, Any]]) -> list[_Appearance]:
-    found: list[_Appearance] = []
-    latest: dict[object, _Appearance] = {}
-    for at, stretch in enumerate(stretches):
-        # Numbers of lanes begin anew with each shot, but the face is then at another place.
+def _group_appearances(stretches: Sequence[Mapping[str, Any]]) -> list[_Appearance]:
+    """Group chronologically ordered stretches into runs that belong to the same lane and follow each other without a gap."""
+    appearances: list[_Appearance] = []
+    latest_by_lane: dict[object, _Appearance] = {}
+    for index, stretch in enumerate(stretches):
+        # Lane numbers restart in each shot, so the face box is part of the key: in a new shot, the face is in another
+        # place.
         key = stretch["clip_id"], stretch["lane"], tuple(stretch["face"] or ())
-        if key not in latest or abs(latest[key].t1_s - stretch["t0_s"]) > _SAME_S:
-            latest[key] = _Appearance(stretch["t0_s"], stretch["t1_s"], stretch["lane"] or 0, [])
-            found.append(latest[key])
-        latest[key].t1_s = stretch["t1_s"]
-        latest[key].stretches.append(at)
-    return found
+        if key not in latest_by_lane or abs(latest_by_lane[key].t1_s - stretch["t0_s"]) > _TIME_TOLERANCE_S:
+            latest_by_lane[key] = _Appearance(stretch["t0_s"], stretch["t1_s"], stretch["lane"] or 0, [])
+            appearances.append(latest_by_lane[key])
+        latest_by_lane[key].t1_s = stretch["t1_s"]
+        latest_by_lane[key].stretches.append(index)
+    return appearances

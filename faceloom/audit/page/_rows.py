@@ -1,4 +1,9 @@
-"""Chooses the rows of a ledger that the page decides again or pictures."""
+"""Choose and collect the ledger rows that are embedded in the audit page.
+
+The *ledger* is the table of per-clip results. The page needs rows for three purposes: a stratified sample (see
+:mod:`faceloom.audit.page.strata`) to which its sliders re-apply the rules, the example clips, and the gallery of kept
+samples. A *further* row belongs to a sample beyond the first of its clip.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -27,31 +32,52 @@ from faceloom.shards._contents.clips import ROW_COLUMN, concat_ledger_rows
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
 _DATASETS_SHOWN = 40
+"""The maximum number of input datasets that the page lists. Beyond that, the last entry combines the remaining ones."""
 
 
 class PageRowSampler:
-    """Chooses and takes the rows that the page decides again, and its ``examples``; ``shown`` has those by their row."""
+    """Chooses the ledger rows that are embedded in the page, and collects their contents.
+
+    Pass every batch of the ledger to :meth:`survey`, call :meth:`choose`, and then pass every batch to
+    :meth:`collect_chosen_rows`.
+
+    Attributes:
+        total: The number of rows that have been surveyed.
+        examples: The clips that are shown with a preview.
+        shown: The complete ledger row of each example, by its row number.
+        gallery: Chooses the samples for the gallery at the top of the page.
+    """
 
     def __init__(self, config: CurationConfig) -> None:
         self._config = config
-        self.total = self._otherwise = 0
+        self.total = self._num_decided_differently = 0
         self.examples: list[Example] = []
         self.shown: dict[int, dict[str, Any]] = {}
         self.gallery = SampleGallery(np.zeros(0, bool))
-        self._datasets: dict[str, int] = {}
+        self._index_by_dataset: dict[str, int] = {}
         self._names: list[str] = []
         self._columns: dict[str, list[npt.NDArray[Any]]] = {}
-        self._needed = set(statistics_of_rules(config))
+        self._needed_statistics = set(statistics_of_rules(config))
         self._strata: list[Stratum] = []
-        self._chosen = self._example_rows = np.zeros(0, np.int64)
-        self._taken: list[pa.Table] = []
+        self._chosen_rows = self._example_rows = np.zeros(0, np.int64)
+        self._collected_tables: list[pa.Table] = []
 
     def survey(self, batch: pa.Table, statistics: dict[str, npt.NDArray[np.float64]]) -> None:
+        """Record the input dataset and the decision of each row of a batch, in the first pass.
+
+        Args:
+            statistics: The batch's statistics, with one array per name.
+        """
         decisions = recorded(batch, self._config)
-        names = batch["dataset"].combine_chunks().dictionary_encode()
-        numbers = [self._datasets.setdefault(name, len(self._datasets)) for name in names.dictionary.to_pylist()]
+        dataset_names = batch["dataset"].combine_chunks().dictionary_encode()
+        dataset_indices = [
+            self._index_by_dataset.setdefault(name, len(self._index_by_dataset))
+            for name in dataset_names.dictionary.to_pylist()
+        ]
         columns: dict[str, npt.NDArray[Any]] = {
-            "dataset": np.array(numbers, np.min_scalar_type(len(self._datasets)))[names.indices.to_numpy()],
+            "dataset": np.array(dataset_indices, np.min_scalar_type(len(self._index_by_dataset)))[
+                dataset_names.indices.to_numpy()
+            ],
             "further": ~rows_of_manifest(batch),
             "outcome": decisions.outcome,
             "rule": decisions.rule,
@@ -59,63 +85,92 @@ class PageRowSampler:
         }
         for name, column in columns.items():
             self._columns.setdefault(name, []).append(column)
-        if (kept := decisions.outcome == KEPT).any():
-            self._needed.intersection_update(needed_statistics(statistics, kept, self._config))
+
+        if (is_kept := decisions.outcome == KEPT).any():
+            self._needed_statistics.intersection_update(needed_statistics(statistics, is_kept, self._config))
         if not self._config._fills_shots:
-            self._otherwise += otherwise_decided(
+            self._num_decided_differently += otherwise_decided(
                 _mask_reviewer_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
             )
         self.total += len(batch)
 
     def choose(self, most_rows: int, review: int, may_show: npt.NDArray[np.bool_]) -> npt.NDArray[np.int8]:
-        """Choose, after all batches were surveyed. Only samples in ``may_show[N]`` are pictured. Returns all outcomes."""
-        dataset, further, outcome, rule, excess = (np.concatenate(self._columns.pop(n)) for n in [*self._columns])
+        """Choose the stratified sample, the examples and the gallery's candidates, after the first pass.
+
+        Args:
+            most_rows: The approximate size limit of the stratified sample.
+            review: The minimum number of examples. With 0, the page of a build gets none.
+            may_show: For each row, whether it is a sample that may be shown, ``[N]``.
+
+        Returns:
+            The outcome code of every ledger row, ``[N]``.
+        """
+        dataset_indices, is_further, outcome, rule, excess = (
+            np.concatenate(self._columns.pop(name)) for name in [*self._columns]
+        )
+
+        # Only the distance from the threshold matters here, so it is stored as a value with a threshold of 0.
         decisions = Decisions(outcome, rule, excess, np.broadcast_to(0.0, self.total))
-        self._names, positions = _largest(dict(zip(self._datasets, np.bincount(dataset).tolist(), strict=True)))
-        # Where every second was tried, rows say nothing about what was lost. The page then only counts them.
+        self._names, listed_indices = _list_largest_datasets(
+            dict(zip(self._index_by_dataset, np.bincount(dataset_indices).tolist(), strict=True))
+        )
+        # If every shot was filled with windows, as in a build, the rows do not describe the rejected footage. The page
+        # then has no sliders, and only counts the rows.
         has_sliders = not self._config._fills_shots
-        self._strata = stratify(positions[dataset], decisions, further, most_rows if has_sliders else 0)
-        hidden = (outcome == KEPT) & ~may_show  # like failed rows, they are no examples
+        self._strata = stratify(listed_indices[dataset_indices], decisions, is_further, most_rows if has_sliders else 0)
+
+        # Samples that must not be shown are passed as failed rows, which never become examples.
+        is_hidden = (outcome == KEPT) & ~may_show
         if has_sliders or review:
-            self.examples = choose(replace(decisions, outcome=np.where(hidden, np.int8(FAILED), outcome)), review)
+            self.examples = choose(replace(decisions, outcome=np.where(is_hidden, np.int8(FAILED), outcome)), review)
         self._example_rows = np.array(sorted(example.row for example in self.examples), np.int64)
         self.gallery = SampleGallery(may_show)
-        shown = self._example_rows, self.gallery.candidates
-        self._chosen = np.unique(np.concatenate([*shown, *(stratum.rows for stratum in self._strata)]))
+        pictured_rows = self._example_rows, self.gallery.candidates
+        self._chosen_rows = np.unique(np.concatenate([*pictured_rows, *(stratum.rows for stratum in self._strata)]))
         return outcome
 
     def collect_chosen_rows(self, batch: pa.Table) -> None:
-        packed = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT_COLUMN}
-        taken = batch.select([name for name in batch.column_names if name in packed]).take(
-            locate_rows_in_batch(batch, self._chosen)
+        """Store the chosen rows that lie in this batch, in the second pass."""
+        packed_columns = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT_COLUMN}
+        chosen_rows = batch.select([name for name in batch.column_names if name in packed_columns]).take(
+            locate_rows_in_batch(batch, self._chosen_rows)
         )
-        self._taken.append(taken)
+        self._collected_tables.append(chosen_rows)
         self.gallery.collect_candidates(batch)
-        if len(examples := locate_rows_in_batch(batch, self._example_rows)):
-            self.shown |= {row[ROW_COLUMN]: row for row in batch.take(examples).to_pylist()}
+        if len(example_indices := locate_rows_in_batch(batch, self._example_rows)):
+            self.shown |= {row[ROW_COLUMN]: row for row in batch.take(example_indices).to_pylist()}
 
     def as_json(self) -> dict[str, Any]:
-        taken = concat_ledger_rows(self._taken)
-        columns = statistic_columns(taken, self._config)
-        strata = [replace(stratum, rows=np.searchsorted(self._chosen, stratum.rows)) for stratum in self._strata]
-        pictured = [
+        """Return the list of input datasets, the strata and the packed rows as JSON data.
+
+        The entry ``otherwise`` counts the rows for which this release's rules disagree with the recorded decision.
+        """
+        chosen_rows = concat_ledger_rows(self._collected_tables)
+        columns = statistic_columns(chosen_rows, self._config)
+        strata = [replace(stratum, rows=np.searchsorted(self._chosen_rows, stratum.rows)) for stratum in self._strata]
+        pictured_rows = [
             *(example.row for example in self.examples),
             *(row[ROW_COLUMN] for row in self.gallery.choose_rows()),
         ]
-        shown = np.searchsorted(self._chosen, pictured).tolist()
-        needed = sorted(self._needed & columns.keys())
+        pictured_indices = np.searchsorted(self._chosen_rows, pictured_rows).tolist()
+        needed_names = sorted(self._needed_statistics & columns.keys())
         return {
             "datasets": self._names,
             "strata": strata_json(strata),
-            "packed": packed_rows(taken, columns, strata, shown, self._config) | {"needed": needed},
-            "otherwise": self._otherwise,
+            "packed": packed_rows(chosen_rows, columns, strata, pictured_indices, self._config)
+            | {"needed": needed_names},
+            "otherwise": self._num_decided_differently,
         }
 
 
-def _largest(rows: dict[str, int]) -> tuple[list[str], npt.NDArray[np.int8]]:
-    """The datasets with most ``rows``, with the rest combined under one name, and the position of each in that list."""
-    names = sorted(rows, key=lambda name: (-rows[name], name))
+def _list_largest_datasets(row_counts: dict[str, int]) -> tuple[list[str], npt.NDArray[np.int8]]:
+    """List the input datasets by descending number of rows, combining the smallest under one name if there are too many.
+
+    Returns:
+        The names to list, and for each key of ``row_counts`` its index in that list.
+    """
+    names = sorted(row_counts, key=lambda name: (-row_counts[name], name))
     if len(names) > _DATASETS_SHOWN:
         names = [*names[: _DATASETS_SHOWN - 1], f"{len(names) - _DATASETS_SHOWN + 1} smaller datasets"]
-    positions = {name: at for at, name in enumerate(names)}
-    return names, np.array([positions.get(name, len(names) - 1) for name in rows], np.int8)
+    positions = {name: index for index, name in enumerate(names)}
+    return names, np.array([positions.get(name, len(names) - 1) for name in row_counts], np.int8)

@@ -1,4 +1,8 @@
-"""Which kept samples a page may picture: none that was dropped, and only exported ones if there are any."""
+"""Determine which kept samples the audit page may show.
+
+It shows no sample that a reviewer has dropped, and only exported samples if there are any. Samples are rows of the
+*ledger*, the table of per-clip results, and are stored in numbered *parts* (the files of one block of clips).
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,47 +21,62 @@ from faceloom.shards._decisions.left_out import get_dropped_ids
 
 @dataclass(frozen=True)
 class ExportLookup:
-    """An export of the dataset. ``prompts`` gives those of a part's exported clips by id; ``video`` finds the file of one."""
+    """The functions through which the page reads an export, which holds the dataset's clips as cut for another trainer."""
 
     prompts: Callable[[int], Mapping[str, str]]
+    """Takes a part's number, and returns the prompts of its exported clips by clip id."""
     video: Callable[[str, int], Path | None]
-    """By id and part."""
+    """Takes a clip's id and its part's number, and returns the clip's video file, or None if there is none."""
     clips: Callable[[Sequence[int]], pa.ChunkedArray]
-    """The ids of the exported clips of some parts."""
+    """Takes the numbers of some parts, and returns the ids of their exported clips."""
 
 
 class DisplayableSamples:
-    """Learns that from the batches of the ledger of ``dataset``. ``dropped`` has the ids of the dropped samples."""
+    """Determines which rows of the ledger are samples that may be shown. Pass every batch to :meth:`add`, in order.
+
+    Attributes:
+        dropped: The ids of the dropped samples.
+    """
 
     def __init__(self, dataset: Path, export: ExportLookup | None) -> None:
         table = SampleTable(dataset)
         self.dropped: set[str] = get_dropped_ids(table.read_left_out("not_dropped"))
-        self._note = table.describe_training_subset()
-        self._training = table.count() if export else 0
-        self._clips = None if export is None else export.clips
-        self._staying: list[npt.NDArray[np.bool_]] = []
-        self._exported: list[npt.NDArray[np.bool_]] = []
+        self._training_note = table.describe_training_subset()
+        self._num_training_samples = table.count() if export else 0
+        self._read_exported_ids = None if export is None else export.clips
+        self._retained_masks: list[npt.NDArray[np.bool_]] = []
+        self._exported_masks: list[npt.NDArray[np.bool_]] = []
 
     def add(self, batch: pa.Table) -> None:
-        """Note the next batch."""
-        staying = pc.equal(batch["outcome"], "kept").to_numpy()
+        """Record which rows of the next batch are kept and not dropped, and which of those are exported."""
+        is_retained = pc.equal(batch["outcome"], "kept").to_numpy()
         if self.dropped:
-            staying = staying & np.array([clip not in self.dropped for clip in batch["clip_id"].to_pylist()], bool)
-        self._staying.append(staying)
-        if self._clips is not None:
-            exported = self._clips(pc.unique(batch[PART_COLUMN].filter(staying)).to_pylist())
-            self._exported.append(staying & pc.is_in(batch["clip_id"], exported).to_numpy())
+            is_retained = is_retained & np.array(
+                [clip_id not in self.dropped for clip_id in batch["clip_id"].to_pylist()], bool
+            )
+        self._retained_masks.append(is_retained)
+        if self._read_exported_ids is not None:
+            exported_ids = self._read_exported_ids(pc.unique(batch[PART_COLUMN].filter(is_retained)).to_pylist())
+            self._exported_masks.append(is_retained & pc.is_in(batch["clip_id"], exported_ids).to_numpy())
 
     @property
     def num_exported(self) -> int:
-        """How many samples are exported, and not dropped."""
-        return sum(int(rows.sum()) for rows in self._exported)
+        """The number of samples in the added batches that are exported and not dropped."""
+        return sum(int(mask.sum()) for mask in self._exported_masks)
 
-    def describe_training(self, exported: int) -> list[str]:
-        """The summary's sentences on what training gets; none if it gets every sample, and the export too."""
-        note = self._note and self._note.capitalize()
-        return [*filter(None, [note, compare_counts(self._training, exported if self._clips else None)])]
+    def describe_training(self, num_exported: int) -> list[str]:
+        """Return the sentences of the page's summary that say how many samples training gets.
+
+        The list is empty if training gets every sample, and the export, if there is one, has as many.
+        """
+        note = self._training_note and self._training_note.capitalize()
+        return [
+            *filter(
+                None,
+                [note, compare_counts(self._num_training_samples, num_exported if self._read_exported_ids else None)],
+            )
+        ]
 
     def get_row_mask(self) -> npt.NDArray[np.bool_]:
-        """For each row of the ledger, whether it is a sample that may be pictured."""
-        return np.concatenate(self._exported if self.num_exported else self._staying)
+        """Return, for each row of the ledger, whether it is a sample that may be shown."""
+        return np.concatenate(self._exported_masks if self.num_exported else self._retained_masks)

@@ -1,9 +1,17 @@
-"""Reads a ledger for the page, in batches and twice.
+"""Summarise a dataset's ledger for the audit page, reading it in batches and in two passes.
 
-The first reading finds the range of each histogram, and which rows and sources the page gets. The second one counts the
-values and takes those rows. In between, memory holds a few numbers per row.
+The *ledger* is the table of per-clip results. The first pass finds the range of each histogram, and which rows and
+sources the page gets. The second pass counts the values and collects those rows. In between, only a few numbers per row
+are held in memory.
 
-Three subjects need nothing from each other. They share these readings, or each is a task on the cluster.
+There are three independent subjects: the decisions on the rows, the composition of the samples, and how the footage's
+time was spent. In one process they share the two passes. On a cluster, each is a separate task.
+
+Other terms:
+
+- A *stretch* is a time span of one tracked face with one outcome.
+- A *measure* is a plug-in that has added columns to the samples.
+- A *takedown* removes somebody's footage, and leaves a *receipt* that keeps it out of the dataset and off the page.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -49,13 +57,23 @@ from faceloom.shards._side_tables import receipts
 from faceloom.shards.dataset import DatasetRecord
 
 _LEAST_BLOCKS_FOR_TASKS = 128
-_VALUES_SHOWN = 8
-_FIRST_READ = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message")
+"""A dataset with fewer blocks (groups of clips that are committed together) is read in this process even on a cluster."""
+_MAX_LISTED_VALUES = 8
+"""The number of values that are listed for each trait in the composition of the samples."""
+_FIRST_PASS_COLUMNS = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message")
 
 
 @dataclass(frozen=True)
 class AuditPageRequest:
-    """The arguments of :func:`write_page`, with what is known of its ``dataset``."""
+    """The dataset and the options for which an audit page is written.
+
+    Attributes:
+        config: The configuration that the dataset was made with.
+        most_rows: The approximate number of ledger rows that may be embedded in the page.
+        review: The minimum number of example clips.
+        named: The clip ids or source keys whose stretches should all get a thumbnail.
+        shown: Determines which samples may be shown. It receives the batches of the first pass.
+    """
 
     dataset: Path
     record: DatasetRecord
@@ -68,9 +86,15 @@ class AuditPageRequest:
 
 @dataclass(frozen=True)
 class OutcomeSummary:
-    """Of the ledger's ``rows``, so many have ``failed``, and so many are ``exported``. ``contents`` is ready for the page.
+    """What the page shows about the decisions in the ledger.
 
-    ``examples`` have their rows, with the column ``PART``. ``gallery`` has the rows of the opening's pictures.
+    Attributes:
+        rows: The number of ledger rows.
+        failed: The number of rows whose clip failed with an error.
+        exported: The number of samples that are exported and not dropped.
+        contents: The page's JSON data for charts, controls, embedded rows, failures, licences and added columns.
+        examples: Each example with its ledger row, which includes ``PART_COLUMN``.
+        gallery: The ledger rows of the samples in the gallery at the top of the page.
     """
 
     rows: int
@@ -83,224 +107,316 @@ class OutcomeSummary:
 
 @dataclass(frozen=True)
 class Spent:
-    """Where the time went. ``incomplete`` are the rows of all sources that have lost samples."""
+    """What the page shows about how the footage's time was spent.
+
+    Attributes:
+        account: The total time for each outcome and reason.
+        sources: The sampler that holds the rows of the sources that get a timeline.
+        incomplete: The ledger row numbers of all sources from which samples were removed.
+    """
 
     account: TimeBreakdown
     sources: TimelineSourceSampler
     incomplete: npt.NDArray[np.int64]
     tallies: dict[str, RuleTimeTally]
-    """By rule, if every second was tried."""
+    """The kept and lost time by rule name. It is empty unless every shot was filled with windows, as in a build."""
     datasets: list[dict[str, Any]]
-    """Ready for the page."""
+    """The page's JSON data for the table of input datasets."""
 
 
 @dataclass(frozen=True)
 class LedgerSummary:
-    """What a page needs of a ledger. ``makeup`` is ready for the page."""
+    """Everything that the audit page needs from a ledger.
+
+    Attributes:
+        makeup: The page's JSON data for the ``composition`` of the samples and for the gallery of ``people``.
+    """
 
     decided: OutcomeSummary
     makeup: dict[str, Any]
     spent: Spent
 
     def list_withheld(self, kept_out: receipts.KeptOut) -> set[int]:
-        """The rows of the examples that must not be shown from their sources."""
+        """Return the row numbers of the examples whose source must not be shown, because it may show somebody who was
+        taken down.
+        """
         examples = self.decided.examples
-        return {each.row for each, row in examples if each.row in self.spent.incomplete or kept_out.may_show(row)}
+        return {
+            example.row for example, row in examples if example.row in self.spent.incomplete or kept_out.may_show(row)
+        }
 
 
 def summarise_ledger(
-    asked: AuditPageRequest, stored: SampleFieldReader, say: Callable[[str], None], *, on_cluster: bool
+    request: AuditPageRequest,
+    field_reader: SampleFieldReader,
+    report_progress: Callable[[str], None],
+    *,
+    on_cluster: bool,
 ) -> LedgerSummary:
-    """Read the ledger. The other arguments and the errors are as in :func:`write_page`."""
-    receipts.refuse_lanes_put_back(asked.dataset)
-    if on_cluster and is_connected() and asked.record.manifest.blocks >= _LEAST_BLOCKS_FOR_TASKS:
-        return _survey_on_cluster(asked)
-    clip_table = ClipTable(asked.dataset)
-    total = 0
-    with open_scratch_database() as scratch:
-        decisions = _Decisions(asked, scratch)
-        makeup = _Makeup(asked, scratch)
-        time = _Time(asked)
-        for batch in clip_table.iter_batches(dict.fromkeys([*decisions.first_columns, *time.first_columns])):
-            decisions.survey(batch)
-            time.survey(batch)
-            total += len(batch)
-            say(f"{total:,} rows")
-        decisions.choose()
+    """Read the ledger, and return everything that the audit page needs from it.
 
-        def counted() -> Iterator[pa.Table]:
+    Args:
+        report_progress: Receives progress messages.
+        on_cluster: Whether the cluster's nodes can read the dataset. A large ledger is then read by tasks, if this
+            process has joined a cluster.
+
+    Raises:
+        UserError: If the ledger is empty or unreadable, or if the dataset still has clips or faces that were taken down.
+    """
+    receipts.refuse_lanes_put_back(request.dataset)
+    if on_cluster and is_connected() and request.record.manifest.blocks >= _LEAST_BLOCKS_FOR_TASKS:
+        return _survey_on_cluster(request)
+
+    clip_table = ClipTable(request.dataset)
+    num_rows = 0
+    with open_scratch_database() as scratch:
+        decision_survey = _DecisionSurvey(request, scratch)
+        makeup_survey = _MakeupSurvey(request, scratch)
+        time_survey = _TimeSurvey(request)
+        for batch in clip_table.iter_batches(
+            dict.fromkeys([*decision_survey.first_columns, *time_survey.first_columns])
+        ):
+            decision_survey.survey(batch)
+            time_survey.survey(batch)
+            num_rows += len(batch)
+            report_progress(f"{num_rows:,} rows")
+        decision_survey.choose()
+
+        def iter_counted_batches() -> Iterator[pa.Table]:
+            """Yield each batch of the second pass, after counting its decisions and its composition."""
             for batch in clip_table.iter_batches():
-                values = collect_added_values(asked.dataset, [*decisions.measures, *makeup.measures], batch)
-                decisions.count(batch, values)
-                makeup.count(batch, values)
-                say(f"{batch[ROW_COLUMN][0].as_py() + len(batch):,} of {total:,} rows")
+                values = collect_added_values(
+                    request.dataset, [*decision_survey.measures, *makeup_survey.measures], batch
+                )
+                decision_survey.count(batch, values)
+                makeup_survey.count(batch, values)
+                report_progress(f"{batch[ROW_COLUMN][0].as_py() + len(batch):,} of {num_rows:,} rows")
                 yield batch
 
-        spent = time.count(counted())
-        return LedgerSummary(decisions.finish(), makeup.finish(stored), spent)
+        # The time survey drives the second pass, and the other two count each batch as it goes by.
+        spent = time_survey.count(iter_counted_batches())
+        return LedgerSummary(decision_survey.finish(), makeup_survey.finish(field_reader), spent)
 
 
-def _survey_on_cluster(asked: AuditPageRequest) -> LedgerSummary:
-    root = asked.dataset.absolute()
-    given = replace(asked, dataset=root), ClipTable(root)
-    subjects: list[Callable[[AuditPageRequest, ClipTable], Any]] = [_read_decisions, _read_makeup, _read_time]
-    decided, makeup, spent = map_tasks(lambda read: read(*given), subjects, "subject")
-    # Commands name the dataset as the user does.
-    decided.contents["added"]["dataset"] = quote_path(asked.dataset)
+def _survey_on_cluster(request: AuditPageRequest) -> LedgerSummary:
+    """Summarise the ledger with one cluster task for each of the three subjects."""
+    root = request.dataset.absolute()
+    task_request = replace(request, dataset=root)
+    clip_table = ClipTable(root)
+    subject_readers: list[Callable[[AuditPageRequest, ClipTable], Any]] = [_read_decisions, _read_makeup, _read_time]
+    decided, makeup, spent = map_tasks(lambda read: read(task_request, clip_table), subject_readers, "subject")
+    # The tasks needed an absolute path, but the commands on the page should name the dataset as the user did.
+    decided.contents["added"]["dataset"] = quote_path(request.dataset)
     notes = makeup["composition"]["notes"]
-    notes[:] = [note.replace(str(root), str(asked.dataset)) for note in notes]
+    notes[:] = [note.replace(str(root), str(request.dataset)) for note in notes]
     return LedgerSummary(decided, makeup, spent)
 
 
-def _read_decisions(asked: AuditPageRequest, clip_table: ClipTable) -> OutcomeSummary:
+def _read_decisions(request: AuditPageRequest, clip_table: ClipTable) -> OutcomeSummary:
+    """Summarise the decisions on the ledger's rows, in two passes of its own."""
     with open_scratch_database() as scratch:
-        decisions = _Decisions(asked, scratch)
-        for batch in clip_table.iter_batches(decisions.first_columns):
-            decisions.survey(batch)
-        decisions.choose()
+        survey = _DecisionSurvey(request, scratch)
+        for batch in clip_table.iter_batches(survey.first_columns):
+            survey.survey(batch)
+        survey.choose()
         for batch in clip_table.iter_batches():
-            decisions.count(batch, collect_added_values(asked.dataset, decisions.measures, batch))
-        return decisions.finish()
+            survey.count(batch, collect_added_values(request.dataset, survey.measures, batch))
+        return survey.finish()
 
 
-def _read_makeup(asked: AuditPageRequest, clip_table: ClipTable) -> dict[str, Any]:
+def _read_makeup(request: AuditPageRequest, clip_table: ClipTable) -> dict[str, Any]:
+    """Return the composition of the samples and the gallery of people as JSON data, in one pass of its own."""
     with open_scratch_database() as scratch:
-        makeup = _Makeup(asked, scratch)
+        survey = _MakeupSurvey(request, scratch)
         for batch in clip_table.iter_batches(TRAIT_COLUMNS):
-            makeup.count(batch, collect_added_values(asked.dataset, makeup.measures, batch))
-        return makeup.finish(SampleFieldReader(asked.dataset))
+            survey.count(batch, collect_added_values(request.dataset, survey.measures, batch))
+        return survey.finish(SampleFieldReader(request.dataset))
 
 
-def _read_time(asked: AuditPageRequest, clip_table: ClipTable) -> Spent:
-    time = _Time(asked)
-    for batch in clip_table.iter_batches(time.first_columns):
-        time.survey(batch)
-    return time.count(clip_table.iter_batches(time.columns))
+def _read_time(request: AuditPageRequest, clip_table: ClipTable) -> Spent:
+    """Summarise how the footage's time was spent, in two passes of its own."""
+    survey = _TimeSurvey(request)
+    for batch in clip_table.iter_batches(survey.first_columns):
+        survey.survey(batch)
+    return survey.count(clip_table.iter_batches(survey.columns))
 
 
-class _Decisions:
-    """Rules, statistics and examples. All batches go to :meth:`survey`, and after :meth:`choose` to :meth:`count`."""
+class _DecisionSurvey:
+    """Collects the histograms of the statistics, the examples, the failures, the licences and the added columns.
 
-    def __init__(self, asked: AuditPageRequest, scratch: ScratchDatabase) -> None:
-        self._asked = asked
-        self._kept_out = receipts.kept_out(asked.dataset)
-        self._charts = None if asked.config._fills_shots else _ChartBuilder(asked.config)
+    Pass every batch to :meth:`survey`, call :meth:`choose`, and then pass every batch to :meth:`count`.
+
+    Attributes:
+        first_columns: The ledger columns that the first pass needs.
+        measures: The measures whose values :meth:`count` needs.
+    """
+
+    def __init__(self, request: AuditPageRequest, scratch: ScratchDatabase) -> None:
+        self._request = request
+        self._kept_out = receipts.kept_out(request.dataset)
+        self._charts = None if request.config._fills_shots else _ChartBuilder(request.config)
         self._failures = _FailureTally()
         self._licences = _LicenceTally()
-        self._rows = PageRowSampler(asked.config)
-        self._added = AddedColumns(asked.dataset, asked.record, scratch)
-        self._outcome: npt.NDArray[np.int8] = np.zeros(0, np.int8)
-        self.first_columns, self.measures = (
-            [*_FIRST_READ, CUT_COLUMN, *statistics_under(asked.config)],
-            self._added.measures,
-        )
+        self._row_sampler = PageRowSampler(request.config)
+        self._added_columns = AddedColumns(request.dataset, request.record, scratch)
+        self._outcomes: npt.NDArray[np.int8] = np.zeros(0, np.int8)
+        self.first_columns = [*_FIRST_PASS_COLUMNS, CUT_COLUMN, *statistics_under(request.config)]
+        self.measures = self._added_columns.measures
 
     def survey(self, batch: pa.Table) -> None:
-        asked = self._asked
-        if self._kept_out.rows(batch).any():  # the refusal would read the receipts again for every batch
-            receipts.refuse_put_back(asked.dataset, batch)
-        columns = statistic_columns(batch, asked.config)
-        self._rows.survey(batch, columns)
+        """Process a batch in the first pass. Raise :class:`UserError` if it has a clip that was taken down."""
+        request = self._request
+
+        # Check the loaded receipts first, because `refuse_put_back` would read them again for every batch.
+        if self._kept_out.rows(batch).any():
+            receipts.refuse_put_back(request.dataset, batch)
+        columns = statistic_columns(batch, request.config)
+        self._row_sampler.survey(batch, columns)
         if self._charts:
             self._charts.survey(columns, len(batch))
-        self._added.survey(batch, collect_added_values(asked.dataset, self.measures, batch))
+        self._added_columns.survey(batch, collect_added_values(request.dataset, self.measures, batch))
         self._failures.add(batch)
         self._licences.add(batch)
-        asked.shown.add(batch)
+        request.shown.add(batch)
 
     def choose(self) -> None:
-        asked = self._asked
-        rows = self._rows
-        if not rows.total:
+        """Choose the rows for the page, between the two passes. Raise :class:`UserError` if the ledger is empty."""
+        request = self._request
+        row_sampler = self._row_sampler
+        if not row_sampler.total:
             raise UserError(
-                f"the ledger of {asked.dataset} has no rows yet; run the same `build` or `curate` command until it "
+                f"the ledger of {request.dataset} has no rows yet; run the same `build` or `curate` command until it "
                 "finishes a block"
             )
-        self._outcome = rows.choose(asked.most_rows, asked.review, asked.shown.get_row_mask())
-        self._added.choose(self._outcome == KEPT, [example.row for example in rows.examples], asked.most_rows)
+        self._outcomes = row_sampler.choose(request.most_rows, request.review, request.shown.get_row_mask())
+        self._added_columns.choose(
+            self._outcomes == KEPT, [example.row for example in row_sampler.examples], request.most_rows
+        )
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
-        start = batch[ROW_COLUMN][0].as_py()
-        self._rows.collect_chosen_rows(batch)
-        kept = self._outcome[start : start + len(batch)] == KEPT
+        """Process a batch in the second pass. ``values`` is the result of :func:`collect_added_values` for it."""
+        first_row = batch[ROW_COLUMN][0].as_py()
+        self._row_sampler.collect_chosen_rows(batch)
+        is_kept = self._outcomes[first_row : first_row + len(batch)] == KEPT
         if self._charts:
-            self._charts.count(statistic_columns(batch, self._asked.config), kept)
-        self._added.count(batch, values)
+            self._charts.count(statistic_columns(batch, self._request.config), is_kept)
+        self._added_columns.count(batch, values)
 
     def finish(self) -> OutcomeSummary:
-        rows = self._rows
-        rows.gallery.look_up_people(self._asked.dataset)
+        """Return the summary of the decisions, after the second pass."""
+        row_sampler = self._row_sampler
+        row_sampler.gallery.look_up_people(self._request.dataset)
         contents = {
             **(self._charts.as_json() if self._charts else {"charts": [], "controls": []}),
-            **rows.as_json(),
+            **row_sampler.as_json(),
             "failures": self._failures.as_json(),
             "licences": self._licences.as_json(),
-            "added": self._added.as_json(),
+            "added": self._added_columns.as_json(),
         }
-        examples = [(example, rows.shown[example.row]) for example in rows.examples]
-        failed = int(np.sum(self._outcome == FAILED))
+        examples = [(example, row_sampler.shown[example.row]) for example in row_sampler.examples]
+        num_failed = int(np.sum(self._outcomes == FAILED))
         return OutcomeSummary(
-            rows.total, failed, self._asked.shown.num_exported, contents, examples, rows.gallery.choose_rows()
+            row_sampler.total,
+            num_failed,
+            self._request.shown.num_exported,
+            contents,
+            examples,
+            row_sampler.gallery.choose_rows(),
         )
 
 
-class _Makeup:
-    """The composition and the people, which need only one reading."""
+class _MakeupSurvey:
+    """Collects the composition of the samples and the gallery of people, which need only one pass.
 
-    def __init__(self, asked: AuditPageRequest, scratch: ScratchDatabase) -> None:
-        self._composition = RunningComposition(asked.dataset, asked.record, scratch)
-        self._people, self.measures = PeopleGalleryBuilder(asked.dataset, scratch), self._composition.measures
+    Attributes:
+        measures: The measures whose values :meth:`count` needs.
+    """
+
+    def __init__(self, request: AuditPageRequest, scratch: ScratchDatabase) -> None:
+        self._composition = RunningComposition(request.dataset, request.record, scratch)
+        self._people = PeopleGalleryBuilder(request.dataset, scratch)
+        self.measures = self._composition.measures
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
+        """Add the samples of a batch. ``values`` is the result of :func:`collect_added_values` for it."""
         self._people.add(batch, self._composition.add(batch, values))
 
-    def finish(self, stored: SampleFieldReader) -> dict[str, Any]:
-        return {"composition": self._composition.finish(_VALUES_SHOWN), "people": self._people.finish(stored)}
+    def finish(self, field_reader: SampleFieldReader) -> dict[str, Any]:
+        """Return the page's ``composition`` and ``people`` as JSON data."""
+        return {
+            "composition": self._composition.finish(_MAX_LISTED_VALUES),
+            "people": self._people.finish(field_reader),
+        }
 
 
-class _Time:
-    """The account, the charts of a build's rules, and the sources that get a timeline."""
+class _TimeSurvey:
+    """Collects the time per outcome, the data for the charts of a build's rules, and the sources that get a timeline.
 
-    def __init__(self, asked: AuditPageRequest) -> None:
-        self._asked = asked
-        self._seen = SourceSurvey()
-        self._rules = RuleTallyBuilder(asked.config, asked.shown.dropped) if asked.config._fills_shots else None
-        of_rules = ["outcome", "rule", "value", "threshold", "stretches", *self._rules.columns] if self._rules else []
-        self.first_columns = [*SOURCE_KEY_COLUMNS, *of_rules]
-        self.columns = list(dict.fromkeys([*TimelineSourceSampler.COLUMNS, *of_rules]))
+    Attributes:
+        first_columns: The ledger columns that :meth:`survey` needs.
+        columns: The ledger columns that :meth:`count` needs.
+    """
+
+    def __init__(self, request: AuditPageRequest) -> None:
+        self._asked = request
+        self._source_survey = SourceSurvey()
+        self._rule_tallies = (
+            RuleTallyBuilder(request.config, request.shown.dropped) if request.config._fills_shots else None
+        )
+        rule_columns = (
+            ["outcome", "rule", "value", "threshold", "stretches", *self._rule_tallies.columns]
+            if self._rule_tallies
+            else []
+        )
+        self.first_columns = [*SOURCE_KEY_COLUMNS, *rule_columns]
+        self.columns = list(dict.fromkeys([*TimelineSourceSampler.COLUMNS, *rule_columns]))
 
     def survey(self, batch: pa.Table) -> None:
-        self._seen.add(batch)
-        if self._rules:
-            self._rules.survey(batch)
+        """Record the sources and the range of each rule's values in a batch, in the first pass."""
+        self._source_survey.add(batch)
+        if self._rule_tallies:
+            self._rule_tallies.survey(batch)
 
     def count(self, batches: Iterable[pa.Table]) -> Spent:
-        sources = self._seen.finish()
-        rules = self._rules
-        sample = TimelineSourceSampler(len(sources), self._asked.named)
-        incomplete = [np.zeros(0, np.int64)]
+        """Consume all batches of the second pass, and return how the footage's time was spent."""
+        source_index = self._source_survey.finish()
+        rule_tallies = self._rule_tallies
+        source_sampler = TimelineSourceSampler(len(source_index), self._asked.named)
+        incomplete_rows = [np.zeros(0, np.int64)]
         datasets = DatasetTally()
-        narrow = (_select(batch, self.columns) for batch in batches)
-        if rules:
-            rules.choose()
+        narrow_batches = (_select_present_columns(batch, self.columns) for batch in batches)
+        if rule_tallies:
+            rule_tallies.choose()
 
-        def stretches() -> Iterator[pa.Table]:
-            for whole, table in iter_rows_and_stretches(self._asked.dataset, sources, narrow):
-                sample.add(_select(whole, [*sample.COLUMNS, SOURCE_NUMBER_COLUMN]), table)
-                datasets.add(whole, table)
-                withheld = np.zeros(len(whole), bool)
-                if (lost := flag_removed_samples(table, whole)).any():
-                    gone = source_names(table.filter(lost)).dictionary
-                    withheld = np.asarray(pc.is_in(source_names(whole), gone))
-                    incomplete.append(whole[ROW_COLUMN].to_numpy()[withheld])
-                if rules:
-                    rules.count(whole, table, withheld)
-                yield table
+        def iter_counted_stretches() -> Iterator[pa.Table]:
+            """Yield tables with the stretches of whole sources, after passing each to the other collectors."""
+            for source_rows, stretch_table in iter_rows_and_stretches(
+                self._asked.dataset, source_index, narrow_batches
+            ):
+                source_sampler.add(
+                    _select_present_columns(source_rows, [*source_sampler.COLUMNS, SOURCE_NUMBER_COLUMN]), stretch_table
+                )
+                datasets.add(source_rows, stretch_table)
+                is_withheld = np.zeros(len(source_rows), bool)
+                if (is_removed := flag_removed_samples(stretch_table, source_rows)).any():
+                    incomplete_sources = source_names(stretch_table.filter(is_removed)).dictionary
+                    is_withheld = np.asarray(pc.is_in(source_names(source_rows), incomplete_sources))
+                    incomplete_rows.append(source_rows[ROW_COLUMN].to_numpy()[is_withheld])
+                if rule_tallies:
+                    rule_tallies.count(source_rows, stretch_table, is_withheld)
+                yield stretch_table
 
-        account = compute_time_breakdown(stretches())
-        return Spent(account, sample, np.concatenate(incomplete), rules.tallies if rules else {}, datasets.as_json())
+        breakdown = compute_time_breakdown(iter_counted_stretches())
+        return Spent(
+            breakdown,
+            source_sampler,
+            np.concatenate(incomplete_rows),
+            rule_tallies.tallies if rule_tallies else {},
+            datasets.as_json(),
+        )
 
 
-def _select(table: pa.Table, columns: Iterable[str]) -> pa.Table:
-    present = set(table.column_names)
-    return table.select([name for name in columns if name in present])
+def _select_present_columns(table: pa.Table, columns: Iterable[str]) -> pa.Table:
+    """Return those of the named columns that the table has."""
+    present_names = set(table.column_names)
+    return table.select([name for name in columns if name in present_names])

@@ -1,4 +1,8 @@
-"""Packs the timelines of sources for ``assets/timelines.js``. Many are packed on the cluster, if there is one."""
+"""Compress the timelines of source videos for ``assets/timelines.js``, on the cluster if there is one and they are many.
+
+A timeline consists of *stretches*, which are time spans of one *lane* (one face tracked through one shot) with one
+outcome. A *cause* is a pair of outcome and rule, and is stored as its index in ``TimeBreakdown.costs``.
+"""
 
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
@@ -18,110 +22,156 @@ from faceloom.curation.config import CurationConfig
 from faceloom.runtime._tasks import map_tasks
 
 TIMELINES_PER_CHUNK = 50
-"""So many timelines are packed together, and unpacked when one of them is shown."""
-_TASK_SOURCES = 80 * TIMELINES_PER_CHUNK
-_Causes = Mapping[tuple[str, str], int]
+"""The number of timelines that are compressed together. The page unpacks a chunk when it shows one of its timelines."""
+_SOURCES_PER_TASK = 80 * TIMELINES_PER_CHUNK
+_CauseIndices = Mapping[tuple[str, str], int]
+"""Maps a pair of outcome and rule to its index in ``TimeBreakdown.costs``."""
 
 
 @dataclass
 class TimelineSource:
-    """A source with its ``rows`` in a table of stretches."""
+    """A source video that gets a timeline.
+
+    Attributes:
+        rows: The range of its rows in the table of stretches.
+    """
 
     path: str
     rows: range
     note: str = ""
-    """Why it lacks frames, if another page would lack them too."""
+    """Why it lacks thumbnails, if writing the page again would not provide them either."""
     frames: dict[int, tuple[float | None, int]] = field(default_factory=dict)
-    """A time and a picture's number, by the position of a stretch. The picture of a sample has no time."""
+    """Maps a stretch's index within this source to its thumbnail's time and its index in the page's list of images. The
+    time is None for a thumbnail that was taken from a sample.
+    """
     cuts_s: dict[int, list[tuple[float, float]]] = field(default_factory=dict)
-    """The times of cuts, by the position of a stretch."""
+    """Maps a stretch's index within this source to the times of its shot cuts."""
 
 
 @dataclass
 class Packed:
-    """The entries of the list of sources, and their timelines in ``chunks``."""
+    """The compressed timelines of some source videos.
+
+    Attributes:
+        listed: One entry per source for the page's list: its dataset, its key, and its seconds by cause.
+        chunks: The compressed timelines, in groups of :data:`TIMELINES_PER_CHUNK`.
+    """
 
     listed: list[list[Any]] = field(default_factory=list)
     chunks: list[str] = field(default_factory=list)
     examples: dict[int, dict[str, Any]] = field(default_factory=dict)
-    """The stretch that stands for each cause in the opening: the longest with a frame, or else the longest."""
+    """The stretch that illustrates each cause at the top of the page: the longest with a thumbnail, or else the longest."""
     _worth: dict[int, tuple[bool, float]] = field(default_factory=dict)
 
     def consider(self, source: str, note: str, stretch: list[Any]) -> None:
-        """Take ``stretch`` as an example, if it is the best so far."""
+        """Make a stretch the example of its cause, if it is the best one so far.
+
+        Args:
+            source: The key of the stretch's source.
+            note: Why that source lacks thumbnails, or an empty string.
+            stretch: The stretch as the list that :func:`_pack_source` makes of it.
+        """
         t0_s, t1_s, _, _, cause, *_, picture = stretch
-        if (worth := (picture is not None, t1_s - t0_s)) > self._worth.get(cause, (False, -1.0)):
-            self._worth[cause] = worth
+        if (score := (picture is not None, t1_s - t0_s)) > self._worth.get(cause, (False, -1.0)):
+            self._worth[cause] = score
             self.examples[cause] = {"source": source, "note": note, "stretch": stretch}
 
 
 def pack_timelines(
     sources: Sequence[TimelineSource],
     table: pa.Table,
-    account: TimeBreakdown,
+    breakdown: TimeBreakdown,
     config: CurationConfig,
-    dropped: Container[str],
+    dropped_ids: Container[str],
 ) -> Packed:
-    """Pack the ``sources`` of ``table``. A cause is a position in the ``account``."""
-    causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
-    whole = Packed()
-    groups = [sources[start : start + _TASK_SOURCES] for start in range(0, len(sources), _TASK_SOURCES)]
-    tasks = ((group, table.take(np.array([at for each in group for at in each.rows]))) for group in groups)
-    for packed in map_tasks(partial(_pack_group, causes, config, dropped), tasks, "timeline group", len(groups)):
-        whole.listed += packed.listed
-        whole.chunks += packed.chunks
+    """Compress the timelines of the given source videos, and choose an example stretch for each cause.
+
+    Args:
+        table: The table of stretches that the sources' ``rows`` refer to.
+        breakdown: The time per outcome and rule, whose order numbers the causes.
+        dropped_ids: The samples that a reviewer has dropped. Their stretches are labelled accordingly.
+    """
+    cause_indices = {(cost.outcome, cost.rule): index for index, cost in enumerate(breakdown.costs)}
+    merged = Packed()
+    groups = [sources[start : start + _SOURCES_PER_TASK] for start in range(0, len(sources), _SOURCES_PER_TASK)]
+    tasks = ((group, table.take(np.array([row for source in group for row in source.rows]))) for group in groups)
+    for packed in map_tasks(
+        partial(_pack_group, cause_indices, config, dropped_ids), tasks, "timeline group", len(groups)
+    ):
+        merged.listed += packed.listed
+        merged.chunks += packed.chunks
         for example in packed.examples.values():
-            whole.consider(**example)
-    return whole
+            merged.consider(**example)
+    return merged
 
 
 def _pack_group(
-    causes: _Causes, config: CurationConfig, dropped: Container[str], group: tuple[Sequence[TimelineSource], pa.Table]
+    cause_indices: _CauseIndices,
+    config: CurationConfig,
+    dropped_ids: Container[str],
+    group: tuple[Sequence[TimelineSource], pa.Table],
 ) -> Packed:
-    """The table of the ``group`` has the stretches of each of its sources in turn."""
-    (sources, table), packed = group, Packed()
+    """Compress the timelines of one group of sources.
+
+    Args:
+        group: The sources, and a table with exactly their stretches, in the same order.
+    """
+    sources, table = group
+    packed = Packed()
     rows = (row for batch in table.to_batches(256) for row in batch.to_pylist())
     for start in range(0, len(sources), TIMELINES_PER_CHUNK):
-        drawn = []
+        timelines = []
         for source in sources[start : start + TIMELINES_PER_CHUNK]:
-            entry, timeline = _pack_source(source, list(islice(rows, len(source.rows))), causes, config, dropped)
+            entry, timeline = _pack_source(
+                source, list(islice(rows, len(source.rows))), cause_indices, config, dropped_ids
+            )
             packed.listed.append(entry)
-            drawn.append(timeline)
+            timelines.append(timeline)
             for stretch in timeline["stretches"]:
                 packed.consider(entry[1], source.note, stretch)
-        packed.chunks.append(pack_json(drawn))
+        packed.chunks.append(pack_json(timelines))
     return packed
 
 
 def _pack_source(
     source: TimelineSource,
     rows: Sequence[Mapping[str, Any]],
-    causes: _Causes,
+    cause_indices: _CauseIndices,
     config: CurationConfig,
-    dropped: Container[str],
+    dropped_ids: Container[str],
 ) -> tuple[list[Any], dict[str, Any]]:
-    """The entry of ``source`` in the list: dataset, key, and seconds by cause. And what its timeline draws."""
-    seconds: defaultdict[int, float] = defaultdict(float)
-    clips: dict[str, int] = {}
+    """Convert the stretches of one source to the compact lists that the page reads.
+
+    Returns:
+        The source's entry in the page's list (dataset, key, and seconds by cause), and its timeline. There, each
+        stretch is a list of its start, end, line, lane, cause, description, clip index, sample id, whether its position
+        is estimated, face box in thousandths of the frame, thumbnail time and thumbnail index.
+    """
+    seconds_by_cause: defaultdict[int, float] = defaultdict(float)
+    clip_indices: dict[str, int] = {}
     stretches = []
     lines, people = assign_lines_by_person(rows)
-    for at, (row, line) in enumerate(zip(rows, lines, strict=True)):
-        cause = causes[row["outcome"], row["rule"] or ""]
-        seconds[cause] += row["seconds"]
-        time_s, picture = source.frames.get(at, (None, None))
-        since = "dropped in review" if row["sample"] in dropped else ""
+    for index, (row, line) in enumerate(zip(rows, lines, strict=True)):
+        cause = cause_indices[row["outcome"], row["rule"] or ""]
+        seconds_by_cause[cause] += row["seconds"]
+        time_s, picture_index = source.frames.get(index, (None, None))
+        review_note = "dropped in review" if row["sample"] in dropped_ids else ""
         stretches.append(
             [
                 *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
-                since
+                review_note
                 if row["outcome"] == "kept"
                 else describe_stretch_outcome(
-                    {**row, CUT_TIMES_KEY: source.cuts_s[at]} if at in source.cuts_s else row, config
+                    {**row, CUT_TIMES_KEY: source.cuts_s[index]} if index in source.cuts_s else row, config
                 ),
-                *(clips.setdefault(row["clip_id"], len(clips)), row["sample"], int(row["estimated"])),
-                row["face"] and [round(1000 * side) for side in row["face"]],
-                *(time_s, picture),
+                *(clip_indices.setdefault(row["clip_id"], len(clip_indices)), row["sample"], int(row["estimated"])),
+                row["face"] and [round(1000 * coordinate) for coordinate in row["face"]],
+                *(time_s, picture_index),
             ]
         )
-    entry = [rows[0]["dataset"], rows[0]["source_key"], [[cause, round(each, 3)] for cause, each in seconds.items()]]
-    return entry, {"clips": list(clips), "note": source.note, "stretches": stretches, "people": people}
+    entry = [
+        rows[0]["dataset"],
+        rows[0]["source_key"],
+        [[cause, round(cause_s, 3)] for cause, cause_s in seconds_by_cause.items()],
+    ]
+    return entry, {"clips": list(clip_indices), "note": source.note, "stretches": stretches, "people": people}

@@ -1,4 +1,16 @@
-"""What the page shows of each source's time: the account, stretches and frames."""
+"""Build the part of the audit page that shows how each source video's time was spent: totals, timelines and thumbnails.
+
+Terms:
+
+- The *ledger* is the table of per-clip results.
+- A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome. A timeline
+  draws the stretches of one source.
+- A *cause* is an outcome together with its rule. The time of all outcomes but ``kept`` is *lost*.
+- A *takedown* removes somebody's footage. No frame is read from a source that may show such a person.
+
+A large dataset does not fit into one page, so :class:`TimelineSourceSampler` first chooses the sources.
+:func:`build_timelines` then reads thumbnails for a few of those.
+"""
 
 import base64
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
@@ -58,334 +70,535 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
 
 MOST_SOURCES = 20_000
+"""The maximum number of sources with a timeline. Beyond it, the page gets those that lose the most time."""
 MOST_STRETCHES = 300_000
-"""Beyond either, the page has the timelines of the sources that lose most."""
+"""The maximum number of stretches in all timelines. Beyond it, the page gets the sources that lose the most time."""
 MOST_FRAMES = 600
+"""The maximum number of frames that are read from source videos for the timelines, unless the user has named clips."""
 PICTURED_SOURCES = 40
-"""The frames are from so many sources at most."""
+"""The maximum number of source videos from which frames are read, unless the user has named clips."""
 _HELD_TABLES = 16
-_LEADERS = 8
-"""For each cause, so many sources that lose most to it get a timeline. They fill one page of ``assets/timelines.js``."""
-_AHEAD_S = 1e9
-"""More than any source loses."""
-_CUTS_S = 900.0
-"""In so much footage, from the first source on, cuts are looked up in the analysis."""
-_PATIENCE_S, _ASKED_PATIENCE_S = 30.0, 1800.0
-"""How long frames are read from a source; and from one that the user has named."""
-_IN_OPENING = 5
-"""The reasons that ``assets/opening.js`` shows with a frame."""
-_Wanted = Sequence[dict[int, dict[str, Any]]]
-"""For each source, the stretches that should get a frame, by their position."""
+"""When more tables than this are buffered, they are merged, and the rows of displaced sources are discarded."""
+_TOP_SOURCES_PER_RULE = 8
+"""For each cause, this many sources with the most time get a timeline. They fill one page of ``assets/timelines.js``."""
+_PRIORITY_BONUS_S = 1e9
+"""A bonus that ranks a source ahead of others. It exceeds the lost time of any source."""
+_CUT_LOOKUP_FOOTAGE_S = 900.0
+"""The times of shot cuts are looked up in the stored analysis for about this much footage, starting with the first
+source.
+"""
+_READ_TIME_LIMIT_S = 30.0
+"""How long thumbnails may be read from one source."""
+_NAMED_READ_TIME_LIMIT_S = 1800.0
+"""How long thumbnails may be read from a source that the user has named."""
+_NUM_OPENING_CAUSES = 5
+"""The number of causes of lost time that ``assets/opening.js`` shows with a thumbnail at the top of the page."""
+_WantedStretches = Sequence[dict[int, dict[str, Any]]]
+"""For each source, the stretches that should get a thumbnail, by their index within that source."""
 
 
 class TimelineSourceSampler:
-    """The rows of the sources that fit into the page: the ``named`` ones, the worst by each cause, then the worst of all.
+    """Chooses the source videos that get a timeline, and holds their ledger rows.
 
-    ``named`` are clip ids or source keys. ``sources`` is their number in the ledger.
+    It takes as many as fit into the page: first those that the user has named, then the top sources of each cause, and
+    then those that lose the most time overall.
+
+    Args:
+        sources: The number of source videos in the ledger.
+        named: Clip ids or source keys that the user has asked for.
     """
 
     COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", "box", "single_shot", ROW_COLUMN, PART_COLUMN)
+    """The ledger columns that are needed for the timelines."""
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
         self.named = named
-        self._missing = list(named)
+        self._unmatched = list(named)
         self._lost_s = np.zeros(sources)
         self._is_named = np.zeros(sources, bool)
-        self._wins = np.zeros(sources, bool)
-        self._leaders: dict[str | None, tuple[Ints, Floats]] = {}
-        """By rule, the sources that lose most to it, and their seconds."""
-        self._winners = np.zeros(0, np.int64)
-        self._sizes = np.zeros(0)
-        self._held: list[pa.Table] = []
+        self._is_selected = np.zeros(sources, bool)
+        self._top_sources_by_rule: dict[str | None, tuple[Ints, Floats]] = {}
+        """For each rule, the numbers of the sources with the most time under it and their seconds, largest first."""
+        self._selected_sources = np.zeros(0, np.int64)
+        self._stretch_counts = np.zeros(0)
+        self._buffered_rows: list[pa.Table] = []
 
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:
-        """Consider these ``rows`` of whole sources, with the :attr:`COLUMNS` and ``SOURCE``, and their ``stretches``."""
-        numbers = rows[SOURCE_NUMBER_COLUMN].to_numpy()
-        names = source_names(rows)
-        self._is_named[numbers[_named_rows(rows, self.named)]] = True
-        self._missing = [name for name in self._missing if not _named_rows(rows, [name]).any()]
-        at = names.indices.to_numpy()
-        sources = np.zeros(len(names.dictionary), np.int64)
-        sources[at] = numbers
-        own = source_names(stretches)
-        self._count_losses(
-            sources, pc.index_in(own.dictionary, names.dictionary).take(own.indices).to_numpy(), stretches
-        )
-        recorded, lane = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
-        told = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
-        # Rows with a lane are among the stretches, unless a repack has dropped those.
-        laned, bare = (np.bincount(at, each.to_numpy()) for each in (pc.is_valid(lane), pc.is_null(recorded)))
-        sources = np.append(self._winners, sources)
-        sizes = np.append(self._sizes, np.maximum(told - laned, bare))
-        leads = np.isin(sources, np.concatenate([sources[:0], *(own for own, _ in self._leaders.values())]))
-        # The winners are nearly in order already, which makes a stable sort fast.
-        order = np.argsort(-self._lost_s[sources] - _AHEAD_S * (leads + 2 * self._is_named[sources]), kind="stable")
-        fitting = min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES)))
-        order = order[: max(1, fitting, int(self._is_named[sources].sum()))]
-        self._winners, self._sizes = sources[order], sizes[order]
-        self._wins[sources] = False
-        self._wins[self._winners] = True
-        self._held.append(self._winning(rows))
-        if len(self._held) > _HELD_TABLES:
-            self._held = [concat_ledger_rows(map(self._winning, self._held))]
+        """Rank the sources of a batch among those chosen so far, and keep the rows of the ones that still fit.
 
-    def _count_losses(self, sources: Ints, at: Ints, stretches: pa.Table) -> None:
-        """``at`` has the position of each stretch's source among the ``sources``."""
+        Args:
+            rows: All ledger rows of some sources, with the :attr:`COLUMNS` and ``SOURCE_NUMBER_COLUMN``.
+            stretches: The stretches of these rows.
+        """
+        source_of_row = rows[SOURCE_NUMBER_COLUMN].to_numpy()
+        names = source_names(rows)
+        self._is_named[source_of_row[_flag_named_rows(rows, self.named)]] = True
+        self._unmatched = [name for name in self._unmatched if not _flag_named_rows(rows, [name]).any()]
+
+        # Number the sources within this batch, and sum their lost time.
+        batch_source_indices = names.indices.to_numpy()
+        sources = np.zeros(len(names.dictionary), np.int64)
+        sources[batch_source_indices] = source_of_row
+        stretch_sources = source_names(stretches)
+        self._count_losses(
+            sources,
+            pc.index_in(stretch_sources.dictionary, names.dictionary).take(stretch_sources.indices).to_numpy(),
+            stretches,
+        )
+
+        # Estimate the number of stretches of each source.
+        recorded_stretches, lane = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
+        num_recorded = np.bincount(
+            batch_source_indices, pc.fill_null(pc.list_value_length(recorded_stretches), 1).to_numpy()
+        )
+        # A row with a lane is already among its clip's recorded stretches, unless a repack (a partial copy of the
+        # dataset) has dropped those.
+        num_rows_with_lane, num_rows_without_stretches = (
+            np.bincount(batch_source_indices, mask.to_numpy())
+            for mask in (pc.is_valid(lane), pc.is_null(recorded_stretches))
+        )
+
+        # Rank these sources together with the ones chosen so far.
+        sources = np.append(self._selected_sources, sources)
+        stretch_counts = np.append(
+            self._stretch_counts, np.maximum(num_recorded - num_rows_with_lane, num_rows_without_stretches)
+        )
+        is_top_source = np.isin(
+            sources,
+            np.concatenate([sources[:0], *(top_sources for top_sources, _ in self._top_sources_by_rule.values())]),
+        )
+        # The sources chosen so far are nearly in order already, which makes a stable sort fast.
+        order = np.argsort(
+            -self._lost_s[sources] - _PRIORITY_BONUS_S * (is_top_source + 2 * self._is_named[sources]), kind="stable"
+        )
+        num_fitting = min(MOST_SOURCES, int(np.sum(np.cumsum(stretch_counts[order]) <= MOST_STRETCHES)))
+        order = order[: max(1, num_fitting, int(self._is_named[sources].sum()))]
+
+        self._selected_sources = sources[order]
+        self._stretch_counts = stretch_counts[order]
+        self._is_selected[sources] = False
+        self._is_selected[self._selected_sources] = True
+        self._buffered_rows.append(self._filter_selected_rows(rows))
+        if len(self._buffered_rows) > _HELD_TABLES:
+            self._buffered_rows = [concat_ledger_rows(map(self._filter_selected_rows, self._buffered_rows))]
+
+    def _count_losses(self, sources: Ints, source_indices: Ints, stretches: pa.Table) -> None:
+        """Record the lost time of each source in a batch, and update the top sources of each rule.
+
+        Args:
+            sources: The ledger-wide numbers of the batch's sources.
+            source_indices: For each stretch, the index of its source in ``sources``.
+        """
         seconds = stretches["seconds"].to_numpy()
         is_kept = pc.equal(stretches["outcome"], "kept").to_numpy()
-        self._lost_s[sources] = np.bincount(at, seconds * ~is_kept, len(sources)).round(3)
+        self._lost_s[sources] = np.bincount(source_indices, seconds * ~is_kept, len(sources)).round(3)
+
         rules = stretches["rule"].combine_chunks().dictionary_encode(null_encoding="encode")
-        cells = rules.indices.to_numpy() * len(sources) + at
-        size = len(rules.dictionary) * len(sources)
-        # A clip of unknown length has no seconds, and must still be found.
-        by_rule = np.bincount(cells, seconds + 1e-9, size).astype(np.float64, copy=False).reshape(-1, len(sources))
-        for rule, own_s in zip(rules.dictionary.to_pylist(), by_rule, strict=True):
-            leaders, most_s = self._leaders.get(rule, (sources[:0], own_s[:0]))
-            if (is_more := own_s > (most_s[-1] if len(most_s) == _LEADERS else 0)).any():
-                leaders = np.append(leaders, sources[is_more])
-                most_s = np.append(most_s, own_s[is_more])
-                best = np.argsort(-most_s, kind="stable")[:_LEADERS]
-                self._leaders[rule] = leaders[best], most_s[best]
+        cells = rules.indices.to_numpy() * len(sources) + source_indices
+        num_cells = len(rules.dictionary) * len(sources)
+        # A clip of unknown length has no seconds. The tiny addition lets its source be chosen all the same.
+        seconds_by_rule = (
+            np.bincount(cells, seconds + 1e-9, num_cells).astype(np.float64, copy=False).reshape(-1, len(sources))
+        )
+        for rule, source_seconds in zip(rules.dictionary.to_pylist(), seconds_by_rule, strict=True):
+            top_sources, top_seconds = self._top_sources_by_rule.get(rule, (sources[:0], source_seconds[:0]))
+            if (
+                is_contender := source_seconds > (top_seconds[-1] if len(top_seconds) == _TOP_SOURCES_PER_RULE else 0)
+            ).any():
+                top_sources = np.append(top_sources, sources[is_contender])
+                top_seconds = np.append(top_seconds, source_seconds[is_contender])
+                order = np.argsort(-top_seconds, kind="stable")[:_TOP_SOURCES_PER_RULE]
+                self._top_sources_by_rule[rule] = top_sources[order], top_seconds[order]
 
     def finish(self, dataset: Path) -> tuple[pa.Table, int]:
-        """The rows of the named sources, then of the others, each with the worst first; and how many are named.
+        """Return the ledger rows of the chosen sources, and the number of sources that the user has named.
 
-        Raises :class:`UserError` if the ledger of ``dataset`` lacks a name.
+        The named sources come first. Both groups are ordered by descending lost time.
+
+        Raises:
+            UserError: If a name matches no clip or source in the ledger of ``dataset``.
         """
-        if self._missing:
+        if self._unmatched:
             raise UserError(
-                f"--frames-of {self._missing[0]}: {dataset} has no decided clip with this id or source key; to list its "
+                f"--frames-of {self._unmatched[0]}: {dataset} has no decided clip with this id or source key; to list its "
                 f"clips, run: faceloom status {quote_path(dataset)} --clips"
             )
-        rows = concat_ledger_rows(map(self._winning, self._held))
-        self._held.clear()
-        own = rows[SOURCE_NUMBER_COLUMN].to_numpy()
-        order = np.lexsort((rows[ROW_COLUMN].to_numpy(), -self._lost_s[own], ~self._is_named[own]))
+        rows = concat_ledger_rows(map(self._filter_selected_rows, self._buffered_rows))
+        self._buffered_rows.clear()
+        source_of_row = rows[SOURCE_NUMBER_COLUMN].to_numpy()
+        order = np.lexsort((rows[ROW_COLUMN].to_numpy(), -self._lost_s[source_of_row], ~self._is_named[source_of_row]))
         return rows.take(order), int(self._is_named.sum())
 
-    def _winning(self, rows: pa.Table) -> pa.Table:
-        return rows.filter(self._wins[rows[SOURCE_NUMBER_COLUMN].to_numpy()])
+    def _filter_selected_rows(self, rows: pa.Table) -> pa.Table:
+        """Return the rows whose source is currently among the chosen ones."""
+        return rows.filter(self._is_selected[rows[SOURCE_NUMBER_COLUMN].to_numpy()])
 
 
 def build_timelines(
-    stored: SampleFieldReader,
+    field_reader: SampleFieldReader,
     record: DatasetRecord,
-    account: TimeBreakdown,
-    sample: TimelineSourceSampler,
-    say: Callable[[str], None],
+    breakdown: TimeBreakdown,
+    sampler: TimelineSourceSampler,
+    report_progress: Callable[[str], None],
     people: Mapping[str, Any] | None,
-    dropped: Container[str],
+    dropped_ids: Container[str],
     budget: DecodeBudget | None,
 ) -> dict[str, Any]:
-    """The ``account`` of a dataset, and timelines of the ``sample`` of its sources. ``people`` gains pictures.
+    """Return the page's JSON data on time: the totals per cause, and the timelines with their thumbnails.
 
-    Stretches of the samples ``dropped`` say so. With a ``budget``, others show their ``stored`` picture.
-    If clips or sources are named, each of their stretches gets a frame, and no other does. Raises :class:`UserError` if the
-    ledger lacks one of them.
+    If the user has named clips or sources, each of their stretches gets a thumbnail, and no other does.
+
+    Args:
+        breakdown: The total time per cause in the whole dataset.
+        sampler: Holds the sources that get a timeline. It must have seen the whole ledger.
+        people: The gallery of people, if there is one. Missing portraits are filled in, in place.
+        dropped_ids: The samples that a reviewer has dropped. Their stretches are labelled accordingly.
+        budget: Limits the decoding of sources. With a budget, the kept stretches of a local dataset show their sample's
+            stored reference frame where possible.
+
+    Raises:
+        UserError: If the ledger lacks a named clip or source.
     """
-    dataset = stored.dataset
-    (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), get_window_frames(record)
+    dataset = field_reader.dataset
+    ledger, num_named = sampler.finish(dataset)
+    config = recorded_config(record.config)
+    window_frames = get_window_frames(record)
     table = build_stretch_table(
-        taken, frames, read_sample_spans(dataset, taken, list_clips_without_span(taken)[:MAX_SPAN_LOOKUPS], frames)
+        ledger,
+        window_frames,
+        read_sample_spans(dataset, ledger, list_clips_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames),
     )
-    table = add_person_columns(dataset, table, taken).combine_chunks()
-    found = list(_sources(table, taken, kept_out(dataset), judged.SourceFinder(dataset, config)))
-    sources = [source for source, _ in found]
-    files = {source.rows: file for source, file in found}
-    of_named = conform_ledger_columns(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
-    clips = set(pc.coalesce(*of_named.columns).to_pylist())
-    timed = set(drop_photo_stretches(table.append_column(ROW_COLUMN, [np.arange(len(table))]))[ROW_COLUMN].to_pylist())
-    videos = [each for each in sources if each.rows[-1] in timed]
-    portraits = _choose_portraits([each for each in sources if each.rows[-1] not in timed], table, people)
-    pictured = sources[:named] if named else _pictured(videos, table) + portraits
-    for source in pictured:
+    table = add_person_columns(dataset, table, ledger).combine_chunks()
+    sources_and_files = list(_sources(table, ledger, kept_out(dataset), judged.SourceFinder(dataset, config)))
+    sources = [source for source, _ in sources_and_files]
+    files = {source.rows: file for source, file in sources_and_files}
+
+    # Choose the sources and stretches that get thumbnails. A photo has no timeline, but may provide a portrait.
+    named_ids = (
+        conform_ledger_columns(ledger).select(["of_clip", "clip_id"]).filter(_flag_named_rows(ledger, sampler.named))
+    )
+    named_clips = set(pc.coalesce(*named_ids.columns).to_pylist())
+    video_rows = set(
+        drop_photo_stretches(table.append_column(ROW_COLUMN, [np.arange(len(table))]))[ROW_COLUMN].to_pylist()
+    )
+    videos = [source for source in sources if source.rows[-1] in video_rows]
+    portrait_photos = _choose_portrait_photos(
+        [source for source in sources if source.rows[-1] not in video_rows], table, people
+    )
+    pictured_sources = sources[:num_named] if num_named else _choose_pictured_sources(videos, table) + portrait_photos
+    for source in pictured_sources:
         source.note = source.note or explain_unreadable(source.path)
-    pictured = [source for source in pictured if not source.note]
-    stretches = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in pictured)
-    wanted = [{at: row for at, row in enumerate(own) if not clips or row["clip_id"] in clips} for own in stretches]
-    # On a remote storage, each picture of a sample would be a request.
-    of_samples = _take_samples(wanted, stored, taken, dropped) if budget and not is_remote(dataset) else {}
-    plans = _plan_wishes(wanted, account, budget) if budget else _plan_middles(wanted, every=bool(clips))
-    pictures = _add_frames(pictured, plans, files, _ASKED_PATIENCE_S if clips else _PATIENCE_S, budget, say)
+    pictured_sources = [source for source in pictured_sources if not source.note]
+    stretches_by_source = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in pictured_sources)
+    wanted_stretches = [
+        {index: row for index, row in enumerate(source_stretches) if not named_clips or row["clip_id"] in named_clips}
+        for source_stretches in stretches_by_source
+    ]
+
+    # Read the thumbnails. Samples are not used on remote storage, where each one would cost a request.
+    sample_thumbnails = (
+        _take_sample_thumbnails(wanted_stretches, field_reader, ledger, dropped_ids)
+        if budget and not is_remote(dataset)
+        else {}
+    )
+    plans = (
+        _plan_budgeted_frames(wanted_stretches, breakdown, budget)
+        if budget
+        else _plan_middle_frames(wanted_stretches, is_unlimited=bool(named_clips))
+    )
+    pictures = _read_timeline_thumbnails(
+        pictured_sources,
+        plans,
+        files,
+        _NAMED_READ_TIME_LIMIT_S if named_clips else _READ_TIME_LIMIT_S,
+        budget,
+        report_progress,
+    )
     if people:
-        framed = ((table.slice(each.rows[at], 1), n) for each in sources for at, (_, n) in each.frames.items())
-        add_fallback_portraits(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed))
-    encoded = [base64.b64encode(picture).decode("ascii") for picture in pictures]
-    for (number, at), picture in of_samples.items():
-        pictured[number].frames[at] = None, len(encoded)
-        encoded.append(picture)
-    if not is_remote(dataset):  # each block would be several requests
-        _note_cuts(dataset, config, videos, table, taken)
-    packed = pack_timelines(videos, table, account, config, dropped)
+        framed_stretches = (
+            (table.slice(source.rows[index], 1), picture_index)
+            for source in sources
+            for index, (_, picture_index) in source.frames.items()
+        )
+        add_fallback_portraits(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed_stretches))
+    encoded_pictures = [base64.b64encode(picture).decode("ascii") for picture in pictures]
+    for (number, index), picture in sample_thumbnails.items():
+        pictured_sources[number].frames[index] = None, len(encoded_pictures)
+        encoded_pictures.append(picture)
+
+    # On remote storage, reading the stored analysis would cost several requests per block of clips.
+    if not is_remote(dataset):
+        _add_cut_times_to_sources(dataset, config, videos, table, ledger)
+    packed = pack_timelines(videos, table, breakdown, config, dropped_ids)
     return {
-        **_totals(account, packed.examples, config),
+        **_describe_totals(breakdown, packed.examples, config),
         "listed": pack_json(packed.listed),
-        "kept": _kept(table) if len(videos) == account.sources and not config._fills_shots else None,
+        "kept": _pack_kept_stretches(table) if len(videos) == breakdown.sources and not config._fills_shots else None,
         "chunk": TIMELINES_PER_CHUNK,
         "chunks": packed.chunks,
-        "pictures": encoded,
+        "pictures": encoded_pictures,
         "dataset": quote_path(dataset),
     }
 
 
-def _note_cuts(
+def _add_cut_times_to_sources(
     dataset: Path, config: CurationConfig, sources: Sequence[TimelineSource], table: pa.Table, ledger: pa.Table
 ) -> None:
-    """Give the first ``sources`` the times of their cuts."""
-    short = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT_RULE).fill_null(False).to_numpy())
-    names = table["clip_id"].take(short).unique()
+    """Set ``cuts_s`` on the sources, for the stretches that were rejected because their shots are too short.
+
+    The times come from the stored analysis. To bound the cost, only the first few clips with such stretches are read.
+
+    Args:
+        table: The stretches of the sources.
+        ledger: The ledger rows from which ``table`` was made.
+    """
+    short_shot_rows = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT_RULE).fill_null(False).to_numpy())
+    clip_ids = table["clip_id"].take(short_shot_rows).unique()
     rows = conform_ledger_columns(ledger).select(["clip_id", "duration_s"])
-    at = pc.index_in(names, rows["clip_id"].combine_chunks()).drop_null()[:PICTURED_SOURCES]
-    lengths_s = rows["duration_s"].take(at).fill_null(0).to_numpy()
-    chosen = ledger.take(at.filter(np.cumsum(lengths_s) - lengths_s < _CUTS_S))
-    short = short[pc.is_in(table["clip_id"].take(short), chosen["clip_id"]).to_numpy()]
-    clips = ({**row, "part": row[PART_COLUMN]} for row in chosen.to_pylist())
-    found = zip(short.tolist(), add_cut_times(dataset, config, table.take(short).to_pylist(), clips), strict=True)
-    cuts = {at: each[CUT_TIMES_KEY] for at, each in found if CUT_TIMES_KEY in each}
-    for source in sources if cuts else ():
-        source.cuts_s = {at - source.rows.start: cuts[at] for at in source.rows if at in cuts}
+    clip_rows = pc.index_in(clip_ids, rows["clip_id"].combine_chunks()).drop_null()[:PICTURED_SOURCES]
+    lengths_s = rows["duration_s"].take(clip_rows).fill_null(0).to_numpy()
+    chosen_clips = ledger.take(clip_rows.filter(np.cumsum(lengths_s) - lengths_s < _CUT_LOOKUP_FOOTAGE_S))
+    short_shot_rows = short_shot_rows[
+        pc.is_in(table["clip_id"].take(short_shot_rows), chosen_clips["clip_id"]).to_numpy()
+    ]
+
+    clips = ({**row, "part": row[PART_COLUMN]} for row in chosen_clips.to_pylist())
+    stretches_with_cuts = zip(
+        short_shot_rows.tolist(),
+        add_cut_times(dataset, config, table.take(short_shot_rows).to_pylist(), clips),
+        strict=True,
+    )
+    cuts_by_row = {row: stretch[CUT_TIMES_KEY] for row, stretch in stretches_with_cuts if CUT_TIMES_KEY in stretch}
+    for source in sources if cuts_by_row else ():
+        source.cuts_s = {row - source.rows.start: cuts_by_row[row] for row in source.rows if row in cuts_by_row}
 
 
-def _totals(account: TimeBreakdown, examples: Mapping[int, object], config: CurationConfig) -> dict[str, Any]:
-    totals = account.as_json()
-    for at, row in enumerate(totals["spent"]):
-        row |= {"label": label_outcome(row["outcome"], row["because"], config), "example": examples.get(at)}
+def _describe_totals(
+    breakdown: TimeBreakdown, examples: Mapping[int, object], config: CurationConfig
+) -> dict[str, Any]:
+    """Return the total time per cause as JSON data, with a label and an example stretch for each cause."""
+    totals = breakdown.as_json()
+    for cause, row in enumerate(totals["spent"]):
+        row |= {"label": label_outcome(row["outcome"], row["because"], config), "example": examples.get(cause)}
     return totals
 
 
-def _kept(table: pa.Table) -> str | None:
-    """Source, start, end and sample of the kept stretches, packed. None if the page cannot have the rows of so many."""
-    kept = table.filter(pc.equal(table["outcome"], "kept"))
-    if len(kept) > MOST_ROWS:
+def _pack_kept_stretches(table: pa.Table) -> str | None:
+    """Pack the source number, start, end and sample id of the kept stretches, as four lists.
+
+    Returns None if there are more than :data:`MOST_ROWS`, because the page could not have the ledger rows of them all.
+    """
+    kept_stretches = table.filter(pc.equal(table["outcome"], "kept"))
+    if len(kept_stretches) > MOST_ROWS:
         return None
-    times_s = (kept[name].to_numpy().round(3).tolist() for name in ("t0_s", "t1_s"))
-    return pack_json([source_numbers(kept).tolist(), *times_s, kept["sample"].to_pylist()])
+    times_s = (kept_stretches[name].to_numpy().round(3).tolist() for name in ("t0_s", "t1_s"))
+    return pack_json([source_numbers(kept_stretches).tolist(), *times_s, kept_stretches["sample"].to_pylist()])
 
 
 def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
-    """Which stretches of ``table``, which was made from ``ledger``, show that samples of their source were removed."""
-    gone = pc.is_in(table["rule"], pa.array([REMOVED_REASON, TAKEN_DOWN_RULE]))
-    return np.asarray(pc.or_(gone, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy(), bool)
+    """Return a mask of the stretches which reveal that samples of their source were removed.
+
+    Such a stretch is marked as removed or taken down, or its clip has no row of its own any more.
+
+    Args:
+        table: A table of stretches.
+        ledger: The ledger rows from which it was made.
+    """
+    is_removed = pc.is_in(table["rule"], pa.array([REMOVED_REASON, TAKEN_DOWN_RULE]))
+    return np.asarray(pc.or_(is_removed, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy(), bool)
 
 
-def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
-    found = np.zeros(len(rows), bool)
+def _flag_named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
+    """Return a mask of the ledger rows whose clip id, source key or parent clip is among the names."""
+    is_named = np.zeros(len(rows), bool)
     for column in ("clip_id", "source_key", "of_clip") if named else ():
-        found |= pc.is_in(conform_ledger_columns(rows)[column], pa.array(named, pa.string())).to_numpy()
-    return found
+        is_named |= pc.is_in(conform_ledger_columns(rows)[column], pa.array(named, pa.string())).to_numpy()
+    return is_named
 
 
 def _sources(
     table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: judged.SourceFinder
 ) -> Iterator[tuple[TimelineSource, judged.CuratedSource]]:
-    """The sources of a ``table`` of stretches, which was made from ``ledger``, each with its file."""
+    """Yield each source in a table of stretches, together with the object that opens its file.
+
+    A source whose frames must be withheld gets a note that says so.
+
+    Args:
+        table: The stretches, sorted by source.
+        ledger: The ledger rows from which ``table`` was made.
+        taken_down: The record of what takedowns have removed.
+    """
     starts = np.flatnonzero(np.diff(source_numbers(table), prepend=-1))
-    # A kept row tells most about the file, and a failed one least.
+
+    # Locate each file through one of its ledger rows. A kept row has the most information about it, and a failed row
+    # the least.
     order = np.argsort(
         pc.index_in(ledger["outcome"], pa.array(["kept", "rejected"])).fill_null(2).to_numpy(), kind="stable"
     )
-    names = ledger.select([name for name in (*judged.COLUMNS, PART_COLUMN) if name in ledger.column_names])
-    rows = names.take(order[np.unique(source_numbers(ledger)[order], return_index=True)[1]]).to_pylist()
+    file_columns = ledger.select([name for name in (*judged.COLUMNS, PART_COLUMN) if name in ledger.column_names])
+    rows = file_columns.take(order[np.unique(source_numbers(ledger)[order], return_index=True)[1]]).to_pylist()
     files = zip(rows, finder.find(rows, [row[PART_COLUMN] for row in rows]), strict=True)
-    paths = {(row["dataset"], row["source_key"]): (row["path"], file) for row, file in files}
-    is_gone = flag_removed_samples(table, ledger).tolist()
-    firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
-    for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
-        path, file = paths[first["dataset"], first["source_key"]]
-        note = WITHHELD_NOTE if any(is_gone[start:stop]) or taken_down.may_show(first | {"path": path}) else ""
+    path_and_file_by_source = {(row["dataset"], row["source_key"]): (row["path"], file) for row, file in files}
+
+    is_removed = flag_removed_samples(table, ledger).tolist()
+    source_keys = table.select(["dataset", "source_key"]).take(starts).to_pylist()
+    for (start, stop), source_key in zip(pairwise([*starts.tolist(), len(table)]), source_keys, strict=True):
+        path, file = path_and_file_by_source[source_key["dataset"], source_key["source_key"]]
+        note = WITHHELD_NOTE if any(is_removed[start:stop]) or taken_down.may_show(source_key | {"path": path}) else ""
         yield TimelineSource(file.clip.path, range(start, stop), note), file
 
 
-def _pictured(sources: Sequence[TimelineSource], table: pa.Table) -> list[TimelineSource]:
-    """The sources that get frames: for each cause, one that shows it; then the first."""
-    chosen: dict[int, TimelineSource] = {}
-    seen: set[str | None] = set()
+def _choose_pictured_sources(sources: Sequence[TimelineSource], table: pa.Table) -> list[TimelineSource]:
+    """Choose up to :data:`PICTURED_SOURCES` sources from which thumbnails are read.
+
+    Each source with a cause that no earlier choice has is taken first, and the first sources then fill the remaining
+    places. A source that cannot be read gets a note, and is skipped.
+    """
+    chosen_sources: dict[int, TimelineSource] = {}
+    covered_rules: set[str | None] = set()
     all_rules = table["rule"].to_pylist()
-    for at, source in enumerate(iter_with_progress(sources, len(sources), "source")):
+    for index, source in enumerate(iter_with_progress(sources, len(sources), "source")):
         rules = set(all_rules[source.rows.start : source.rows.stop])
         source.note = source.note or explain_unreadable(source.path)
-        if not source.note and not rules <= seen:
-            chosen[at] = source
-            seen |= rules
-    chosen |= islice(((at, source) for at, source in enumerate(sources) if not source.note), PICTURED_SOURCES)
-    return list(chosen.values())[:PICTURED_SOURCES]
+        if not source.note and not rules <= covered_rules:
+            chosen_sources[index] = source
+            covered_rules |= rules
+    chosen_sources |= islice(
+        ((index, source) for index, source in enumerate(sources) if not source.note), PICTURED_SOURCES
+    )
+    return list(chosen_sources.values())[:PICTURED_SOURCES]
 
 
-def _choose_portraits(
+def _choose_portrait_photos(
     photos: Sequence[TimelineSource], table: pa.Table, people: Mapping[str, Any] | None
 ) -> list[TimelineSource]:
-    """One of the ``photos`` for each of the ``people`` who has no picture, with as few others in it as can be."""
+    """Choose a photo for each person in the gallery who has no portrait, preferring photos with few other people in them.
+
+    At most :data:`PICTURED_SOURCES` photos are returned.
+    """
     if not photos or not people:
         return []
     persons = table["person"].to_pylist()
-    crowds_first = sorted(photos, key=lambda each: -len(each.rows))
-    best = {persons[at]: each for each in crowds_first if not each.note for at in each.rows}
-    chosen = (best.get(each["person"]) for each in people["shown"] if not each["picture"])
-    return list({each.rows: each for each in chosen if each}.values())[:PICTURED_SOURCES]
+    crowds_first = sorted(photos, key=lambda photo: -len(photo.rows))
+    photo_by_person = {persons[row]: photo for photo in crowds_first if not photo.note for row in photo.rows}
+    chosen_photos = (photo_by_person.get(person["person"]) for person in people["shown"] if not person["picture"])
+    return list({photo.rows: photo for photo in chosen_photos if photo}.values())[:PICTURED_SOURCES]
 
 
-def _take_samples(
-    wanted: _Wanted, stored: SampleFieldReader, ledger: pa.Table, dropped: Container[str]
+def _take_sample_thumbnails(
+    wanted_stretches: _WantedStretches, field_reader: SampleFieldReader, ledger: pa.Table, dropped_ids: Container[str]
 ) -> dict[tuple[int, int], str]:
-    """The pictures of kept stretches from their samples, by source and position. These are no longer ``wanted``."""
-    kept = [[at for at, row in rows.items() if row["outcome"] == "kept"] for rows in wanted]
-    parts = allocate_fairly([len(each) for each in kept], MOST_FRAMES // 2)
-    asked = {wanted[n][at]["sample"]: (n, at) for n, most in enumerate(parts) for at in kept[n][:most]}
-    is_asked = pc.is_in(ledger["clip_id"], pa.array([each for each in asked if each not in dropped], pa.string()))
-    rows = ledger.select(["clip_id", "source_key", PART_COLUMN]).filter(is_asked).to_pylist()
-    found = {
-        asked[row["clip_id"]]: picture for row in rows if (picture := read_sample_thumbnail(stored, row)["picture"])
+    """Read the thumbnails of kept stretches from their stored samples, and remove these from ``wanted_stretches``.
+
+    At most half of :data:`MOST_FRAMES` are read, divided fairly among the sources. Dropped samples are not used.
+
+    Returns:
+        Base64 JPEGs, by the index of the source and the index of the stretch within that source.
+    """
+    kept_indices = [[index for index, row in rows.items() if row["outcome"] == "kept"] for rows in wanted_stretches]
+    quotas = allocate_fairly([len(indices) for indices in kept_indices], MOST_FRAMES // 2)
+    position_by_sample = {
+        wanted_stretches[source_index][index]["sample"]: (source_index, index)
+        for source_index, quota in enumerate(quotas)
+        for index in kept_indices[source_index][:quota]
     }
-    for number, at in found:
-        del wanted[number][at]
-    return found
+    is_requested = pc.is_in(
+        ledger["clip_id"],
+        pa.array([sample_id for sample_id in position_by_sample if sample_id not in dropped_ids], pa.string()),
+    )
+    rows = ledger.select(["clip_id", "source_key", PART_COLUMN]).filter(is_requested).to_pylist()
+    thumbnails = {
+        position_by_sample[row["clip_id"]]: picture
+        for row in rows
+        if (picture := read_sample_thumbnail(field_reader, row)["picture"])
+    }
+    for source_index, index in thumbnails:
+        del wanted_stretches[source_index][index]
+    return thumbnails
 
 
-def _plan_middles(wanted: _Wanted, *, every: bool) -> Iterator[tuple[list[int], FrameReadPlan]]:
-    """For each source, the positions of the stretches that get a frame, and its times."""
-    needed = [len(set(choose_frame_times([*rows.values()], len(rows))) - {None}) for rows in wanted]
-    for rows, most in zip(wanted, needed if every else allocate_fairly(needed, MOST_FRAMES), strict=True):
-        times = {
-            at: at_s
-            for at, at_s in zip(rows, choose_frame_times([*rows.values()], most), strict=True)
-            if at_s is not None
-        }
-        yield [*times], [*times.values()]
-
-
-def _plan_wishes(
-    wanted: _Wanted, account: TimeBreakdown, budget: DecodeBudget
+def _plan_middle_frames(
+    wanted_stretches: _WantedStretches, *, is_unlimited: bool
 ) -> Iterator[tuple[list[int], FrameReadPlan]]:
-    """As :func:`_plan_middles`, within the ``budget``. The examples of the opening are important."""
-    by_length = sorted((row for rows in wanted for row in rows.values()), key=lambda row: row["t1_s"] - row["t0_s"])
-    longest = {row["rule"]: row for row in by_length}
-    important = [longest.get(cost.rule) for cost in account.costs if cost.outcome != "kept"][:_IN_OPENING]
-    chosen = [positions for positions, _ in _plan_middles(wanted, every=False)]
-    for rows, positions in zip(wanted, chosen, strict=True):
-        wishes = [FrameRequest(rows[at]["t0_s"], rows[at]["t1_s"], rows[at] in important) for at in positions]
-        yield positions, FrameRequestBatch(wishes, budget.frames * len(positions) // max(1, sum(map(len, chosen))))
+    """Yield, for each source, the indices of the stretches that get a thumbnail, and a time near the middle of each.
+
+    Args:
+        is_unlimited: Serve all stretches, instead of dividing :data:`MOST_FRAMES` among the sources.
+    """
+    frames_needed = [len(set(choose_frame_times([*rows.values()], len(rows))) - {None}) for rows in wanted_stretches]
+    for rows, quota in zip(
+        wanted_stretches, frames_needed if is_unlimited else allocate_fairly(frames_needed, MOST_FRAMES), strict=True
+    ):
+        time_by_index = {
+            index: time_s
+            for index, time_s in zip(rows, choose_frame_times([*rows.values()], quota), strict=True)
+            if time_s is not None
+        }
+        yield [*time_by_index], [*time_by_index.values()]
 
 
-def _add_frames(
+def _plan_budgeted_frames(
+    wanted_stretches: _WantedStretches, breakdown: TimeBreakdown, budget: DecodeBudget
+) -> Iterator[tuple[list[int], FrameReadPlan]]:
+    """Yield, for each source, the indices of the stretches that get a thumbnail, and requests for cheap frames in them.
+
+    The budget is divided in proportion to the number of requests. The longest stretch of each of the main causes of
+    loss is marked as important, because it is shown at the top of the page.
+    """
+    by_length = sorted(
+        (row for rows in wanted_stretches for row in rows.values()), key=lambda row: row["t1_s"] - row["t0_s"]
+    )
+    longest_by_rule = {row["rule"]: row for row in by_length}
+    important_stretches = [longest_by_rule.get(cost.rule) for cost in breakdown.costs if cost.outcome != "kept"][
+        :_NUM_OPENING_CAUSES
+    ]
+    indices_by_source = [indices for indices, _ in _plan_middle_frames(wanted_stretches, is_unlimited=False)]
+    for rows, indices in zip(wanted_stretches, indices_by_source, strict=True):
+        requests = [
+            FrameRequest(rows[index]["t0_s"], rows[index]["t1_s"], rows[index] in important_stretches)
+            for index in indices
+        ]
+        yield (
+            indices,
+            FrameRequestBatch(requests, budget.frames * len(indices) // max(1, sum(map(len, indices_by_source)))),
+        )
+
+
+def _read_timeline_thumbnails(
     sources: Sequence[TimelineSource],
     plans: Iterable[tuple[list[int], FrameReadPlan]],
     files: Mapping[range, judged.CuratedSource],
-    patience_s: float,
+    time_limit_s: float,
     budget: DecodeBudget | None,
-    say: Callable[[str], None],
+    report_progress: Callable[[str], None],
 ) -> list[bytes]:
-    """Give ``sources`` the frames of their ``plans``, and return the pictures."""
-    planned = [(source, *plan) for source, plan in zip(sources, plans, strict=True) if plan[0]]
-    asked = [(files[source.rows], plan) for source, _, plan in planned]
+    """Read the planned thumbnails, and set ``frames`` and ``note`` on each source that is read.
+
+    Args:
+        plans: For each source, the indices of its stretches that get a thumbnail, and what to read for them.
+        files: The file of each source, by the source's ``rows``.
+        time_limit_s: How long one source may be read.
+
+    Returns:
+        The JPEGs that the sources' ``frames`` refer to by index.
+    """
+    planned_sources = [(source, *plan) for source, plan in zip(sources, plans, strict=True) if plan[0]]
+    files_and_plans = [(files[source.rows], plan) for source, _, plan in planned_sources]
     pictures: list[bytes] = []
-    read = iter_with_progress(
-        read_thumbnails(asked, patience_s, budget.readers if budget else None), len(asked), "source"
+    results = iter_with_progress(
+        read_thumbnails(files_and_plans, time_limit_s, budget.readers if budget else None),
+        len(files_and_plans),
+        "source",
     )
-    for done, ((source, positions, _), stills) in enumerate(zip(planned, read, strict=True), 1):
-        numbers = {time_s: len(pictures) + at for at, time_s in enumerate(stills.pictures)}
-        pictures += stills.pictures.values()
-        times = zip(positions, stills.times_s, strict=False)
-        source.frames = {at: (time_s, numbers[time_s]) for at, time_s in times if time_s in numbers}
-        source.note = stills.note
-        say(f"frames of {done} of {len(planned)} sources")
+    for num_done, ((source, stretch_indices, _), thumbnails) in enumerate(
+        zip(planned_sources, results, strict=True), 1
+    ):
+        picture_index_by_time = {time_s: len(pictures) + index for index, time_s in enumerate(thumbnails.pictures)}
+        pictures += thumbnails.pictures.values()
+        times = zip(stretch_indices, thumbnails.times_s, strict=False)
+        source.frames = {
+            index: (time_s, picture_index_by_time[time_s]) for index, time_s in times if time_s in picture_index_by_time
+        }
+        source.note = thumbnails.note
+        report_progress(f"frames of {num_done} of {len(planned_sources)} sources")
     return pictures

@@ -1,4 +1,4 @@
-"""Describes the settings that rules read as controls of the page, with their kind and bounds."""
+"""Describe the settings that the rules (filters) read, so that the audit page can offer a control for each."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -10,19 +10,25 @@ from faceloom.curation.rules.table import Rule
 
 
 def settings_read(rules: Iterable[Rule]) -> list[str]:
-    """The dotted names of the settings that ``rules`` read, in the order of the rules."""
-    ordered: dict[str, None] = {}
+    """Return the dotted names of the settings that ``rules`` read, in the order of the rules and without duplicates."""
+    paths: dict[str, None] = {}
     for rule in rules:
-        ordered |= dict.fromkeys(sorted(settings_in(rule.threshold)) + sorted(settings_in(rule.value)))
-    return list(ordered)
+        paths |= dict.fromkeys(sorted(settings_in(rule.threshold)) + sorted(settings_in(rule.value)))
+    return list(paths)
 
 
 def control(path: str, config: CurationConfig) -> dict[str, Any]:
-    """How the setting at ``path`` may be set, as :func:`faceloom.config.kind_of` says it, with its value in ``config``."""
-    made = {"path": path, "value": read_setting(config, path)}
-    for declared in declarations(config):
-        for setting, kind in declared.thresholds.items():
-            if declared.setting_key(setting) == path:
-                return {**kind, **made}
+    """Describe the setting with the dotted name ``path``.
+
+    The result has its ``path``, its ``value`` in ``config``, and its kind and bounds in the form of
+    :func:`faceloom.config.kind_of`.
+    """
+    entry = {"path": path, "value": read_setting(config, path)}
+
+    # The thresholds of a measure (a plug-in that scores windows) are described by its declaration.
+    for declaration in declarations(config):
+        for setting, kind in declaration.thresholds.items():
+            if declaration.setting_key(setting) == path:
+                return {**kind, **entry}
     section, _, name = path.rpartition(".")
-    return made | kind_of(type(read_setting(config, section)).model_fields[name])
+    return entry | kind_of(type(read_setting(config, section)).model_fields[name])

@@ -1,4 +1,6 @@
-"""Packs numbers and texts into HTML as deflated base64. ``assets/unpack.js`` restores them bit for bit."""
+"""Compress numbers and JSON with zlib and base64, to embed them in the audit page. ``assets/unpack.js`` restores them
+exactly.
+"""
 
 import base64
 import json
@@ -11,15 +13,19 @@ import numpy.typing as npt
 
 
 def pack_columns(columns: Sequence[npt.NDArray[np.float64]]) -> str:
-    """Pack columns of equal length. Their bytes are grouped by significance, because similar neighbours compress better."""
-    grouped = [column.astype("<f8").view(np.uint8).reshape(-1, 8).T.tobytes() for column in columns]
-    return _pack(b"".join(grouped))
+    """Pack float64 columns of equal length into one string.
+
+    The bytes of each column are grouped by significance, because similar neighbouring bytes compress better.
+    """
+    byte_planes = [column.astype("<f8").view(np.uint8).reshape(-1, 8).T.tobytes() for column in columns]
+    return _compress_to_base64(b"".join(byte_planes))
 
 
 def pack_json(value: Any) -> str:
-    """Pack a JSON value. The page unpacks it on demand, so it does not slow down loading."""
-    return _pack(json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode())
+    """Pack a JSON value into a string. The page unpacks it on demand, so it does not slow down loading."""
+    return _compress_to_base64(json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode())
 
 
-def _pack(data: bytes) -> str:
+def _compress_to_base64(data: bytes) -> str:
+    """Compress bytes with zlib, and return them as base64 text."""
     return base64.b64encode(zlib.compress(data, 6)).decode("ascii")

@@ -1,4 +1,15 @@
-"""Writes the audit page: one HTML file with its style, scripts and data. The page needs no network."""
+"""Write the audit page, which shows what a dataset has kept of its footage and why the rest was rejected.
+
+The page is one HTML file that contains its style, scripts and data, so it needs no network. :func:`write_page`
+summarises the ledger, reads thumbnails and previews, and embeds everything as JSON for the scripts in ``assets/``.
+
+Terms:
+
+- The *ledger* is the table of per-clip results. It is stored in *parts*, one for each block of clips.
+- A *stretch* is a time span of one tracked face with one outcome.
+- An *export* holds the dataset's clips as cut for another trainer.
+- A *spot check* is a reviewer's check of randomly drawn items.
+"""
 
 import base64
 from collections.abc import Callable, Mapping, Sequence
@@ -56,22 +67,29 @@ from faceloom.storage.overwriting import refuse_foreign
 
 _TITLE = "Faceloom audit"
 is_audit_page = is_page(_TITLE)
+"""Returns whether the file at a path is an audit page."""
 _SCRIPTS = (
     *("unpack.js", "expressions.js", "decide.js", "state.js", "charts.js"),
     *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
     *("added.js", "composition.js", "people.js", "timeline.js", "timelines.js", "costs.js", "remaining.js"),
     *("opening.js", "thresholds.js", "rules.js", "page.js"),
 )
-_TEXT_SHOWN = 400  # characters
-_CLIP = [each.name for each in fields(Clip)]
+_MAX_TEXT_LENGTH = 400
+"""The number of characters that an example shows of each text column."""
+_CLIP_FIELDS = [clip_field.name for clip_field in fields(Clip)]
 
 
 @dataclass(frozen=True)
 class Written:
-    """Facts about a written page.
+    """A summary of a page that :func:`write_page` has written.
 
-    ``packed`` of the ledger's ``rows`` are in the page. Failed rows never are. Of the others, the page has a sample if
-    ``sampled`` is true, and all if not. A build's page has none, and counts all.
+    Attributes:
+        rows: The number of rows in the ledger.
+        packed: The number of rows to which the page can re-apply the rules. Failed rows are never among them. It is 0
+            for the page of a build, which only counts the rows.
+        sampled: Whether the packed rows are only a random sample of the rows that have not failed.
+        previews: The number of examples that have a video.
+        bytes: The size of the file.
     """
 
     rows: int
@@ -96,39 +114,54 @@ def write_page(
     _sparing: bool = False,
     _second_cuts: RebuildCommandFactory | None = None,
 ) -> Written:
-    """Write the page of ``dataset`` to ``out``. ``say`` receives the progress. At least ``review`` clips are shown, if there
-    are as many. If ``frames_of`` names clip ids or source keys, the timelines have a frame of each of their stretches.
-    Kept clips are shown from the ``export``, if that has any. The page stores ``stamp``, by which a caller can know it again.
-    ``_on_cluster`` says that the nodes see the dataset, if this process has joined a cluster. A ``_sparing`` page
-    decodes little of the sources, so it has fewer frames and loops.
+    """Write the audit page of a dataset to the file ``out``.
 
-    If the ledger has more than ``most_rows`` rows, the page has a sample of them. Raises :class:`UserError` if there is no
-    dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if it exists and is not an audit page.
+    Args:
+        say: Receives progress messages.
+        most_rows: If the ledger has more rows than this, the page embeds a random sample of them.
+        review: The minimum number of example clips to show, if there are that many.
+        frames_of: Clip ids or source keys. The timelines then have a thumbnail for each of their stretches.
+        export: If this export has any of the samples, kept clips are shown from its videos.
+        stamp: A text that is stored in the page, by which the caller can recognise it later.
+        _on_cluster: Whether the nodes can read the dataset, in case this process has joined a cluster.
+        _sparing: Decode little of the source videos. The page then has fewer thumbnails and looping previews.
+        _second_cuts: Provides the commands that the page suggests for building the dataset again with other settings.
+
+    Raises:
+        UserError: If there is no dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if
+            it exists and is not an audit page.
     """
     dataset = find_dataset(dataset)
     out = location(out)
     if not is_remote(out):
         check_writable(out)
     refuse_foreign(out, is_audit_page)
+
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
-    shown = DisplayableSamples(dataset, export)
-    stored = SampleFieldReader(dataset)
-    asked = AuditPageRequest(dataset, record, config, most_rows, review, frames_of, shown)
-    surveyed = summarise_ledger(asked, stored, say, on_cluster=_on_cluster)
-    found = surveyed.decided
-    makeup = surveyed.makeup
-    spent = surveyed.spent
-    export = export if found.exported else None
-    withheld = surveyed.list_withheld(kept_out(dataset))
+    displayable = DisplayableSamples(dataset, export)
+    field_reader = SampleFieldReader(dataset)
+    request = AuditPageRequest(dataset, record, config, most_rows, review, frames_of, displayable)
+    summary = summarise_ledger(request, field_reader, say, on_cluster=_on_cluster)
+    outcomes = summary.decided
+    makeup = summary.makeup
+    spent = summary.spent
+
+    # Read the thumbnails and previews.
+    export = export if outcomes.exported else None
+    withheld_rows = summary.list_withheld(kept_out(dataset))
     with open_decode_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
-        time = build_timelines(
-            stored, record, spent.account, spent.sources, say, makeup["people"], shown.dropped, budget
+        time_contents = build_timelines(
+            field_reader, record, spent.account, spent.sources, say, makeup["people"], displayable.dropped, budget
         )
-        examples = _examples(stored, export, found.examples, withheld, [*own_texts(config)], say, budget)
-        by_rule = None
+        examples = _build_examples(
+            field_reader, export, outcomes.examples, withheld_rows, [*own_texts(config)], say, budget
+        )
+        rule_charts = None
         if config._fills_shots:
-            by_rule = chart_rules(stored, config, spent.account, spent.tallies, budget, _second_cuts)
+            rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, budget, _second_cuts)
+
+    # The order matters: `is_page_of` looks for the first two keys, and `_rules/tried.py` expects "tried" to be last.
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": quote_path(dataset),
@@ -136,26 +169,26 @@ def write_page(
         "review": None if is_remote(dataset) else f"faceloom review {quote_path(dataset)}",
         "stamp": stamp,
         "by_dataset": spent.datasets,
-        "dropped": len(shown.dropped),
+        "dropped": len(displayable.dropped),
         "checks": _describe_checks(dataset, record, config),
-        "exported": found.exported,
-        "training": shown.describe_training(found.exported),
+        "exported": outcomes.exported,
+        "training": displayable.describe_training(outcomes.exported),
         "version": faceloom.__version__,
         "complete": record.complete,
-        "written": _written(dataset),
+        "written": _format_last_commit_time(dataset),
         "clips": record.manifest.clips - ReplacedRows(dataset, record).count_clips(),
         "fingerprint": record.config_fingerprint,
         "rules": rule_texts(config),
         "config": other_than_default(config),
-        **found.contents,
+        **outcomes.contents,
         **makeup,
-        "time": time,
+        "time": time_contents,
         "gallery": [
-            read_exported_thumbnail(export, row) if export else read_sample_thumbnail(stored, row)
-            for row in found.gallery
+            read_exported_thumbnail(export, row) if export else read_sample_thumbnail(field_reader, row)
+            for row in outcomes.gallery
         ],
         "examples": examples,
-        "by_rule": by_rule,
+        "by_rule": rule_charts,
         "tried": read_tried_changes(dataset, record),
     }
     page = render(contents)
@@ -165,11 +198,12 @@ def write_page(
         raise UserError(
             f"cannot write {out}: {error.strerror}; free some space, fix the permissions or choose another --out"
         ) from None
-    packed = contents["packed"]["rows"] - len(found.examples) - len(found.gallery)
+
+    num_packed = contents["packed"]["rows"] - len(outcomes.examples) - len(outcomes.gallery)
     return Written(
-        rows=found.rows,
-        packed=packed,
-        sampled=not by_rule and packed < found.rows - found.failed,
+        rows=outcomes.rows,
+        packed=num_packed,
+        sampled=not rule_charts and num_packed < outcomes.rows - outcomes.failed,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
         _account=spent.account,
@@ -177,94 +211,123 @@ def write_page(
 
 
 def is_page_of(path: AnyPath, name: str, record: DatasetRecord) -> bool:
-    """Whether the file is the audit page of a dataset with this plain folder ``name`` and the settings of ``record``."""
+    """Return whether a file is the audit page of a dataset with the folder name ``name`` and the settings of ``record``.
+
+    The name must be plain, without characters that the page's JSON would escape.
+    """
     path = location(path)
     page = read_bytes(path) if is_audit_page(path) else b""
     return f'{{"name":"{name}","command":'.encode() in page and record.config_fingerprint.encode() in page
 
 
 def render(contents: Mapping[str, Any]) -> bytes:
-    """The HTML of a page with these ``contents``."""
+    """Return the HTML of an audit page that embeds ``contents`` as its JSON data."""
     return assemble(_TITLE, files("faceloom.audit.page") / "assets", _SCRIPTS, contents)
 
 
 def _has_current_spot_checks(page: Path, dataset: Path) -> bool:
-    """Whether ``page`` says of the spot checks what a new one would."""
+    """Return whether an existing page describes the dataset's spot checks as a newly written page would."""
     record = DatasetRecord.load(dataset)
-    told = _describe_checks(dataset, record, recorded_config(record.config))
-    return f'"checks":{_to_script_json(told)}'.encode() in read_bytes(page)
+    descriptions = _describe_checks(dataset, record, recorded_config(record.config))
+    return f'"checks":{_to_script_json(descriptions)}'.encode() in read_bytes(page)
 
 
 def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfig) -> list[list[str]]:
+    """Return the sentences on each of the dataset's latest spot checks, or an empty list if there are none."""
     if not (checks := list_spot_checks(read_decisions(dataset))):
         return []
     left_out = SampleTable(dataset, record).read_left_out()
     return describe_latest_checks(checks, record, left_out, lambda rule: label_outcome("rejected", rule, config))
 
 
-def _written(dataset: Path) -> str:
-    """When the newest ledger fragment was written, in UTC, to the minute."""
-    newest = find_last_commit(dataset)
-    return datetime.fromtimestamp(newest, UTC).strftime("%Y-%m-%d %H:%M")
+def _format_last_commit_time(dataset: Path) -> str:
+    """Return when the newest part of the ledger was written, in UTC and to the minute."""
+    timestamp = find_last_commit(dataset)
+    return datetime.fromtimestamp(timestamp, UTC).strftime("%Y-%m-%d %H:%M")
 
 
-def _examples(
-    stored: SampleFieldReader,
+def _build_examples(
+    field_reader: SampleFieldReader,
     export: ExportLookup | None,
     examples: Sequence[tuple[Example, Mapping[str, Any]]],
-    withheld: set[int],
+    withheld_rows: set[int],
     text_columns: Sequence[str],
-    say: Callable[[str], None],
+    report_progress: Callable[[str], None],
     budget: DecodeBudget | None,
 ) -> list[dict[str, Any]]:
+    """Return the JSON data of each example, with its preview video, its caption and its text columns.
+
+    A kept clip is shown from the export if there is one, and otherwise from its stored sample. Any other clip is shown
+    from its source video.
+
+    Args:
+        examples: Each example with its ledger row.
+        withheld_rows: The row numbers of the examples whose source video must not be shown.
+        text_columns: The ledger columns whose text is shown with an example. The transcript's words are left out.
+    """
     rows = [row for _, row in examples]
     text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
-    said = _read_captions(stored.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
-    lost = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld]
-    sources = zip(SourceFinder(stored.dataset).find(lost, [row[PART_COLUMN] for row in lost]), lost, strict=True)
-    from_sources = _make_source_previews(
-        [(source, _rejected_part(row), row.get("text_boxes")) for source, row in sources], budget
+    captions = _read_captions(field_reader.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
+    rejected_rows = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld_rows]
+    sources = zip(
+        SourceFinder(field_reader.dataset).find(rejected_rows, [row[PART_COLUMN] for row in rejected_rows]),
+        rejected_rows,
+        strict=True,
     )
-    made = []
+    source_previews = _make_source_previews(
+        [(source, _make_preview_clip(row), row.get("text_boxes")) for source, row in sources], budget
+    )
+
+    entries = []
     for number, (example, row) in enumerate(iter_with_progress(examples, len(examples), "preview"), 1):
-        caption = said.get(row["clip_id"])
+        caption = captions.get(row["clip_id"])
         if row["outcome"] == "kept" and export:
             preview = make_exported_preview(export, row)
             caption = get_exported_prompt(export, row)
         elif row["outcome"] == "kept":
-            preview = _make_sample_preview(stored, row[PART_COLUMN], row["clip_id"], text_boxes[row["clip_id"]])
-        elif example.row in withheld:
+            preview = _make_sample_preview(field_reader, row[PART_COLUMN], row["clip_id"], text_boxes[row["clip_id"]])
+        elif example.row in withheld_rows:
             preview = Preview(None, WITHHELD_NOTE)
         else:
-            preview = next(from_sources)
-        texts = [[name, row[name][:_TEXT_SHOWN]] for name in text_columns if row.get(name) and name != WORDS_COLUMN]
-        made.append(_example(example, row, preview) | {"caption": caption, "texts": texts})
-        say(f"{number} of {len(examples)} previews")
-    return made
+            preview = next(source_previews)
+        texts = [
+            [name, row[name][:_MAX_TEXT_LENGTH]] for name in text_columns if row.get(name) and name != WORDS_COLUMN
+        ]
+        entries.append(_describe_example(example, row, preview) | {"caption": caption, "texts": texts})
+        report_progress(f"{number} of {len(examples)} previews")
+    return entries
 
 
 def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """Return the captions of some ledger rows by clip id, with the dataset's trigger word added."""
     captions = SampleCaptions(dataset)
-    said = dict[str, str]()
+    text_by_clip = dict[str, str]()
     for part in {row[PART_COLUMN] for row in rows}:
-        found = captions.read(part, [row for row in rows if row[PART_COLUMN] == part])
-        said |= {clip: add_trigger_word(each.text, captions.trigger) for clip, each in found.items()}
-    return said
+        part_captions = captions.read(part, [row for row in rows if row[PART_COLUMN] == part])
+        text_by_clip |= {
+            clip_id: add_trigger_word(caption.text, captions.trigger) for clip_id, caption in part_captions.items()
+        }
+    return text_by_clip
 
 
-def _rejected_part(row: Mapping[str, Any]) -> Clip:
-    """The clip of ``row``. If it has stretches: its own sample's, or else the longest that its rule rejected."""
-    clip = Clip(**{name: row[name] for name in _CLIP if name in row})
+def _make_preview_clip(row: Mapping[str, Any]) -> Clip:
+    """Return the clip of a rejected ledger row, narrowed to the time span that its preview should show.
+
+    That is the stretch of the row's own sample, or else the longest stretch that the row's rule has rejected. Without
+    either, it is the whole clip.
+    """
+    clip = Clip(**{name: row[name] for name in _CLIP_FIELDS if name in row})
     stretches = row.get("stretches") or ()
-    own = [each for each in stretches if each["sample"] == row["clip_id"]]
-    own = own or [each for each in stretches if each["rule"] == row["rule"]]
-    if not own:
+    matching_stretches = [stretch for stretch in stretches if stretch["sample"] == row["clip_id"]]
+    matching_stretches = matching_stretches or [stretch for stretch in stretches if stretch["rule"] == row["rule"]]
+    if not matching_stretches:
         return clip
-    longest = max(own, key=lambda each: each["t1_s"] - each["t0_s"])
+    longest = max(matching_stretches, key=lambda stretch: stretch["t1_s"] - stretch["t0_s"])
     return replace(clip, t0_s=longest["t0_s"], t1_s=longest["t1_s"])
 
 
-def _example(example: Example, row: Mapping[str, Any], preview: Preview) -> dict[str, Any]:
+def _describe_example(example: Example, row: Mapping[str, Any], preview: Preview) -> dict[str, Any]:
+    """Return an example's ledger row and its preview as JSON data, with the video in base64."""
     return {
         "rule": example.rule,
         "clip": row["clip_id"],

@@ -1,4 +1,8 @@
-"""Makes small looping videos of clips with their landmarks: kept clips from their shard, others from their source."""
+"""Make the small looping videos of the audit page's examples, with face landmarks and boxes around overlaid text.
+
+A kept clip is drawn from its stored sample. Any other clip is decoded from its source video, in a subprocess that also
+detects the landmarks again.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -28,151 +32,207 @@ from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video, encode_video
 
 PREVIEW_HEIGHT = 160
-_WIDEST = 284
+"""The maximum height of a preview, in pixels."""
+_MAX_WIDTH_PX = 284
 _PREVIEW_FPS = 12
-_FRAMES = 30
-_CHEAP_FRAMES = 18
+_MAX_FRAMES = 30
+"""The maximum number of frames in a preview."""
+_MAX_BUDGETED_FRAMES = 18
+"""The maximum number of frames in a preview from a source video, if decoding is limited by a budget."""
 _PREVIEW_CRF = 27
-_DRAWN = 2
-"""Landmarks are drawn on a picture enlarged by this factor. Scaled down again, their lines are thin and smooth."""
-_TEXT = (255, 60, 200)
-_CENSUS_EVERY = 6
+_SUPERSAMPLING = 2
+"""Landmarks are drawn on an image that is larger by this factor. Scaling it down then makes their lines thin and smooth."""
+_TEXT_BOX_RGB = (255, 60, 200)
+_DETECTION_INTERVAL = 6
+"""Faces are detected in one of this many frames, and tracked in between."""
 _DEADLINE_S = 120.0
-_Asked = tuple[CuratedSource, Clip, Sequence[float] | None]
-"""A source, a span of it, and the boxes of its text."""
+"""The time limit for making one preview from a source video."""
+_PreviewRequest = tuple[CuratedSource, Clip, Sequence[float] | None]
+"""A source video, the time span to show, and the boxes of its text lines as a flat list of fractions of the frame."""
 
 
 @dataclass(frozen=True)
 class Preview:
-    """``video`` is MP4, or None if there is nothing to show. ``note`` says why, or what the video lacks."""
+    """The preview of one clip.
+
+    Attributes:
+        video: An MP4 file, or None if there is nothing to show.
+        note: Why there is no video, or what the video lacks.
+    """
 
     video: bytes | None
     note: str = ""
 
 
 def _make_sample_preview(
-    stored: SampleFieldReader, part: int, clip_id: str, text_boxes: Sequence[float] | None
+    field_reader: SampleFieldReader, part: int, clip_id: str, text_boxes: Sequence[float] | None
 ) -> Preview:
+    """Make a preview from the first frames of a stored sample, with its stored landmarks.
+
+    If the sample is missing or damaged, the preview has only a note that says why.
+
+    Args:
+        part: The number of the tar file that holds the sample.
+        text_boxes: ``x0, y0, x1, y1`` of each line of text, as a flat list of fractions of the source frame.
+    """
     try:
         video, landmarks, meta = (
-            decode_field(name, stored.read(part, clip_id, name))
+            decode_field(name, field_reader.read(part, clip_id, name))
             for name in ("video.mp4", "landmarks.u16.npy", "meta.json")
         )
-        frames = decode_video(video)[:_FRAMES]
-        size = (PREVIEW_HEIGHT * WIDTH // HEIGHT * _DRAWN, PREVIEW_HEIGHT * _DRAWN)
+        frames = decode_video(video)[:_MAX_FRAMES]
+        size = (PREVIEW_HEIGHT * WIDTH // HEIGHT * _SUPERSAMPLING, PREVIEW_HEIGHT * _SUPERSAMPLING)
         points = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], size)
-        text = to_crop(_corners(text_boxes), meta["source_wh"], meta["crop_xywh"], size)
+        text_corners = to_crop(_to_box_corners(text_boxes), meta["source_wh"], meta["crop_xywh"], size)
         pictures = [
-            _small(_framed(draw_on(resize_frame(frame, size), at), text))
-            for frame, at in zip(frames, points, strict=False)
+            _downsample(_draw_text_boxes(draw_on(resize_frame(frame, size), frame_points), text_corners))
+            for frame, frame_points in zip(frames, points, strict=False)
         ]
         return Preview(encode_video(pictures, round(meta["fps"]), _PREVIEW_CRF))
     except KeyError:
-        return Preview(None, f"{index_path(stored.dataset, part)} does not list this clip")
+        return Preview(None, f"{index_path(field_reader.dataset, part)} does not list this clip")
     except (DamageError, av.FFmpegError, ValueError) as error:
         return Preview(None, str(error))
 
 
-def _make_source_previews(asked: Sequence[_Asked], budget: DecodeBudget | None = None) -> Iterator[Preview]:
-    """The loops of a ``budget`` go to the last, because later rules are more about motion. The others get one frame."""
+def _make_source_previews(requests: Sequence[_PreviewRequest], budget: DecodeBudget | None = None) -> Iterator[Preview]:
+    """Yield a preview from the source video for each request, in order. An unreadable source gets only a note.
+
+    Args:
+        budget: If given, only the last ``budget.loops`` readable requests get a video, and the others a single frame.
+            The examples are in the order of the rules, and later rules are more about motion.
+    """
     try:
         task_file = landmarker_file("faceloom audit")
-        missing = ""
+        landmarker_note = ""
     except UserError as error:
-        task_file, missing = None, f"without landmarks: {error}"
-    notes = [explain_unreadable(source.clip.path, source.clip.path) for source, _, _ in asked]
-    tried = [each for each, note in zip(asked, notes, strict=True) if not note]
+        task_file = None
+        landmarker_note = f"without landmarks: {error}"
+
+    notes = [explain_unreadable(source.clip.path, source.clip.path) for source, _, _ in requests]
+    readable_requests = [request for request, note in zip(requests, notes, strict=True) if not note]
     if budget is None:
-        made = read_in_subprocesses(_make_source_preview, tried, _DEADLINE_S, partial(_start, task_file))
+        results = read_in_subprocesses(
+            _make_source_preview, readable_requests, _DEADLINE_S, partial(_load_face_finder, task_file)
+        )
     else:
-        sized = [(each, _CHEAP_FRAMES if len(tried) - at <= budget.loops else 1) for at, each in enumerate(tried)]
-        made = read_in_subprocesses(_cheap_preview, sized, _DEADLINE_S, partial(_start, task_file), budget.readers)
+        sized_requests = [
+            (request, _MAX_BUDGETED_FRAMES if len(readable_requests) - index <= budget.loops else 1)
+            for index, request in enumerate(readable_requests)
+        ]
+        results = read_in_subprocesses(
+            _make_budgeted_preview, sized_requests, _DEADLINE_S, partial(_load_face_finder, task_file), budget.readers
+        )
+
     for note in notes:
-        if isinstance(preview := note or next(made), str):
+        if isinstance(preview := note or next(results), str):
             yield Preview(None, preview)
         else:
-            yield Preview(preview.video, preview.note or missing)
+            yield Preview(preview.video, preview.note or landmarker_note)
 
 
 _finder: FaceFinder | None = None
+"""The face detector and tracker of this reader process, or None if it has no landmark model."""
 
 
-def _start(task_file: Path | None) -> None:
-    global _finder  # a worker process has no other place to keep the model between clips
-    # Tiles need no other file than the landmarker's.
+def _load_face_finder(task_file: Path | None) -> None:
+    """Load the face finder of a reader process from the landmarker's model file. With None, no landmarks are drawn."""
+    global _finder  # A worker process has no other place to keep the model between clips.
+    # Searching for faces in tiles of the frame needs no other model file than the landmarker's.
     _finder = FaceFinder(task_file, CensusConfig(tiles=4)) if task_file else None
 
 
-def _cheap_preview(sized: tuple[_Asked, int]) -> Preview:
-    return _make_source_preview(*sized, near_key=True)
+def _make_budgeted_preview(request_and_num_frames: tuple[_PreviewRequest, int]) -> Preview:
+    """Make a preview with a given maximum number of frames, starting where decoding is cheap."""
+    return _make_source_preview(*request_and_num_frames, near_key_frame=True)
 
 
-def _make_source_preview(asked: _Asked, count: int = _FRAMES, *, near_key: bool = False) -> Preview:
-    """``count`` frames from the middle of the span; or from its middle half, where they are ``near_key`` frames."""
-    source, clip, text_boxes = asked
+def _make_source_preview(
+    request: _PreviewRequest, max_frames: int = _MAX_FRAMES, *, near_key_frame: bool = False
+) -> Preview:
+    """Make a preview of up to ``max_frames`` frames from the middle of a time span. Any error becomes its note.
+
+    Args:
+        near_key_frame: Instead of the exact middle, take the start that is cheapest to decode within the middle half of
+            the possible starts.
+    """
+    source, clip, text_boxes = request
     try:
         with source.open() as probed:
             span = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
             if not len(span):
                 return Preview(None, "its span lies outside the video")
-            chosen = span[sample_indices(probed.pts_s[span], _PREVIEW_FPS)]
-            spare = max(0, len(chosen) - count)
-            first, edge = spare // 2, spare // 4
-            if near_key:
-                first = edge + find_cheapest_frame(count_preroll_frames(probed), chosen[edge : spare - edge + 1])
-            frames = FrameReader(shrink_photo(probed)).frames(chosen[first : first + count])
-            note = "one frame; faceloom audit makes a video" if count == 1 and spare else ""
-            return Preview(encode_video(_drawn(frames, _corners(text_boxes)), _PREVIEW_FPS, _PREVIEW_CRF), note)
-    except Exception as error:  # the page then lacks only this preview
+            frame_indices = span[sample_indices(probed.pts_s[span], _PREVIEW_FPS)]
+            num_spare = max(0, len(frame_indices) - max_frames)
+            first = num_spare // 2
+            margin = num_spare // 4
+            if near_key_frame:
+                first = margin + find_cheapest_frame(
+                    count_preroll_frames(probed), frame_indices[margin : num_spare - margin + 1]
+                )
+            frames = FrameReader(shrink_photo(probed)).frames(frame_indices[first : first + max_frames])
+            note = "one frame; faceloom audit makes a video" if max_frames == 1 and num_spare else ""
+            return Preview(
+                encode_video(_iter_annotated_frames(frames, _to_box_corners(text_boxes)), _PREVIEW_FPS, _PREVIEW_CRF),
+                note,
+            )
+    except Exception as error:  # Any error should cost the page only this preview.
         return Preview(None, format_error_note(error))
 
 
-def _drawn(frames: Iterator[np.ndarray], text: np.ndarray) -> Iterator[np.ndarray]:
-    """The frames, scaled down, with the landmarks of every face and a frame around each line of ``text[N, 2, 2]``."""
+def _iter_annotated_frames(frames: Iterator[np.ndarray], text_corners: np.ndarray) -> Iterator[np.ndarray]:
+    """Yield the frames at preview size, with the landmarks of every face and a rectangle around each line of text.
+
+    Args:
+        text_corners: The top left and bottom right of each line, as fractions of the frame, ``[N, 2, 2]``.
+    """
     faces: list[Face] = []
     for number, frame in enumerate(frames):
-        faces = _faces(frame, faces, look=number % _CENSUS_EVERY == 0)
+        faces = _find_faces(frame, faces, should_detect=number % _DETECTION_INTERVAL == 0)
         width, height = _compute_preview_size(frame)
-        size = (width * _DRAWN, height * _DRAWN)
+        size = (width * _SUPERSAMPLING, height * _SUPERSAMPLING)
         picture = resize_frame(frame, size)
         for face in faces:
             picture = draw_on(picture, face.points[:, :2] * np.array(size, np.float32))
-        yield _small(_framed(picture, text * size))
+        yield _downsample(_draw_text_boxes(picture, text_corners * size))
 
 
 def _compute_preview_size(frame: np.ndarray) -> tuple[int, int]:
-    """Width and height of ``frame`` in a preview."""
+    """Return the even width and height that ``frame`` has in a preview."""
     height, width = frame.shape[:2]
-    scale = min(PREVIEW_HEIGHT / height, _WIDEST / width)
-    return _even(width * scale), _even(height * scale)
+    scale = min(PREVIEW_HEIGHT / height, _MAX_WIDTH_PX / width)
+    return _round_to_even(width * scale), _round_to_even(height * scale)
 
 
-def _corners(text_boxes: Sequence[float] | None) -> np.ndarray:
-    """The top left and bottom right of each line, as shares of the frame: ``[N, 2, 2]``."""
+def _to_box_corners(text_boxes: Sequence[float] | None) -> np.ndarray:
+    """Reshape a flat list of boxes to the top left and bottom right corner of each, ``[N, 2, 2]``."""
     return np.array(text_boxes or (), np.float32).reshape(-1, 2, 2)
 
 
-def _framed(picture: np.ndarray, text: np.ndarray) -> np.ndarray:
-    """The ``picture`` with a frame around each line of ``text[N, 2, 2]``, in px."""
+def _draw_text_boxes(picture: np.ndarray, corners_px: np.ndarray) -> np.ndarray:
+    """Draw a rectangle for each pair of corners ``[N, 2, 2]``, and return the image. The input may be modified."""
     picture = np.ascontiguousarray(picture)
-    for low, high in text.round().astype(int).tolist():
-        cv2.rectangle(picture, low, high, _TEXT, _DRAWN)
+    for top_left, bottom_right in corners_px.round().astype(int).tolist():
+        cv2.rectangle(picture, top_left, bottom_right, _TEXT_BOX_RGB, _SUPERSAMPLING)
     return picture
 
 
-def _faces(frame: np.ndarray, before: Sequence[Face], look: bool) -> list[Face]:
+def _find_faces(frame: np.ndarray, previous_faces: Sequence[Face], should_detect: bool) -> list[Face]:
+    """Detect the faces in a frame, or track those of the previous frame. Without a landmark model, there are none."""
     if _finder is None:
         return []
-    if look:
+    if should_detect:
         return _finder.census(frame)
-    followed = (_finder.follow(frame, face.box) for face in before)
-    return [face for face in followed if face is not None]
+    tracked_faces = (_finder.follow(frame, face.box) for face in previous_faces)
+    return [face for face in tracked_faces if face is not None]
 
 
-def _small(picture: np.ndarray) -> np.ndarray:
+def _downsample(picture: np.ndarray) -> np.ndarray:
+    """Scale a supersampled image down to its preview size."""
     height, width = picture.shape[:2]
-    return resize_frame(picture, (width // _DRAWN, height // _DRAWN))
+    return resize_frame(picture, (width // _SUPERSAMPLING, height // _SUPERSAMPLING))
 
 
-def _even(length: float) -> int:
+def _round_to_even(length: float) -> int:
+    """Round a length in pixels to an even number of at least 2."""
     return max(2, round(length / 2) * 2)

@@ -1,8 +1,9 @@
-"""Groups the rows of a ledger into strata, and draws a seeded sample from them if there are too many.
+"""Group the rows of a ledger into strata, and draw a seeded random sample from them if there are too many.
 
-A stratum is the rows of one dataset that have the same outcome by the same rule. Counts of the recorded decisions are sums of
-strata, and so exact. The effect of other settings is estimated from the sample: each sampled row stands for an equal share of
-its stratum.
+The *ledger* is the table of per-clip results. A *stratum* is the set of rows of one input dataset that have the same
+outcome by the same rule. The audit page's counts of recorded decisions are sums of the strata's sizes, and so are
+exact. It estimates the effect of other settings from the sample, in which each row stands for an equal fraction of its
+stratum.
 """
 
 from dataclasses import dataclass
@@ -14,18 +15,23 @@ import numpy.typing as npt
 from faceloom.curation.rules.redecide import FAILED, OUTCOMES, Decisions
 
 MOST_ROWS = 40_000
-"""A larger ledger is reduced to a sample of about this size. A row takes up to about 240 bytes of the page."""
-_LEAST_ROWS = 200
-"""Rows sampled at least from each stratum, so that rare outcomes are not estimated from a handful."""
+"""A ledger with more rows is reduced to a sample of about this size. A row takes up to about 240 bytes of the page."""
+_MIN_ROWS_PER_STRATUM = 200
+"""The number of rows that each stratum gets if there is room, so that rare outcomes are not estimated from a handful."""
 _SEED = 0
 
 
 @dataclass(frozen=True)
 class Stratum:
-    """``rows[n]`` are the sampled ones of its ``size`` rows. Failed clips have none, because no setting changes them.
+    """The ledger rows of one input dataset that have the same outcome by the same rule.
 
-    ``dataset`` is a position in the list of datasets, ``rule`` a position among the rules or ``NO_RULE``. ``further`` marks
-    windows beyond the first of a clip: they are samples, but not clips of the manifest.
+    Attributes:
+        dataset: An index into the list of input datasets.
+        rule: An index into the rules, or ``NO_RULE``.
+        further: Whether the rows are windows beyond the first of their clip. They are samples, but not clips of the
+            manifest.
+        size: The number of rows in the stratum.
+        rows: The row numbers of the sampled rows. Failed clips have none, because no setting changes their outcome.
     """
 
     dataset: int
@@ -42,38 +48,45 @@ def stratify(
     further: npt.NDArray[np.bool_],
     most_rows: int = MOST_ROWS,
 ) -> list[Stratum]:
-    """The strata of a ledger, given each row's position in the list of datasets, its decision, and whether it is further.
+    """Group the rows of a ledger into strata, and sample each stratum in proportion to its size.
 
-    With at most ``most_rows`` decided rows, all are taken. Otherwise, small strata are taken whole, and the others are
-    sampled.
+    Args:
+        dataset: For each row, the index of its input dataset, ``[N]``.
+        recorded: The decision of each row.
+        further: For each row, whether it is a window beyond the first of its clip, ``[N]``.
+        most_rows: If at most this many rows have not failed, all of them are taken. Otherwise small strata are taken
+            whole, and the others are sampled.
     """
     outcome = recorded.outcome
     rule = recorded.rule
+
+    # Combine dataset, outcome, rule and `further` into one integer, and split the rows where it changes.
     key = ((dataset.astype(np.int32) * len(OUTCOMES) + outcome) * 256 + rule + 1) * 2 + further
     order = np.argsort(key, kind="stable")
     key.sort()
     groups = np.split(order, np.flatnonzero(key[1:] != key[:-1]) + 1) if len(order) else []
-    decided = int(np.sum(outcome != FAILED))
+
+    num_decided = int(np.sum(outcome != FAILED))
     rng = np.random.default_rng(_SEED)
     strata = []
     for rows in groups:
-        first = rows[0]
-        taken = rows
-        if outcome[first] == FAILED:
-            taken = rows[:0]
-        elif decided > most_rows:
-            least = min(_LEAST_ROWS, most_rows // len(groups))
-            share = max(least, most_rows * len(rows) // decided)
-            if share < len(rows):
-                taken = np.sort(rng.choice(rows, share, replace=False))
+        first_row = rows[0]
+        sampled_rows = rows
+        if outcome[first_row] == FAILED:
+            sampled_rows = rows[:0]
+        elif num_decided > most_rows:
+            min_rows = min(_MIN_ROWS_PER_STRATUM, most_rows // len(groups))
+            quota = max(min_rows, most_rows * len(rows) // num_decided)
+            if quota < len(rows):
+                sampled_rows = np.sort(rng.choice(rows, quota, replace=False))
         strata.append(
             Stratum(
-                dataset=int(dataset[first]),
-                outcome=OUTCOMES[outcome[first]],
-                rule=int(rule[first]),
-                further=bool(further[first]),
+                dataset=int(dataset[first_row]),
+                outcome=OUTCOMES[outcome[first_row]],
+                rule=int(rule[first_row]),
+                further=bool(further[first_row]),
                 size=len(rows),
-                rows=taken.copy(),  # a view would hold the order of all rows
+                rows=sampled_rows.copy(),  # A view would keep the order of all rows in memory.
             )
         )
     return strata
