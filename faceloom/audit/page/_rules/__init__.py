@@ -1,1 +1,1 @@
-"""The charts of the rules on the page of a build."""
+"""The cards on the audit page of a build that show, for each rule (filter), a chart, example frames and a setting to try."""

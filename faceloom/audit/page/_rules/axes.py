@@ -1,11 +1,11 @@
-"""The names of the charts' axes."""
+"""Name the horizontal axis of each rule's chart on the audit page."""
 
 import re
 
 from faceloom.curation.rules.expressions import statistics_in
 from faceloom.curation.rules.table import Rule
 
-_NAMES = {
+_AXIS_NAMES = {
     "too_short": "length of the clip",
     "too_few_frames": "repeated frames",
     "slow_motion": "factor of slowing",
@@ -41,13 +41,17 @@ _NAMES = {
     "padding": "width of black bars",
     "cover_on_face": "time with mouth or eyes covered",
 }
-"""By rule, where the name of its statistic is not clear."""
-_FACTORS = ("slow_motion", "time_lapse", "upscale", "picture_enlarged")
-_UNIT = re.compile(r"_(px|s|cm|deg|share)$")
+"""Axis names by rule, for the rules whose statistic does not have a clear name."""
+_FACTOR_RULES = ("slow_motion", "time_lapse", "upscale", "picture_enlarged")
+"""The rules whose value is a factor, which is shown with a multiplication sign as its unit."""
+_UNIT_SUFFIX = re.compile(r"_(px|s|cm|deg|share)$")
 
 
 def name_axis(rule: Rule) -> tuple[str, str]:
-    """What ``rule`` measures, and its unit. A user's own rule gets the name of its statistic."""
+    """Return the name and the unit of the quantity that a rule limits.
+
+    A rule without a predefined axis name, such as a user's own, gets the name of its statistic.
+    """
     statistic = min(statistics_in(rule.value), default=rule.name)
-    name = _NAMES.get(rule.name) or _UNIT.sub("", statistic).replace("_", " ")
-    return name, "×" if rule.name in _FACTORS else rule.told.unit
+    name = _AXIS_NAMES.get(rule.name) or _UNIT_SUFFIX.sub("", statistic).replace("_", " ")
+    return name, "×" if rule.name in _FACTOR_RULES else rule.told.unit

@@ -1,4 +1,8 @@
-"""What ``assets/rules.js`` shows of each rule of a build: its chart, its pictures and a setting to try."""
+"""Assemble the JSON data from which ``assets/rules.js`` draws a card for each rule (filter) of a build.
+
+A card has a chart of the kept and lost seconds over the rule's value, thumbnails of the stretches nearest to its
+*limit* (threshold), and a setting to try. A *stretch* is a time span of one tracked face with one outcome.
+"""
 
 import math
 from collections.abc import Callable, Mapping
@@ -17,29 +21,49 @@ from faceloom.curation.rules.expressions import evaluate, settings_in
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.host._commands import format_command
 
-_ALWAYS = ("yaw", "motion")
-_TOLD = ("source_key", "t0_s", "t1_s", "value", "pictures", "at", "shows", "own", "note")
+_ALWAYS_SHOWN_RULES = ("yaw", "motion")
+"""The rules that get a card even if they have rejected nothing."""
+_STRETCH_KEYS = ("source_key", "t0_s", "t1_s", "value", "pictures", "at", "shows", "own", "note")
+"""The entries of a stretch that the page gets. Those from ``pictures`` on are set by :func:`add_rule_thumbnails`."""
 
 RebuildCommandFactory = Callable[[int], list[str]]
-"""So many commands that build the dataset again with ``--reuse``, each in another folder. Empty if it is not a build's."""
+"""Takes a count, and returns that many commands that build the dataset again with ``--reuse``, each in another folder.
+It returns an empty list if the dataset does not come from a build.
+"""
 
 
 def chart_rules(
-    stored: SampleFieldReader,
+    field_reader: SampleFieldReader,
     config: CurationConfig,
-    account: TimeBreakdown,
+    breakdown: TimeBreakdown,
     tallies: Mapping[str, RuleTimeTally],
     budget: DecodeBudget | None,
-    second_cuts: RebuildCommandFactory | None,
+    make_rebuild_commands: RebuildCommandFactory | None,
 ) -> dict[str, Any]:
-    """The ``cards`` of the rules that cost footage, in the order of the ``account``, and a row for the ``others``."""
+    """Return the page's JSON data on the rules, and read the thumbnails for it.
+
+    ``cards`` has the rules that have rejected footage, the costliest first, and then those that are always shown.
+    ``others`` has a table row for each remaining rule.
+
+    Args:
+        breakdown: The total time per outcome and rule.
+        tallies: The kept and lost time by rule name. Thumbnails are added to their nearest stretches in place.
+        budget: Limits the decoding of source videos, if given.
+        make_rebuild_commands: Provides the commands that a card suggests if the stored analysis cannot show a setting's
+            effect.
+    """
     rules = {rule.name: rule for rule in rules_under(config)}
-    costly = [cost.rule for cost in account.costs if cost.outcome == "rejected"]
-    shown = {name: tallies.get(name, RuleTimeTally()) for name in (*costly, *_ALWAYS)}
-    add_rule_thumbnails(stored, config, [(rules.get(name), tally) for name, tally in shown.items()], budget)
-    builds = iter(second_cuts(len(costly)) if second_cuts and costly else ())
+    rejecting_rules = [cost.rule for cost in breakdown.costs if cost.outcome == "rejected"]
+    card_tallies = {name: tallies.get(name, RuleTimeTally()) for name in (*rejecting_rules, *_ALWAYS_SHOWN_RULES)}
+    add_rule_thumbnails(
+        field_reader, config, [(rules.get(name), tally) for name, tally in card_tallies.items()], budget
+    )
+    rebuild_commands = iter(
+        make_rebuild_commands(len(rejecting_rules)) if make_rebuild_commands and rejecting_rules else ()
+    )
+
     cards = []
-    for name, tally in shown.items():
+    for name, tally in card_tallies.items():
         rule = rules.get(name)
         cards.append(
             {
@@ -48,25 +72,31 @@ def chart_rules(
                 "chart": rule and _describe_chart(rule, tally),
                 "part": _describe_chart(LIPS, tallies[LIPS.name]) if name == "motion" else None,
                 "lost": tally.lost.sums.sum(axis=1).round(6).tolist(),
-                "nearest": [[*map(_describe_near, side.nearest)] for side in (tally.kept, tally.lost)],
-                "settings": suggest_settings(rule, tally, config, stored.dataset) if rule else [],
+                "nearest": [[*map(_describe_near_stretch, side.nearest)] for side in (tally.kept, tally.lost)],
+                "settings": suggest_settings(rule, tally, config, field_reader.dataset) if rule else [],
                 "length": bool(rule and is_length_rule(rule) and tally.bins and config.export.frames),
-                "analysed": all(near.stretch["is_followed"] for near in tally.lost.nearest[:1]),
-                "build": next(builds, None),
+                "analysed": all(near_stretch.stretch["is_followed"] for near_stretch in tally.lost.nearest[:1]),
+                "build": next(rebuild_commands, None),
                 "played": bool(tally.longest_s >= MIN_PLAYED_STRETCH_S),
             }
         )
     return {
         "cards": cards,
         "others": [
-            _describe_idle(rule, tallies.get(name), config) for name, rule in rules.items() if name not in shown
+            _describe_idle_rule(rule, tallies.get(name), config)
+            for name, rule in rules.items()
+            if name not in card_tallies
         ],
-        "command": format_command("what-if", stored.dataset),
-        "review": format_command("review", stored.dataset),
+        "command": format_command("what-if", field_reader.dataset),
+        "review": format_command("review", field_reader.dataset),
     }
 
 
 def _describe_chart(rule: Rule, tally: RuleTimeTally) -> dict[str, Any] | None:
+    """Return the chart of a rule's kept and lost seconds as JSON data, or None if the tally has no bins.
+
+    ``below`` and ``above`` say whether any values lie outside the chart's range.
+    """
     if (bins := tally.bins) is None:
         return None
     axis, unit = name_axis(rule)
@@ -84,11 +114,13 @@ def _describe_chart(rule: Rule, tally: RuleTimeTally) -> dict[str, Any] | None:
     }
 
 
-def _describe_near(near: NearLimitStretch) -> dict[str, Any]:
-    return {name: near.stretch.get(name) for name in _TOLD}
+def _describe_near_stretch(near: NearLimitStretch) -> dict[str, Any]:
+    """Return the time span, value and thumbnails of a stretch near a rule's limit, as JSON data."""
+    return {name: near.stretch.get(name) for name in _STRETCH_KEYS}
 
 
-def _describe_idle(rule: Rule, tally: RuleTimeTally | None, config: CurationConfig) -> dict[str, Any]:
+def _describe_idle_rule(rule: Rule, tally: RuleTimeTally | None, config: CurationConfig) -> dict[str, Any]:
+    """Return the table row of a rule that has rejected nothing, with its limit, its settings and the range of its values."""
     limit = float(evaluate(rule.threshold, {}, config))
     return {
         "name": rule.name,

@@ -1,4 +1,8 @@
-"""Looks for a frame with covered mouth or eyes. A dataset stores only how long that lasts in a window."""
+"""Find a frame in which the mouth or the eyes are covered, to illustrate the rule ``cover_on_face`` on the audit page.
+
+A dataset stores only how long the face is covered in a window of frames, and not when. The occlusion model therefore
+runs again on a few frames of the source video.
+"""
 
 from dataclasses import replace
 
@@ -12,32 +16,45 @@ from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure._cover import Cover
 
 _DEADLINE_S = 90.0
+"""The time limit for searching one window, including loading the model."""
 
 
 def find_occluded_frame(
-    placed: LocatedMoment, source: CuratedSource, config: CurationConfig, readers: ReaderProcessPool | None
+    located: LocatedMoment, source: CuratedSource, config: CurationConfig, readers: ReaderProcessPool | None
 ) -> LocatedMoment:
-    """The first of the ``looks`` of ``placed`` that the network finds covered. Without one, ``placed`` as it is."""
-    if placed.looks:
-        (at,) = read_in_subprocesses(_search, [(source, config, placed.looks)], _DEADLINE_S, readers=readers)
-        if isinstance(at, int) and at >= 0:
-            look = placed.looks[at]
-            face = compute_bounding_box(look.points)
-            return replace(placed, moment=EvidenceMoment("value", ()), times_s=(look.time_s,), faces=(face,))
-    return placed
+    """Move a moment to the first of its candidate frames (``looks``) in which the model finds the face covered.
+
+    The moment is returned unchanged if it has no candidates, if none is covered, or if the search fails.
+    """
+    if located.looks:
+        (index,) = read_in_subprocesses(
+            _find_first_covered, [(source, config, located.looks)], _DEADLINE_S, readers=readers
+        )
+        if isinstance(index, int) and index >= 0:
+            candidate = located.looks[index]
+            face = compute_bounding_box(candidate.points)
+            return replace(located, moment=EvidenceMoment("value", ()), times_s=(candidate.time_s,), faces=(face,))
+    return located
 
 
-def _search(asked: tuple[CuratedSource, CurationConfig, tuple[OcclusionCheckFrame, ...]]) -> int:
-    source, config, looks = asked
+def _find_first_covered(task: tuple[CuratedSource, CurationConfig, tuple[OcclusionCheckFrame, ...]]) -> int:
+    """Return the index of the first candidate frame with a covered face, or -1 if there is none or an error occurs.
+
+    Args:
+        task: The source video, the dataset's configuration, and the candidate frames.
+    """
+    source, config, candidates = task
     try:
         cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)
-        finder = cover.load("cpu")
+        model = cover.load("cpu")
         with source.open() as probed:
-            shown_s = probed.pts_s - probed.pts_s[0]
-            frames = FrameReader(probed).frames(np.searchsorted(shown_s, [look.time_s - 1e-4 for look in looks]))
-            for at, (frame, look) in enumerate(zip(frames, looks, strict=True)):
-                if cover.is_covered(finder.estimate(frame, look.points[:, :2] * frame.shape[1::-1])):
-                    return at
-    except Exception:  # the page then says that it does not show the deciding frame
+            frame_times_s = probed.pts_s - probed.pts_s[0]
+            frames = FrameReader(probed).frames(
+                np.searchsorted(frame_times_s, [candidate.time_s - 1e-4 for candidate in candidates])
+            )
+            for index, (frame, candidate) in enumerate(zip(frames, candidates, strict=True)):
+                if cover.is_covered(model.estimate(frame, candidate.points[:, :2] * frame.shape[1::-1])):
+                    return index
+    except Exception:  # The page then says that it does not show the deciding frame.
         return -1
     return -1

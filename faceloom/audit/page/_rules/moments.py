@@ -1,6 +1,16 @@
-"""Finds the frame that shows a rule's value: in a sample's landmarks, or in the stored analysis of a clip.
+"""Find the frame that best illustrates a rule's value, for the thumbnails on the audit page.
 
-The ledger has only the value of a window, such as a percentile. So the values of its frames are computed again.
+The *ledger* (the table of per-clip results) has only one value for a whole window, such as a percentile of the yaw. So
+the per-frame values are computed again, from a sample's stored landmarks or from the stored analysis of a clip.
+
+Terms:
+
+- A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
+- A *window* is a range of analysed frames that can become a sample.
+- The *analysis* is the stored shots, faces and landmarks of a clip. Its *census* is a sparse face detection that
+  precedes tracking.
+- A rule's *curve* (:class:`RuleCurve`) is the quantity over time from which its value derives. ``WINDOWS`` means that
+  there is no per-frame quantity.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,29 +49,38 @@ from faceloom.shards._side_tables.analysis import read_record
 
 Floats = npt.NDArray[np.floating[Any]]
 NormalisedBox = tuple[float, ...]
-"""x0, y0, x1 and y1 as shares of the frame."""
+"""``(x0, y0, x1, y1)`` as fractions of the frame."""
 POSE_CURVES = (RuleCurve.YAW, RuleCurve.PITCH, RuleCurve.NOD, RuleCurve.ROLL, RuleCurve.POSE, RuleCurve.SPEED)
-_PERCENTILES = {"profile": 10, "pitch_median": 50}
-"""Of the rules on the pose; the others take the 95th."""
-_LONGEST_STEP = 12
-"""A lost stretch has the value of the last window that began before its middle: at most so many frames before."""
-_COVER = "cover_on_face"
-_LOOKS = 10
-_SAME_FACE_S = 0.5
+"""The curves that derive from the head pose."""
+_POSE_PERCENTILES = {"profile": 10, "pitch_median": 50}
+"""The percentile of the per-frame values that is a pose rule's value. The rules that are not listed take the 95th."""
+_MAX_WINDOW_LEAD = 12
+"""A rejected stretch has the value of the last window that began before its middle, at most this many frames earlier."""
+_OCCLUSION_RULE = "cover_on_face"
+_NUM_OCCLUSION_CANDIDATES = 10
+"""The number of evenly spaced frames of a window in which a covered face is searched for."""
+_MAX_FACE_GAP_S = 0.5
+"""A face box from another frame is used only if that frame is at most this far away."""
 _MOUTH_AND_NOSE = [1, 13, 14, 61, 291, 152]
+"""The MediaPipe landmark indices of the nose tip, the lips, the mouth corners and the chin."""
 
 
 @dataclass(frozen=True)
 class EvidenceMoment:
-    """One or two ``frames`` of a window or a lane, and what they show of a value.
+    """One or two frames that illustrate a rule's value.
 
-    - ``value``: the frame has the value ``own``, or is one of the frames that the window's value counts.
-    - ``change``: the second frame has that value, as seen from the first.
-    - ``range``: the two frames that differ most.
-    - ``cut``: a frame from each side of the cut at ``own`` seconds.
-    - ``edge``: a frame with the face, and one without.
-    - ``any``: single frames have no such value.
-    - ``unknown``: they have, but their values are not known.
+    ``shows`` says how they do so:
+
+    - ``value``: The frame has the value ``own``, or is one of the frames that the window's value counts.
+    - ``change``: The second frame has the value ``own``, relative to the first.
+    - ``range``: These are the two frames that differ most.
+    - ``cut``: There is a frame from each side of the shot cut at ``own`` seconds.
+    - ``edge``: One frame has the face, and the other does not.
+    - ``any``: The frame is arbitrary, because single frames have no such value.
+    - ``unknown``: The frame is arbitrary, because the values of single frames are not known.
+
+    Attributes:
+        frames: Frame indices within a sample or a lane. They may be empty if a :class:`LocatedMoment` gives the times.
     """
 
     shows: Literal["value", "change", "range", "cut", "edge", "any", "unknown"]
@@ -70,7 +89,7 @@ class EvidenceMoment:
 
 
 class OcclusionCheckFrame(NamedTuple):
-    """A frame in which a network may look at the face with these ``points[478, 3]``."""
+    """A frame in which the occlusion model may examine the face, with the face's normalised landmarks ``[478, 3]``."""
 
     time_s: float
     points: Floats
@@ -78,9 +97,14 @@ class OcclusionCheckFrame(NamedTuple):
 
 @dataclass(frozen=True)
 class LocatedMoment:
-    """A ``moment`` in its source: the time and the face of each frame, and the ``crop`` that was judged.
+    """An :class:`EvidenceMoment` with its position in the source video.
 
-    Without times, it is any frame of the stretch. One of the ``looks`` may turn out to be the deciding frame.
+    Attributes:
+        times_s: The time of each frame. If it is empty, any frame of the stretch will do.
+        faces: The face box in each frame, or None where it is unknown.
+        crop: The crop on which the rule was evaluated, if a window was found.
+        is_followed: Whether the stored analysis has tracked the face.
+        looks: Candidate frames, one of which may turn out to show the occlusion that caused the rejection.
     """
 
     moment: EvidenceMoment
@@ -92,63 +116,93 @@ class LocatedMoment:
 
 
 def guess_moment(rule: Rule | None, frame: int) -> EvidenceMoment:
-    """``frame``, for want of a better one."""
-    has_curve = rule is not None and (rule.told.curve is not RuleCurve.WINDOWS or rule.name == _COVER)
+    """Return a moment with an arbitrary frame, for when no better one was found.
+
+    It is marked ``unknown`` if the rule has per-frame values, and ``any`` otherwise.
+    """
+    has_curve = rule is not None and (rule.told.curve is not RuleCurve.WINDOWS or rule.name == _OCCLUSION_RULE)
     return EvidenceMoment("unknown" if has_curve else "any", (frame,))
 
 
 def compute_bounding_box(points: Floats) -> NormalisedBox:
-    """The box around ``points[N, 2 or 3]``."""
+    """Return ``(x0, y0, x1, y1)`` around the points ``[N, 2]`` or ``[N, 3]``."""
     return (*points[:, :2].min(axis=0).tolist(), *points[:, :2].max(axis=0).tolist())
 
 
 class MomentFinder:
-    """For the stretches of ``dataset``, which was built with ``config``."""
+    """Finds the frames that illustrate the values of a dataset's stretches. ``config`` is what the dataset was built
+    with.
+
+    It caches the analysis of the latest clip, so the stretches of one clip should be searched consecutively.
+    """
 
     def __init__(self, dataset: Path, config: CurationConfig) -> None:
         self._dataset = dataset
         self._config = config
-        self._read_clip = lru_cache(1)(self._read_shots)
+        self._get_shots = lru_cache(1)(self._read_shots)
 
     def search_sample(self, rule: Rule, value: float, meta: Row, points: Floats, pose: Floats) -> EvidenceMoment | None:
-        """In a sample with these landmarks ``points[T, 478, 3]`` and ``pose[T, 4, 4]``. None if they do not tell."""
+        """Find the frames of a stored sample that illustrate a rule's value, or return None if its landmarks cannot tell.
+
+        Args:
+            value: The rule's value for this sample.
+            meta: The sample's ``meta.json``.
+            points: The landmarks, normalised to the source frame, ``[T, 478, 3]``.
+            pose: The head poses, ``[T, 4, 4]``.
+        """
         if rule.name == "motion":
-            return _find_range(points)
+            return _find_most_different_frames(points)
         if rule.told.curve in (RuleCurve.FACE_PX, RuleCurve.FACE_IN_CROP, RuleCurve.FACE_SHARE):
             heights = face_height_px(points, *meta["source_wh"])
             return EvidenceMoment("value", (_find_nearest(heights, np.median(heights)),))
         if rule.told.curve not in POSE_CURVES:
             return None
-        # Some settings judge the pose in the whole frame, and others in the crop. The value tells which.
+
+        # Depending on the settings, the pose was evaluated in the whole frame or in the crop. Compute both, and take
+        # the one that comes closer to the recorded value.
         x, y, w, h = meta["crop_xywh"]
         size = meta["source_wh"]
         poses = [pose]
-        with suppress(UserError):  # without the landmarker's file
-            poses.append(self._face(points, (x + w / 2, y + h / 2), size, meta.get("panel_xywh", (0, 0, *size))))
-        curves = [_trace_pose(rule, each, meta["fps"]) for each in poses]
-        levels = [float(np.nanpercentile(each, _PERCENTILES.get(rule.name, 95))) for each in curves]
-        best = _find_nearest(np.array(levels), value)
-        return _show_value(rule, np.arange(len(points)), curves[best] + value - levels[best], value)
+        with suppress(UserError):  # The landmarker's model file may be missing.
+            poses.append(
+                self._estimate_centred_poses(
+                    points, (x + w / 2, y + h / 2), size, meta.get("panel_xywh", (0, 0, *size))
+                )
+            )
+        curves = [_compute_pose_curve(rule, candidate_pose, meta["fps"]) for candidate_pose in poses]
+        window_values = [float(np.nanpercentile(curve, _POSE_PERCENTILES.get(rule.name, 95))) for curve in curves]
+        best_index = _find_nearest(np.array(window_values), value)
+        return _make_value_moment(
+            rule, np.arange(len(points)), curves[best_index] + value - window_values[best_index], value
+        )
 
     def search_analysis(self, rule: Rule, stretch: Row, row: Row) -> LocatedMoment | None:
-        """In the analysis of ``stretch``, which belongs to this ``row`` of the ledger. None if that is not stored."""
+        """Find the frames that illustrate a stretch's value in the stored analysis, or return None if that is not
+        possible.
+
+        Args:
+            row: The ledger row of the stretch's sample or clip.
+        """
         try:
-            return self._place(rule, stretch, self._read_clip(stretch["clip_id"], row[PART_COLUMN]))
-        except Exception:  # it may be missing, damaged or of another release, and a build must not end over a picture
+            return self._locate_moment(rule, stretch, self._get_shots(stretch["clip_id"], row[PART_COLUMN]))
+        except Exception:
+            # It may be missing, damaged or from another release, and a build must not fail over a thumbnail.
             return None
 
-    def _place(self, rule: Rule, stretch: Row, shots: Sequence[Sequence[AnalysedLane]]) -> LocatedMoment | None:
-        if (found := locate_stretch(stretch, [lane for shot in shots for lane in shot])) is None:
+    def _locate_moment(self, rule: Rule, stretch: Row, shots: Sequence[Sequence[AnalysedLane]]) -> LocatedMoment | None:
+        """Choose the frames for a stretch among the lanes of its clip's shots, or return None if no lane contains it."""
+        if (lane_and_span := locate_stretch(stretch, [lane for shot in shots for lane in shot])) is None:
             return None
-        lane, span = found
+        lane, span = lane_and_span
         if rule.name == SHORT_SHOT_RULE and (cuts := find_cuts(shots, [stretch])):
-            cut = cuts[-1]  # several short shots have the value of the last
+            cut = cuts[-1]  # A stretch that covers several short shots has the value of the last one.
             sides_s = cut.frame_time_s(cut.before), cut.frame_time_s(cut.after)
             return LocatedMoment(
                 EvidenceMoment("cut", (), cut.span_s[0]), sides_s, (None, None), None, lane.followed is not None
             )
+
         window = self._find_window(rule, stretch, lane, span) if rule.scope == "window" else None
-        moment = self._choose(rule, stretch, lane, span, window) or guess_moment(rule, sum(span) // 2)
+        moment = self._choose_moment(rule, stretch, lane, span, window) or guess_moment(rule, sum(span) // 2)
         crop = None
         if window is not None:
             x = window.crop.x
@@ -157,92 +211,148 @@ class MomentFinder:
             h = window.crop.h
             crop = tuple(np.divide([x, y, x + w, y + h], [window.record.width, window.record.height] * 2).tolist())
         times_s = map(lane.frame_time_s, moment.frames)
-        faces = (_find_face(lane, at) for at in moment.frames)
-        looks = _list_looks(lane, window) if window and rule.name == _COVER else ()
-        return LocatedMoment(moment, tuple(times_s), tuple(faces), crop, lane.followed is not None, looks)
+        faces = (_find_face_box(lane, frame) for frame in moment.frames)
+        occlusion_candidates = (
+            _list_occlusion_candidates(lane, window) if window and rule.name == _OCCLUSION_RULE else ()
+        )
+        return LocatedMoment(
+            moment, tuple(times_s), tuple(faces), crop, lane.followed is not None, occlusion_candidates
+        )
 
-    def _face(self, points: Floats, centre: tuple[float, float], size: NormalisedBox, picture: NormalisedBox) -> Floats:
-        """The poses for a camera that looks at ``centre``, as in :meth:`PerFrame.estimate_pose_in_crop`. All but ``points`` are in px."""
-        (width, height), w, h = size, int(picture[2]), int(picture[3])
+    def _estimate_centred_poses(
+        self, points: Floats, centre: tuple[float, float], size: NormalisedBox, picture: NormalisedBox
+    ) -> Floats:
+        """Return the head poses ``[T, 4, 4]`` for a camera aimed at ``centre``, as in
+        :meth:`PerFrame.estimate_pose_in_crop`.
+
+        Args:
+            points: The landmarks, normalised to the frame, ``[T, 478, 3]``.
+            centre: A position in the frame, in pixels.
+            size: The width and height of the frame, in pixels.
+            picture: ``(x, y, w, h)`` in pixels of the region that counts as the camera's image, such as one panel of a
+                split screen.
+        """
+        width, height = size
+        w, h = int(picture[2]), int(picture[3])
         centred = (points * [width, height, width] - [*centre, 0]) / [w, h, w] + [0.5, 0.5, 0]
         return np.asarray(metric_landmarks(centred, w, h, _load_canonical_face(), only=[0]).pose)
 
     def _read_shots(self, clip_id: str, part: int) -> list[Sequence[AnalysedLane]]:
+        """Read the stored analysis of a clip in the block numbered ``part``, and return the lanes of each of its shots."""
         record = read_record(self._dataset, part)
         tables = read_clip_analyses(self._dataset, part, record, record.tables, [clip_id])[clip_id]
         row = ClipTable(self._dataset, [part]).find([clip_id], _CLIP_COLUMNS)[clip_id]
         return list(_read_shots(row, tables, self._config))
 
     def _find_window(self, rule: Rule, stretch: Row, lane: AnalysedLane, span: Span) -> Candidate | None:
-        """The window that has the value of ``stretch``, or comes nearest to it."""
+        """Reconstruct the window from which a stretch has its value, or return None if there is none.
+
+        For a stretch with a sample, this is the stretch itself. Otherwise it is the window over the stretch's middle
+        whose value comes nearest to the recorded one.
+
+        Args:
+            span: The stretch's frames within the lane.
+        """
         config = self._config
         if stretch["sample"] is not None:
             return evaluate_span_as_window(lane, span, config)
-        middle = sum(span) // 2
-        best = None
-        least = np.inf
-        starts = range(middle, middle - _LONGEST_STEP - 1, -1)
-        # The last window of a shot ends with it.
-        windows = [(span[1] - config.window.min_frames, span[1])]
-        windows += [(at, at + n) for at, n in product(starts, {config.window.min_frames, config.window.frames})]
-        for each in windows:
-            if (window := evaluate_span_as_window(lane, each, config)) and window.start <= middle < window.stop:
-                off = abs(float(evaluate(rule.value, window.statistics, config)) - (stretch["value"] or 0.0))
-                if np.isnan(off):  # a measure's value is not computed here
-                    return window
-                if off < least:
-                    best = window
-                    least = off
-                if off < 1e-5:
-                    break
-        return best
 
-    def _choose(
+        middle = sum(span) // 2
+        best_window = None
+        min_error = np.inf
+        starts = range(middle, middle - _MAX_WINDOW_LEAD - 1, -1)
+        # The last window of a shot ends where the shot does, so try the end of the stretch too.
+        candidate_spans = [(span[1] - config.window.min_frames, span[1])]
+        candidate_spans += [
+            (start, start + length)
+            for start, length in product(starts, {config.window.min_frames, config.window.frames})
+        ]
+        for candidate_span in candidate_spans:
+            if (
+                window := evaluate_span_as_window(lane, candidate_span, config)
+            ) and window.start <= middle < window.stop:
+                error = abs(float(evaluate(rule.value, window.statistics, config)) - (stretch["value"] or 0.0))
+                if np.isnan(error):  # The values of measures (plug-ins that run models) are not computed here.
+                    return window
+                if error < min_error:
+                    best_window = window
+                    min_error = error
+                if error < 1e-5:
+                    break
+        return best_window
+
+    def _choose_moment(
         self, rule: Rule, stretch: Row, lane: AnalysedLane, span: Span, window: Candidate | None
     ) -> EvidenceMoment | None:
+        """Choose the frames of a lane that illustrate a stretch's value, or return None if no per-frame values are
+        available.
+
+        Args:
+            span: The stretch's frames within the lane.
+            window: The window from which the stretch has its value, if one was found.
+        """
         value = stretch["value"]
         curve = rule.told.curve
         if rule.name == "motion" and window is not None:
-            moment = _find_range(window.record.points)
-            return replace(moment, frames=tuple(window.start + at for at in moment.frames))
+            moment = _find_most_different_frames(window.record.points)
+            return replace(moment, frames=tuple(window.start + frame for frame in moment.frames))
         if (
             curve is RuleCurve.LOST
             and lane.followed is not None
-            and (edge := _find_edge(lane.followed.track.record.found, span))
+            and (edge := _find_tracking_edge(lane.followed.track.record.found, span))
         ):
             return edge
         if curve is RuleCurve.WINDOWS or value is None:
             return None
+
+        # Compute the rule's per-frame values again.
         if rule.scope == "window" and window is None:
-            found = self._trace_census(rule, lane)
+            frame_evidence = self._trace_census(rule, lane)
         else:
             trace = Trace(None, lane.sampling, lane.census, lane.followed, window)
-            found = evidence(rule.name, stretch["threshold"] or 0.0, trace, self._config, None)
-        if found is None or np.isnan(found.values).all():
+            frame_evidence = evidence(rule.name, stretch["threshold"] or 0.0, trace, self._config, None)
+        if frame_evidence is None or np.isnan(frame_evidence.values).all():
             return None
-        found = found if window else narrow_evidence(found, span)
-        if found.limit is not None and curve is not RuleCurve.CHANGE and not np.isnan(found.values).all():
-            return _show_value(rule, found.frames, found.values, value)
-        if not (runs := runs_of(found.decided)):
+        frame_evidence = frame_evidence if window else narrow_evidence(frame_evidence, span)
+
+        # Show the frame with the nearest value if the limit applies to single frames. Otherwise show the middle of the
+        # longest run of frames that count against the stretch.
+        if (
+            frame_evidence.limit is not None
+            and curve is not RuleCurve.CHANGE
+            and not np.isnan(frame_evidence.values).all()
+        ):
+            return _make_value_moment(rule, frame_evidence.frames, frame_evidence.values, value)
+        if not (runs := runs_of(frame_evidence.decided)):
             return EvidenceMoment("any", (sum(span) // 2,))
         start, stop = max(runs, key=lambda run: run[1] - run[0])
-        return EvidenceMoment("value", (int(found.frames[(start + stop) // 2]),))
+        return EvidenceMoment("value", (int(frame_evidence.frames[(start + stop) // 2]),))
 
     def _trace_census(self, rule: Rule, lane: AnalysedLane) -> Evidence | None:
-        """For a face that was not followed, because the census already showed it turned too far."""
+        """Return the absolute yaw in each census frame of a lane, or None if the rule is not about yaw or there is no
+        census.
+
+        This serves for a face that was never tracked, because the census already showed it turned too far.
+        """
         if lane.census is None or rule.told.curve is not RuleCurve.YAW:
             return None
         census = lane.census
         angles = []
         for face in census.cast.main:
-            pose = self._face(face.points[None], face.box.centre, census.size, census.content) if face else None
+            pose = (
+                self._estimate_centred_poses(face.points[None], face.box.centre, census.size, census.content)
+                if face
+                else None
+            )
             angles.append(np.nan if pose is None else abs(head_pose_deg(pose)[0, 0]))
         frames = np.searchsorted(lane.sampling.times_s, census.cast.times_s)
         return Evidence(frames, RuleCurve.YAW, np.array(angles), 0.0, np.zeros(len(frames), bool))
 
 
-def _trace_pose(rule: Rule, pose: Floats, fps: float) -> Floats:
-    """The value of each frame of ``pose[T, 4, 4]``."""
+def _compute_pose_curve(rule: Rule, pose: Floats, fps: float) -> Floats:
+    """Return the quantity that a pose rule limits, ``[T]``, from head poses ``[T, 4, 4]``. Angles are absolute, in
+    degrees.
+    """
     if (curve := rule.told.curve) is RuleCurve.POSE:
         return pose_ratio(pose)
     if curve is RuleCurve.SPEED:
@@ -256,50 +366,78 @@ def _trace_pose(rule: Rule, pose: Floats, fps: float) -> Floats:
     return np.asarray(np.abs(angles.get(curve, roll)))
 
 
-def _show_value(rule: Rule, frames: Ints, values: Floats, value: float) -> EvidenceMoment:
-    """Of ``frames[N]`` with ``values[N]``, the nearest to ``value``. A nod or a speed needs a second frame."""
-    at = _find_nearest(values, value)
+def _make_value_moment(rule: Rule, frames: Ints, values: Floats, value: float) -> EvidenceMoment:
+    """Return the frame whose value is nearest to ``value``, from the indices ``frames`` and their ``values``, both
+    ``[N]``.
+
+    A nod or a speed is only visible against a second frame. That is the frame with the smallest nod, or the preceding
+    frame.
+    """
+    nearest_index = _find_nearest(values, value)
     if rule.told.curve not in (RuleCurve.NOD, RuleCurve.SPEED):
-        return EvidenceMoment("value", (int(frames[at]),), float(values[at]))
-    first = int(np.nanargmin(values)) if rule.told.curve is RuleCurve.NOD else at - 1
-    return EvidenceMoment("change", (int(frames[first]), int(frames[at])), float(values[at]))
+        return EvidenceMoment("value", (int(frames[nearest_index]),), float(values[nearest_index]))
+    reference_index = int(np.nanargmin(values)) if rule.told.curve is RuleCurve.NOD else nearest_index - 1
+    return EvidenceMoment(
+        "change", (int(frames[reference_index]), int(frames[nearest_index])), float(values[nearest_index])
+    )
 
 
 def _find_nearest(values: Floats, value: float) -> int:
+    """Return the index of the element that is nearest to ``value``, ignoring NaN."""
     return int(np.nanargmin(np.abs(values - value)))
 
 
-def _find_range(points: Floats) -> EvidenceMoment:
-    """The two frames of ``points[T, 478, 3]`` in which the head's pose and the mouth differ most."""
+def _find_most_different_frames(points: Floats) -> EvidenceMoment:
+    """Return the two frames in which head pose and mouth differ most, from landmarks ``[T, 478, 3]``."""
     shapes = points[:, _MOUTH_AND_NOSE, :2] - points[:, :, :2].mean(axis=1, keepdims=True)
-    apart = np.nan_to_num(np.linalg.norm(shapes[:, None] - shapes, axis=3).sum(axis=2))
-    return EvidenceMoment("range", tuple(sorted(map(int, np.unravel_index(apart.argmax(), apart.shape)))))
+    distances = np.nan_to_num(np.linalg.norm(shapes[:, None] - shapes, axis=3).sum(axis=2))
+    return EvidenceMoment("range", tuple(sorted(map(int, np.unravel_index(distances.argmax(), distances.shape)))))
 
 
-def _find_edge(found: Flags, span: Span) -> EvidenceMoment | None:
-    """Both sides of the longest time in ``span`` in which the face is not ``found[T]``: its start, or else its end."""
-    gaps = [(start, stop) for start, stop in runs_of(~found) if start <= span[1] and span[0] <= stop]
+def _find_tracking_edge(is_face_found: Flags, span: Span) -> EvidenceMoment | None:
+    """Return the two frames between which the face is lost or found again, or None if there is no such pair.
+
+    The longest tracking gap that touches ``span`` is used: its start if that lies in the span, and otherwise its end.
+
+    Args:
+        is_face_found: For each frame of the lane, whether the face was found, ``[T]``.
+    """
+    gaps = [(start, stop) for start, stop in runs_of(~is_face_found) if start <= span[1] and span[0] <= stop]
     start, stop = max(gaps, key=lambda gap: gap[1] - gap[0], default=(0, 0))
-    at = start if start >= max(1, span[0]) else stop
-    return EvidenceMoment("edge", (at - 1, at)) if 0 < at < len(found) and at <= span[1] else None
+    edge_frame = start if start >= max(1, span[0]) else stop
+    return (
+        EvidenceMoment("edge", (edge_frame - 1, edge_frame))
+        if 0 < edge_frame < len(is_face_found) and edge_frame <= span[1]
+        else None
+    )
 
 
-def _list_looks(lane: AnalysedLane, window: Candidate) -> tuple[OcclusionCheckFrame, ...]:
-    frames = np.unique(np.linspace(0, len(window.record) - 1, _LOOKS).round().astype(int)).tolist()
-    return tuple(OcclusionCheckFrame(lane.frame_time_s(window.start + at), window.record.points[at]) for at in frames)
+def _list_occlusion_candidates(lane: AnalysedLane, window: Candidate) -> tuple[OcclusionCheckFrame, ...]:
+    """Return evenly spaced frames of a window, each with its time and its landmarks."""
+    frames = np.unique(np.linspace(0, len(window.record) - 1, _NUM_OCCLUSION_CANDIDATES).round().astype(int)).tolist()
+    return tuple(
+        OcclusionCheckFrame(lane.frame_time_s(window.start + frame), window.record.points[frame]) for frame in frames
+    )
 
 
-def _find_face(lane: AnalysedLane, frame: int) -> NormalisedBox | None:
-    """Where the face is in ``frame``, or was last seen if that is not long ago."""
+def _find_face_box(lane: AnalysedLane, frame: int) -> NormalisedBox | None:
+    """Return the box of a lane's face in ``frame``, or in the nearest frame in which it was found.
+
+    Returns None if that frame is too far away. A lane without tracking and census gives its own ``face``.
+    """
     times_s = lane.sampling.times_s
     if lane.followed is not None:
         record = lane.followed.track.record
-        seen = [(times_s[at], record.points[at]) for at in np.flatnonzero(record.found)]
+        sightings = [(times_s[index], record.points[index]) for index in np.flatnonzero(record.found)]
     elif lane.census is not None:
-        seen = [
-            (at, face.points) for at, face in zip(lane.census.cast.times_s, lane.census.cast.main, strict=True) if face
+        sightings = [
+            (seen_s, face.points)
+            for seen_s, face in zip(lane.census.cast.times_s, lane.census.cast.main, strict=True)
+            if face
         ]
     else:
         return lane.face
-    time_s, points = min(seen, key=lambda each: abs(each[0] - times_s[frame]), default=(np.inf, None))
-    return compute_bounding_box(points) if points is not None and abs(time_s - times_s[frame]) <= _SAME_FACE_S else None
+    time_s, points = min(sightings, key=lambda sighting: abs(sighting[0] - times_s[frame]), default=(np.inf, None))
+    return (
+        compute_bounding_box(points) if points is not None and abs(time_s - times_s[frame]) <= _MAX_FACE_GAP_S else None
+    )

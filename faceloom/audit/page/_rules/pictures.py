@@ -1,4 +1,10 @@
-"""The pictures beside a rule's limit. Kept ones come from their samples, and lost ones from their sources."""
+"""Make the thumbnails that a rule's card on the audit page shows on either side of the rule's *limit* (threshold).
+
+They illustrate the kept and the rejected stretches nearest to the limit. A *stretch* is a time span of one tracked face
+with one outcome. Kept stretches are shown from their stored samples, and rejected (*lost*) ones from their source
+videos. :mod:`faceloom.audit.page._rules.moments` chooses the frames, partly from the stored *analysis* of a clip's
+shots, faces and landmarks.
+"""
 
 import base64
 import itertools
@@ -38,10 +44,13 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.schema import decode_field
 from faceloom.shards.video import _decode_selected_frames
 
-_PATIENCE_S = 30.0
-_SPARE_FRAMES = 60
-"""What a build may decode of a source for pictures that are neither the nearest nor of one certain frame."""
-_CLOSE_CURVES = (
+_READ_TIME_LIMIT_S = 30.0
+"""How long thumbnails may be read from one source."""
+_OPTIONAL_BUDGET_FRAMES = 60
+"""How many frames a build may decode per source for thumbnails that neither show the nearest stretch nor need an exact
+frame.
+"""
+_CLOSE_UP_CURVES = (
     *POSE_CURVES,
     RuleCurve.FACE_PX,
     RuleCurve.FACE_IN_CROP,
@@ -50,7 +59,8 @@ _CLOSE_CURVES = (
     RuleCurve.OUTSIDE,
     RuleCurve.SHARPNESS,
 )
-_CLOSE_RULES = (
+"""Rules with these curves are about the face, and get a close-up. Thumbnails for other rules need the surroundings."""
+_CLOSE_UP_RULES = (
     "motion",
     "weak_expression",
     "upscale",
@@ -60,14 +70,26 @@ _CLOSE_RULES = (
     "other_person",
     "hand",
 )
-_CLOSE_MEASURES = ("picture_", "cover_", "speaker_")
-"""Rules with these curves or names are about the face. For the others, a picture needs its surroundings."""
-_CLOSE, _WIDE = (1.7, 1.7), (4.2, 2.8)
-"""Width and height of a picture, in heights of the face."""
-_FIELDS = ("meta.json", "landmarks.u16.npy", "pose.npy", "video.mp4")
+"""The names of further rules that get a close-up of the face."""
+_CLOSE_UP_PREFIXES = ("picture_", "cover_", "speaker_")
+"""Rules whose names start with one of these prefixes also get a close-up of the face."""
+_CLOSE_UP_SIZE = (1.7, 1.7)
+"""The width and height of a close-up, in heights of the face."""
+_WIDE_VIEW_SIZE = (4.2, 2.8)
+"""The width and height of a view of the face with its surroundings, in heights of the face."""
+_SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy", "pose.npy", "video.mp4")
 
 
-class _Lost(NamedTuple):
+class _LostStretch(NamedTuple):
+    """A rejected stretch whose thumbnails must be read from its source video.
+
+    Attributes:
+        rule: The rule that rejected it, or None if the configuration has no rule of that name.
+        near: The stretch and its ledger row.
+        placed: The frames to show.
+        is_nearest: Whether it is the first of the rule's rejected stretches, and so the nearest to the limit.
+    """
+
     rule: Rule | None
     near: NearLimitStretch
     placed: LocatedMoment
@@ -75,124 +97,171 @@ class _Lost(NamedTuple):
 
 
 def add_rule_thumbnails(
-    stored: SampleFieldReader,
+    field_reader: SampleFieldReader,
     config: CurationConfig,
-    shown: Iterable[tuple[Rule | None, RuleTimeTally]],
+    rules_and_tallies: Iterable[tuple[Rule | None, RuleTimeTally]],
     budget: DecodeBudget | None,
 ) -> None:
-    """Give each nearest stretch its ``pictures``, their times ``at``, and what :class:`EvidenceMoment` says of them; or a ``note``.
+    """Add thumbnails to the stretches nearest to each rule's limit, by updating their dictionaries in place.
 
-    A lost one also learns whether its face ``is_followed`` in the stored analysis.
+    A stretch gains its base64 ``pictures``, their times ``at``, and ``shows`` and ``own`` from :class:`EvidenceMoment`.
+    If that fails, it gains a ``note`` that says why. A rejected stretch also gains ``is_followed``, which says whether
+    the stored analysis has tracked its face.
+
+    Args:
+        budget: Limits the decoding of source videos, if given.
     """
-    finder = MomentFinder(stored.dataset, config)
-    lost = []
-    wanted = [
+    finder = MomentFinder(field_reader.dataset, config)
+    lost_stretches = []
+    near_stretches = [
         (rule, near, near is side.nearest[0])
-        for rule, tally in shown
+        for rule, tally in rules_and_tallies
         for side in (tally.kept, tally.lost)
         for near in side.nearest
     ]
-    for rule, near, is_first in sorted(wanted, key=lambda each: each[1].stretch["clip_id"]):
+
+    # Sort by clip, because the finder caches the analysis of only one clip.
+    for rule, near, is_first in sorted(near_stretches, key=lambda item: item[1].stretch["clip_id"]):
         stretch = near.stretch
         if rule is not None and stretch["outcome"] == "kept":
-            stretch.update(_picture_sample(stored, finder, rule, near))
+            stretch.update(_make_sample_thumbnails(field_reader, finder, rule, near))
             continue
-        placed = finder.search_analysis(rule, stretch, near.row) if rule and rule.scope != "probe" else None
-        placed = placed or LocatedMoment(guess_moment(rule, 0), (), (stretch["face"],))
-        stretch["is_followed"] = placed.is_followed
-        lost.append(_Lost(rule, near, placed, is_first))
-    _read_sources(stored.dataset, config, lost, budget)
+        located = finder.search_analysis(rule, stretch, near.row) if rule and rule.scope != "probe" else None
+        located = located or LocatedMoment(guess_moment(rule, 0), (), (stretch["face"],))
+        stretch["is_followed"] = located.is_followed
+        lost_stretches.append(_LostStretch(rule, near, located, is_first))
+    _add_source_thumbnails(field_reader.dataset, config, lost_stretches, budget)
 
 
-def _is_close(rule: Rule | None) -> bool:
+def _needs_close_up(rule: Rule | None) -> bool:
+    """Return whether a rule is about the face itself, so that its thumbnails should be close-ups."""
     return rule is not None and (
-        rule.told.curve in _CLOSE_CURVES or rule.name in _CLOSE_RULES or rule.name.startswith(_CLOSE_MEASURES)
+        rule.told.curve in _CLOSE_UP_CURVES or rule.name in _CLOSE_UP_RULES or rule.name.startswith(_CLOSE_UP_PREFIXES)
     )
 
 
-def _picture_sample(
-    stored: SampleFieldReader, finder: MomentFinder, rule: Rule, near: NearLimitStretch
+def _make_sample_thumbnails(
+    field_reader: SampleFieldReader, finder: MomentFinder, rule: Rule, near: NearLimitStretch
 ) -> dict[str, Any]:
+    """Make the thumbnails of a kept stretch from its stored sample.
+
+    Returns:
+        The entries to add to the stretch: ``pictures``, ``at``, ``shows`` and ``own``, or only a ``note`` if the sample
+        cannot be read.
+    """
     stretch = near.stretch
     part = near.row[PART_COLUMN]
     try:
-        meta, codes, pose, video = (decode_field(name, stored.read(part, stretch["sample"], name)) for name in _FIELDS)
-        count = meta["n_valid"]
-        points = dequantise(codes)[:count]
+        meta, quantised_points, pose, video = (
+            decode_field(name, field_reader.read(part, stretch["sample"], name)) for name in _SAMPLE_FIELDS
+        )
+        num_frames = meta["n_valid"]
+        points = dequantise(quantised_points)[:num_frames]
         times_s = stretch["t0_s"] + np.subtract(meta["pts_s"], meta["pts_s"][0])
-        moment = finder.search_sample(rule, stretch["value"] or 0.0, meta, points, pose[:count])
+
+        # Choose the frames from the sample's landmarks if possible, and otherwise from the stored analysis. If the
+        # sample has none of a fault, any frame shows that.
+        moment = finder.search_sample(rule, stretch["value"] or 0.0, meta, points, pose[:num_frames])
         if moment is None and (rule.scope != "window" or not stretch["value"]):
-            moment = EvidenceMoment("any", (count // 2,))  # where a sample has none of a fault, every frame shows that
+            moment = EvidenceMoment("any", (num_frames // 2,))
         needs_analysis = moment is None and rule.told.curve is not RuleCurve.WINDOWS
-        if needs_analysis and (placed := finder.search_analysis(rule, stretch, near.row)):
-            moment = replace(placed.moment, frames=(int(np.abs(times_s - placed.times_s[0]).argmin()),))
-        moment = moment or guess_moment(rule, count // 2)
+        if needs_analysis and (located := finder.search_analysis(rule, stretch, near.row)):
+            moment = replace(located.moment, frames=(int(np.abs(times_s - located.times_s[0]).argmin()),))
+        moment = moment or guess_moment(rule, num_frames // 2)
+
         frames = _decode_selected_frames(video, moment.frames)
         faces = [
-            compute_bounding_box(to_crop(points[at], meta["source_wh"], meta["crop_xywh"], (1, 1)))
-            for at in moment.frames
+            compute_bounding_box(to_crop(points[frame], meta["source_wh"], meta["crop_xywh"], (1, 1)))
+            for frame in moment.frames
         ]
-        views = [ThumbnailCrop(face, _CLOSE) if _is_close(rule) else None for face in faces]
-        pictures = [crop_thumbnail(frames[at], view) for at, view in zip(moment.frames, views, strict=True)]
+        crops = [ThumbnailCrop(face, _CLOSE_UP_SIZE) if _needs_close_up(rule) else None for face in faces]
+        pictures = [crop_thumbnail(frames[frame], crop) for frame, crop in zip(moment.frames, crops, strict=True)]
     except KeyError:
-        return {"note": f"{index_path(stored.dataset, part)} does not list all of this sample"}
+        return {"note": f"{index_path(field_reader.dataset, part)} does not list all of this sample"}
     except (DamageError, OSError, av.FFmpegError, ValueError) as error:
         return {"note": str(error)}
-    at = [round(float(times_s[frame]), 3) for frame in moment.frames]
-    return {"pictures": _encode(pictures), "at": at, "shows": moment.shows, "own": moment.own}
+    shown_times_s = [round(float(times_s[frame]), 3) for frame in moment.frames]
+    return {"pictures": _encode_base64(pictures), "at": shown_times_s, "shows": moment.shows, "own": moment.own}
 
 
-def _list_wishes(lost: _Lost) -> list[tuple[FrameRequest, ThumbnailCrop | None]]:
-    rule, near, placed, is_nearest = lost
-    views = [_choose_view(rule, face, placed.crop) for face in placed.faces]
-    # Any frame will do if its view is the same.
-    if not placed.times_s or (placed.moment.shows in ("any", "unknown") and placed.faces == (None,)):
-        return [(FrameRequest(near.stretch["t0_s"], near.stretch["t1_s"], important=is_nearest), views[0])]
-    # The times are rounded, and must not fall into the frame before.
+def _list_frame_requests(lost_stretch: _LostStretch) -> list[tuple[FrameRequest, ThumbnailCrop | None]]:
+    """Return the frame request and the crop for each thumbnail of a rejected stretch."""
+    rule, near, located, is_nearest = lost_stretch
+    crops = [_choose_thumbnail_crop(rule, face, located.crop) for face in located.faces]
+    # If no particular frame is needed and the crop does not depend on one, allow any frame of the stretch.
+    if not located.times_s or (located.moment.shows in ("any", "unknown") and located.faces == (None,)):
+        return [(FrameRequest(near.stretch["t0_s"], near.stretch["t1_s"], important=is_nearest), crops[0])]
+    # The times are rounded, so request a tiny span around each, which cannot fall into the previous frame.
     return [
-        (FrameRequest(at - 1e-4, at + 1e-3, important=True), view)
-        for at, view in zip(placed.times_s, views, strict=True)
+        (FrameRequest(time_s - 1e-4, time_s + 1e-3, important=True), crop)
+        for time_s, crop in zip(located.times_s, crops, strict=True)
     ]
 
 
-def _choose_view(rule: Rule | None, face: NormalisedBox | None, crop: NormalisedBox | None) -> ThumbnailCrop | None:
-    """None for the whole frame."""
-    if face is not None and _is_close(rule):
-        return ThumbnailCrop(face, _CLOSE)
+def _choose_thumbnail_crop(
+    rule: Rule | None, face: NormalisedBox | None, crop: NormalisedBox | None
+) -> ThumbnailCrop | None:
+    """Return the region of a source frame that illustrates a rule best, or None for the whole frame.
+
+    Args:
+        face: The face box in that frame, if known.
+        crop: The crop on which the rule was evaluated, if known.
+    """
+    if face is not None and _needs_close_up(rule):
+        return ThumbnailCrop(face, _CLOSE_UP_SIZE)
     if crop is not None:
         return ThumbnailCrop(crop)
-    return ThumbnailCrop(face, _WIDE) if face is not None and rule is not None and rule.scope == "window" else None
+    return (
+        ThumbnailCrop(face, _WIDE_VIEW_SIZE)
+        if face is not None and rule is not None and rule.scope == "window"
+        else None
+    )
 
 
-def _read_sources(dataset: Path, config: CurationConfig, lost: Sequence[_Lost], budget: DecodeBudget | None) -> None:
-    """Each source is opened once for its pictures."""
-    by_source = defaultdict(list)
-    for each in lost:
-        by_source[each.near.row["dataset"], each.near.row["source_key"]].append(each)
-    rows = [wanted[0].near.row for wanted in by_source.values()]
+def _add_source_thumbnails(
+    dataset: Path, config: CurationConfig, lost_stretches: Sequence[_LostStretch], budget: DecodeBudget | None
+) -> None:
+    """Read the thumbnails of rejected stretches, with one request per source video, and add them to the stretches in
+    place.
+
+    If a source is unreadable or may show somebody who was taken down, its stretches get a ``note`` instead.
+    """
+    stretches_by_source = defaultdict(list)
+    for lost in lost_stretches:
+        stretches_by_source[lost.near.row["dataset"], lost.near.row["source_key"]].append(lost)
+    rows = [source_stretches[0].near.row for source_stretches in stretches_by_source.values()]
     taken_down = kept_out(dataset)
     files = SourceFinder(dataset, config).find(rows, [row[PART_COLUMN] for row in rows])
     readers = budget.readers if budget else None
-    asked: list[tuple[CuratedSource, FrameRequestBatch]] = []
-    waiting = []
-    for wanted, row, file in zip(by_source.values(), rows, files, strict=True):
+
+    files_and_requests: list[tuple[CuratedSource, FrameRequestBatch]] = []
+    pending_stretches = []
+    for source_stretches, row, file in zip(stretches_by_source.values(), rows, files, strict=True):
         if note := WITHHELD_NOTE if taken_down.may_show(row) else explain_unreadable(file.clip.path):
-            for each in wanted:
-                each.near.stretch["note"] = note
+            for lost in source_stretches:
+                lost.near.stretch["note"] = note
             continue
-        found = [each._replace(placed=find_occluded_frame(each.placed, file, config, readers)) for each in wanted]
-        wishes, views = zip(*(pair for each in found for pair in _list_wishes(each)), strict=True)
-        asked.append((file, FrameRequestBatch(wishes, _SPARE_FRAMES if budget else None, views)))
-        waiting.append(found)
-    for found, stills in zip(waiting, read_thumbnails(asked, _PATIENCE_S, readers), strict=True):
-        places = itertools.count()
-        for _, near, placed, _ in found:
-            own = [next(places) for _ in placed.faces]
-            near.stretch.update(shows=placed.moment.shows, own=placed.moment.own, note=stills.note)
-            if all(at in stills.views for at in own):
-                pictures = _encode(stills.views[at] for at in own)
-                near.stretch.update(pictures=pictures, at=[stills.times_s[at] for at in own])
+        refined_stretches = [
+            lost._replace(placed=find_occluded_frame(lost.placed, file, config, readers)) for lost in source_stretches
+        ]
+        requests, crops = zip(*(pair for lost in refined_stretches for pair in _list_frame_requests(lost)), strict=True)
+        files_and_requests.append(
+            (file, FrameRequestBatch(requests, _OPTIONAL_BUDGET_FRAMES if budget else None, crops))
+        )
+        pending_stretches.append(refined_stretches)
+
+    for refined_stretches, thumbnails in zip(
+        pending_stretches, read_thumbnails(files_and_requests, _READ_TIME_LIMIT_S, readers), strict=True
+    ):
+        request_counter = itertools.count()
+        for _, near, located, _ in refined_stretches:
+            request_indices = [next(request_counter) for _ in located.faces]
+            near.stretch.update(shows=located.moment.shows, own=located.moment.own, note=thumbnails.note)
+            if all(index in thumbnails.views for index in request_indices):
+                pictures = _encode_base64(thumbnails.views[index] for index in request_indices)
+                near.stretch.update(pictures=pictures, at=[thumbnails.times_s[index] for index in request_indices])
 
 
-def _encode(jpegs: Iterable[bytes]) -> list[str]:
-    return [base64.b64encode(each).decode("ascii") for each in jpegs]
+def _encode_base64(jpegs: Iterable[bytes]) -> list[str]:
+    """Return each JPEG as base64 text."""
+    return [base64.b64encode(jpeg).decode("ascii") for jpeg in jpegs]

@@ -1,6 +1,9 @@
-"""Counts the seconds of a build over the value of each rule, and finds the stretches nearest to its limit.
+"""Sum a build's kept and rejected seconds over the value of each rule, and find the stretches nearest to its limit.
 
-A lost stretch has the value that rejected it. A kept one has the statistics of its sample.
+A *stretch* is a time span of one tracked face with one outcome, and a rule's *limit* is its threshold. A rejected
+(*lost*) stretch counts for the rule that rejected it, with the value that it had there. A kept stretch counts for every
+rule that has a chart, with the value computed from its sample's statistics in the *ledger*, the table of per-clip
+results.
 """
 
 from collections.abc import Collection, Iterator
@@ -33,17 +36,29 @@ LIPS = Rule(
     setting("motion.min_lip_gap_range_cm"),
     told=RuleDisplay(says="the lips move by {}", unit="cm"),
 )
-"""A part of the rule ``motion``, in whose value a moving head hides a still mouth."""
-_PICTURES = 2
-_SOURCE = ["dataset", "source_key"]
-_BRIEF_S, _FAR = 0.3, 1e6
-"""A frame of so brief a stretch may show its neighbour. It counts as so much farther from the limit."""
-_WIDEST = 6
-"""A chart ends at this multiple of a minimum, or all that was lost would share one bar."""
+"""The lips' part of the rule ``motion``, which gets its own chart because a moving head hides a still mouth in that
+rule's value.
+"""
+_NUM_NEAREST = 2
+"""The number of stretches that are shown on each side of a limit."""
+_SOURCE_COLUMNS = ["dataset", "source_key"]
+_BRIEF_STRETCH_S = 0.3
+"""A frame taken from a shorter stretch may actually belong to its neighbour."""
+_BRIEF_PENALTY = 1e6
+"""This is added to a brief stretch's distance from the limit, so that it is shown only as a last resort."""
+_MAX_LIMIT_MULTIPLE = 6
+"""The chart of a minimum ends at this multiple of it. Otherwise all rejected time might share one bar."""
 
 
 class NearLimitStretch(NamedTuple):
-    """A ``stretch`` with its value, and the ``row`` of its sample or clip. ``rank`` is its distance and that row's number."""
+    """A stretch that is shown as an example near a rule's limit.
+
+    Attributes:
+        rank: The sort key, which is its distance from the limit and then its ledger row number. For a rule without
+            values, its negated length takes the place of the distance.
+        stretch: The stretch's columns, with the rule's value under ``value``.
+        row: The ledger row of its sample, or else of its clip.
+    """
 
     rank: tuple[float, int]
     stretch: dict[str, Any]
@@ -52,14 +67,27 @@ class NearLimitStretch(NamedTuple):
 
 @dataclass
 class OutcomeTally:
-    """What a rule kept, or lost. ``sums[2, bins + 1]`` has seconds, once and in full; the last bin has no value."""
+    """The time on one side of a rule's limit: either the kept time or the rejected time.
+
+    Attributes:
+        sums: The seconds in each bin, ``[2, bins + 1]``. The first row counts each instant of a source once, and the
+            second counts each person separately. The last column is for stretches without a value.
+        nearest: Up to two example stretches, starting with the one nearest to the limit.
+    """
 
     sums: Floats
     nearest: list[NearLimitStretch] = field(default_factory=list)
 
 
 class RuleTimeTally:
-    """The ``kept`` and ``lost`` time of one rule. Without ``bins``, it has no values."""
+    """The kept and the rejected time of one rule, binned by the rule's value.
+
+    Attributes:
+        bins: A histogram of which only the layout is used, or None if the rule has no values to chart.
+        at_most: Whether the limit is a maximum, rather than a minimum.
+        low: The lowest value that has been binned, or infinity if there is none.
+        high: The highest value that has been binned, or negative infinity if there is none.
+    """
 
     def __init__(self, limit: float = np.nan, bins: Histogram | None = None, *, at_most: bool = False) -> None:
         self.limit = limit
@@ -69,143 +97,208 @@ class RuleTimeTally:
         self.low = np.inf
         self.high = -np.inf
         self.longest_s = 0.0
-        """Of the lost stretches."""
+        """The length of the longest rejected stretch."""
 
-    def count(self, side: OutcomeTally, batch: "_Batch", at: Ints, values: Floats) -> None:
-        """Add the stretches ``at[N]`` of the ``batch``, which have these ``values[N]``."""
-        size = side.sums.shape[1]
-        known = ~np.isnan(values)
-        places = np.full(len(at), size - 1)
-        if self.bins and known.any():
-            steps = (values[known] - self.bins.low) / self.bins.step
+    def count(self, side: OutcomeTally, batch: "_StretchBatch", indices: Ints, values: Floats) -> None:
+        """Add some stretches of a batch to one side of the tally, and update that side's examples.
+
+        A rule without bins gets its longest rejected stretches as examples.
+
+        Args:
+            side: Either ``self.kept`` or ``self.lost``.
+            indices: The positions of the stretches in the batch, ``[N]``.
+            values: The rule's value for each of them, or NaN, ``[N]``.
+        """
+        num_columns = side.sums.shape[1]
+        has_value = ~np.isnan(values)
+        bin_indices = np.full(len(indices), num_columns - 1)
+        if self.bins and has_value.any():
+            steps = (values[has_value] - self.bins.low) / self.bins.step
             # A value that equals the limit passes, so it belongs to the bar on that side.
-            places[known] = np.clip(np.ceil(steps - 1e-9) - 1 if self.at_most else steps + 1e-9, 0, size - 2)
-            self.low, self.high = min(self.low, np.nanmin(values)), max(self.high, np.nanmax(values))
-            away = np.abs(values - self.limit) + _FAR * (batch.lengths_s[at] < _BRIEF_S)
-            batch.find_nearest(side.nearest, at, values, away)
+            bin_indices[has_value] = np.clip(
+                np.ceil(steps - 1e-9) - 1 if self.at_most else steps + 1e-9, 0, num_columns - 2
+            )
+            self.low = min(self.low, np.nanmin(values))
+            self.high = max(self.high, np.nanmax(values))
+            distances = np.abs(values - self.limit) + _BRIEF_PENALTY * (batch.lengths_s[indices] < _BRIEF_STRETCH_S)
+            batch.find_nearest(side.nearest, indices, values, distances)
         elif not self.bins and side is self.lost:
-            batch.find_nearest(side.nearest, at, values, -batch.lengths_s[at])
+            batch.find_nearest(side.nearest, indices, values, -batch.lengths_s[indices])
         if side is self.lost:
-            self.longest_s = np.fmax.reduce(batch.lengths_s[at], initial=self.longest_s)
-        side.sums += [np.bincount(places, each[at], size) for each in batch.seconds]
+            self.longest_s = np.fmax.reduce(batch.lengths_s[indices], initial=self.longest_s)
+        side.sums += [np.bincount(bin_indices, seconds[indices], num_columns) for seconds in batch.seconds]
 
 
-class _Batch:
-    """The ``stretches`` of some ``rows`` of the ledger. ``row_of`` has the position of each one's sample or clip."""
+class _StretchBatch:
+    """The stretches of some ledger rows, with the arrays that the tallies of all rules need.
+
+    Args:
+        withheld: For each row, whether its source video must not be shown.
+        dropped: The ids of the samples that a reviewer has dropped, which must not be shown either.
+
+    Attributes:
+        row_of: For each stretch, the index in ``rows`` of its sample or else its clip, or -1 if that row is missing.
+        seconds: Two arrays with each stretch's seconds. The first counts each instant of a source once, and the second
+            counts each person separately.
+    """
 
     def __init__(self, rows: pa.Table, stretches: pa.Table, withheld: Flags, dropped: pa.Array) -> None:
         self._stretches = stretches
-        wanted = {*judged.COLUMNS, "clip_id", "dataset", "source_key", PART_COLUMN}
-        self._rows = rows.select([name for name in rows.column_names if name in wanted])
+        wanted_columns = {*judged.COLUMNS, "clip_id", "dataset", "source_key", PART_COLUMN}
+        self._rows = rows.select([name for name in rows.column_names if name in wanted_columns])
         ids = pc.coalesce(stretches["sample"], stretches["clip_id"])
         self.row_of = pc.index_in(ids, rows["clip_id"]).fill_null(-1).to_numpy()
         self.is_kept = pc.equal(stretches["outcome"], "kept").to_numpy()
-        self.seconds = [each.to_numpy() for each in (stretches["seconds"], count_full_seconds(stretches))]
+        self.seconds = [column.to_numpy() for column in (stretches["seconds"], count_full_seconds(stretches))]
         self.lengths_s = pc.subtract(stretches["t1_s"], stretches["t0_s"]).to_numpy()
-        self._numbers = rows[ROW_COLUMN].to_numpy()[self.row_of]
-        self._hidden = (self.row_of < 0) | (withheld[self.row_of] & ~self.is_kept)
-        self._hidden |= pc.is_in(stretches["sample"], dropped).to_numpy()
+        self._row_numbers = rows[ROW_COLUMN].to_numpy()[self.row_of]
+        self._is_hidden = (self.row_of < 0) | (withheld[self.row_of] & ~self.is_kept)
+        self._is_hidden |= pc.is_in(stretches["sample"], dropped).to_numpy()
 
-    def find_nearest(self, nearest: list[NearLimitStretch], at: Ints, values: Floats, away: Floats) -> None:
-        """Update ``nearest`` with the stretches ``at[N]``: the nearest, and the next of another source if there is one.
+    def find_nearest(self, nearest: list[NearLimitStretch], indices: Ints, values: Floats, distances: Floats) -> None:
+        """Update the list ``nearest`` in place with any better examples among some stretches of this batch.
 
-        Rows decide a tie, so that the batches do not.
+        The list ends up with the nearest stretch and the next one, which is from another source if there is one. Ties
+        are decided by the ledger row number, so that the result does not depend on the batching.
+
+        Args:
+            indices: The positions of the stretches in this batch, ``[N]``.
+            values: The rule's value for each of them, ``[N]``.
+            distances: Their distances from the limit, ``[N]``. Smaller is better.
         """
-        numbers = self._numbers[at]
-        worst, last = nearest[-1].rank if len({*map(_get_source, nearest)}) == _PICTURES else (np.inf, 0)
-        better = np.flatnonzero(~self._hidden[at] & ((away < worst) | ((away == worst) & (numbers < last))))
-        if not len(better):
+        row_numbers = self._row_numbers[indices]
+        max_distance, max_row_number = (
+            nearest[-1].rank if len({*map(_get_source, nearest)}) == _NUM_NEAREST else (np.inf, 0)
+        )
+        contenders = np.flatnonzero(
+            ~self._is_hidden[indices]
+            & ((distances < max_distance) | ((distances == max_distance) & (row_numbers < max_row_number)))
+        )
+        if not len(contenders):
             return
-        better = better[np.lexsort((numbers[better], away[better]))]
-        others = better[source_numbers(self._rows.select(_SOURCE).take(self.row_of[at[better]])) > 0]
-        for n in dict.fromkeys([*better[:_PICTURES], *others[:1]]):
-            (stretch,) = self._stretches.slice(at[n], 1).to_pylist()
-            (row,) = self._rows.slice(self.row_of[at[n]], 1).to_pylist()
-            stretch["value"] = float(values[n]) if np.isfinite(values[n]) else None
-            nearest.append(NearLimitStretch((away[n], numbers[n]), stretch, row))
-        nearest.sort(key=lambda each: each.rank)
-        nearest[1:] = sorted(nearest[1:], key=lambda each: _get_source(each) == _get_source(nearest[0]))[:1]
+
+        # Sources are numbered in order of appearance, so a number above 0 is another source than the best contender's.
+        contenders = contenders[np.lexsort((row_numbers[contenders], distances[contenders]))]
+        from_other_sources = contenders[
+            source_numbers(self._rows.select(_SOURCE_COLUMNS).take(self.row_of[indices[contenders]])) > 0
+        ]
+        for position in dict.fromkeys([*contenders[:_NUM_NEAREST], *from_other_sources[:1]]):
+            (stretch,) = self._stretches.slice(indices[position], 1).to_pylist()
+            (row,) = self._rows.slice(self.row_of[indices[position]], 1).to_pylist()
+            stretch["value"] = float(values[position]) if np.isfinite(values[position]) else None
+            nearest.append(NearLimitStretch((distances[position], row_numbers[position]), stretch, row))
+        nearest.sort(key=lambda near: near.rank)
+        nearest[1:] = sorted(nearest[1:], key=lambda near: _get_source(near) == _get_source(nearest[0]))[:1]
 
 
 class RuleTallyBuilder:
-    """Makes the ``tallies`` by rule. All batches go to :meth:`survey`, and after :meth:`choose` to :meth:`count`.
+    """Builds a :class:`RuleTimeTally` for each rule from batches of the ledger.
 
-    They need the ``columns``. No sample that was ``dropped`` is pictured.
+    Pass every batch to :meth:`survey`, call :meth:`choose`, and then pass all rows with their stretches to :meth:`count`.
+
+    Args:
+        dropped: The ids of the samples that a reviewer has dropped. They are counted, but never become examples.
+
+    Attributes:
+        columns: The statistics that the batches must include.
+        tallies: The result, by rule name.
     """
 
     def __init__(self, config: CurationConfig, dropped: Collection[str]) -> None:
         self._config = config
         self._dropped = pa.array(list(dropped), pa.string())
-        self._rules = {rule.name: rule for rule in (*rules_under(config), LIPS) if _has_value(rule)}
+        self._rules = {rule.name: rule for rule in (*rules_under(config), LIPS) if _has_chartable_value(rule)}
         self._limits = {name: float(evaluate(rule.threshold, {}, config)) for name, rule in self._rules.items()}
-        self._ranges = {name: _HistogramBuilder((), countable=False) for name in self._rules}
+        self._histogram_builders = {name: _HistogramBuilder((), countable=False) for name in self._rules}
         self.columns = sorted({name for rule in self._rules.values() for name in statistics_in(rule.value)})
         self.tallies: dict[str, RuleTimeTally] = {}
 
     def survey(self, batch: pa.Table) -> None:
-        """Note the range of each rule's values."""
+        """Record the range of each rule's values in a batch, in the first pass."""
         rows = conform_ledger_columns(batch)
-        for name, values in self._measure(batch, np.flatnonzero(pc.equal(rows["outcome"], "kept").to_numpy())):
-            self._ranges[name].survey(values)
-        flat = pc.list_flatten(rows["stretches"]).combine_chunks()
-        told = to_display_rules(flat.field("rule"), flat.field("face"))
-        stretches = pa.table({"rule": told, "value": flat.field("value"), "threshold": flat.field("threshold")})
-        for lost in (stretches, rows):  # `apply` rejects rows, and leaves their stretches as they were
-            values, limits = (lost[name].to_numpy() for name in ("value", "threshold"))
-            for name, at in _group(lost["rule"]):
+        for name, values in self._iter_rule_values(batch, np.flatnonzero(pc.equal(rows["outcome"], "kept").to_numpy())):
+            self._histogram_builders[name].survey(values)
+
+        recorded_stretches = pc.list_flatten(rows["stretches"]).combine_chunks()
+        rule_names = to_display_rules(recorded_stretches.field("rule"), recorded_stretches.field("face"))
+        stretches = pa.table(
+            {
+                "rule": rule_names,
+                "value": recorded_stretches.field("value"),
+                "threshold": recorded_stretches.field("threshold"),
+            }
+        )
+
+        # The rows are needed too, because `faceloom apply` rejects rows and leaves their stretches as they were.
+        for rejections in (stretches, rows):
+            values, limits = (rejections[name].to_numpy() for name in ("value", "threshold"))
+            for name, indices in _iter_indices_by_name(rejections["rule"]):
                 if rule := self._rules.get(name):
-                    self._ranges[name].survey(values[at])
-                    if is_length_rule(rule):  # the trainer's clips may need more than a sample does
-                        self._limits[name] = float(np.fmax.reduce(limits[at], initial=self._limits[name]))
+                    self._histogram_builders[name].survey(values[indices])
+                    # A clip that is exported for a trainer may have to be longer than a sample.
+                    if is_length_rule(rule):
+                        self._limits[name] = float(np.fmax.reduce(limits[indices], initial=self._limits[name]))
 
     def choose(self) -> None:
-        """Choose the bins."""
+        """Choose the bins of each rule's chart and create its tally, between the two passes."""
         for name, rule in self._rules.items():
             limit = self._limits[name]
-            seen = self._ranges.pop(name)
-            seen.include_in_range([limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5])
-            most = _WIDEST * limit if limit > 0 and not rule.at_most else np.inf
-            bins = seen._make_empty_histogram(most) if seen._seen and np.isfinite(limit) else None
-            if bins and bins.low == limit:  # what passes a maximum of 0 needs a bar on its own side
+            builder = self._histogram_builders.pop(name)
+            builder.include_in_range(
+                [limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5]
+            )
+            max_value = _MAX_LIMIT_MULTIPLE * limit if limit > 0 and not rule.at_most else np.inf
+            bins = builder._make_empty_histogram(max_value) if builder._seen and np.isfinite(limit) else None
+            if bins and bins.low == limit:  # Values that pass a maximum of 0 need a bar on their own side of the limit.
                 bins = replace(bins, low=limit - bins.step, kept=[0, *bins.kept])
             self.tallies[name] = RuleTimeTally(limit, bins, at_most=rule.at_most)
 
     def count(self, rows: pa.Table, stretches: pa.Table, withheld: Flags) -> None:
-        """Add the ``stretches`` of ``rows``. The sources of ``withheld`` rows must not be shown."""
-        stretches = drop_photo_stretches(stretches)
-        batch = _Batch(rows, stretches, withheld, self._dropped)
-        kept = np.flatnonzero(batch.is_kept)
-        for name, values in self._measure(rows, batch.row_of[kept]):
-            self.tallies[name].count(self.tallies[name].kept, batch, kept, values)
-        values = stretches["value"].to_numpy()
-        for name, at in _group(null_where(pc.not_equal(stretches["outcome"], "rejected"), stretches["rule"])):
-            tally = self.tallies.setdefault(name, RuleTimeTally())
-            tally.count(tally.lost, batch, at, values[at])
+        """Add stretches to the tallies, in the second pass. Photos are not counted.
 
-    def _measure(self, rows: pa.Table, at: Ints) -> Iterator[tuple[str, Floats]]:
-        read = rows.select(list({*rows.column_names}.intersection(self.columns)))
-        columns = {name: values[at] for name, values in statistic_columns(read, self._config).items()}
+        Args:
+            rows: The ledger rows from which the stretches were made.
+            withheld: For each row, whether its source video must not be shown.
+        """
+        stretches = drop_photo_stretches(stretches)
+        batch = _StretchBatch(rows, stretches, withheld, self._dropped)
+        kept_indices = np.flatnonzero(batch.is_kept)
+        for name, values in self._iter_rule_values(rows, batch.row_of[kept_indices]):
+            self.tallies[name].count(self.tallies[name].kept, batch, kept_indices, values)
+        values = stretches["value"].to_numpy()
+        for name, indices in _iter_indices_by_name(
+            null_where(pc.not_equal(stretches["outcome"], "rejected"), stretches["rule"])
+        ):
+            tally = self.tallies.setdefault(name, RuleTimeTally())
+            tally.count(tally.lost, batch, indices, values[indices])
+
+    def _iter_rule_values(self, rows: pa.Table, indices: Ints) -> Iterator[tuple[str, Floats]]:
+        """Yield each rule's name and its value for the ledger rows at ``indices``."""
+        statistic_table = rows.select(list({*rows.column_names}.intersection(self.columns)))
+        columns = {name: values[indices] for name, values in statistic_columns(statistic_table, self._config).items()}
         for name, rule in self._rules.items():
-            yield name, np.broadcast_to(evaluate(rule.value, columns, self._config), len(at))
+            yield name, np.broadcast_to(evaluate(rule.value, columns, self._config), len(indices))
 
 
 def is_length_rule(rule: Rule) -> bool:
-    """Whether the limit of ``rule`` is the length of the shortest sample."""
+    """Return whether a rule's limit derives from ``window.min_frames``, the length of the shortest sample."""
     return "window.min_frames" in settings_in(rule.threshold)
 
 
 def _get_source(near: NearLimitStretch) -> tuple[str, str]:
+    """Return the dataset name and source key that identify a stretch's source video."""
     return near.row["dataset"], near.row["source_key"]
 
 
-def _has_value(rule: Rule) -> bool:
-    # A face that is seen briefly is told as face_lost, so no_face has only zeros.
+def _has_chartable_value(rule: Rule) -> bool:
+    """Return whether a rule's value is worth a chart, because its message quotes the value or its threshold is a setting."""
+    # A face that is seen only briefly is reported as `face_lost`, so the values of `no_face` are all zero.
     return rule.name != "no_face" and ("{}" in rule.told.says or isinstance(rule.threshold, Setting))
 
 
-def _group(names: pa.ChunkedArray) -> Iterator[tuple[str, Ints]]:
-    """Each of the ``names`` but null, with its positions."""
-    coded = names.combine_chunks().dictionary_encode()
-    numbers = coded.indices.fill_null(-1).to_numpy()
-    for number, name in enumerate(coded.dictionary.to_pylist()):
-        yield name, np.flatnonzero(numbers == number)
+def _iter_indices_by_name(names: pa.ChunkedArray) -> Iterator[tuple[str, Ints]]:
+    """Yield each distinct name that is not null, with the indices at which it occurs."""
+    encoded_names = names.combine_chunks().dictionary_encode()
+    codes = encoded_names.indices.fill_null(-1).to_numpy()
+    for code, name in enumerate(encoded_names.dictionary.to_pylist()):
+        yield name, np.flatnonzero(codes == code)

@@ -1,4 +1,8 @@
-"""The settings that a build has tried. It tries them after writing its page, and only that page stores them."""
+"""Store and read the results of the alternative settings that a build has tried.
+
+A build tries them after it has written its audit page, and they are stored nowhere but in that page's JSON. So this
+module patches them into the HTML file, and reads them back when another page is written.
+"""
 
 import json
 from collections.abc import Sequence
@@ -12,40 +16,60 @@ from faceloom.shards._format.build_folder import AUDIT_NAME, DATASET_FOLDER
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import read_bytes, write_atomic
 
-# No text can imitate these, because its quotes are escaped. ``tried`` is the last key of the contents.
-_START = b',"tried":'
-_END = b"}</script>"
+# These bytes enclose the value of "tried", which is the last key of the page's JSON. No text in the page can imitate
+# the key, because quotes within JSON strings are escaped.
+_START_MARKER = b',"tried":'
+_END_MARKER = b"}</script>"
 
 
 class TriedChange(TypedDict):
-    """The ``options`` of ``what-if`` that reduce the losses to some ``rules``, and their ``result`` in words."""
+    """A change of settings that a build has tried.
+
+    Attributes:
+        rules: The names of the rules whose losses it reduces.
+        options: The change, as options of ``faceloom what-if``.
+        result: Its effect, in words.
+    """
 
     rules: list[str]
     options: str
     result: str
     is_sure: NotRequired[bool]
-    """Whether the stored analysis shows a gain. Otherwise only a build can tell."""
+    """Whether the stored analysis of the footage shows a gain. Otherwise only another build can tell."""
 
 
 def read_tried_changes(dataset: Path, record: DatasetRecord) -> dict[str, Any]:
-    """What the page of the build has, if its ledger is still that of ``record``; else no ``changes``."""
-    ledger = fingerprint(ledger=record.ledger, settings=record.config_fingerprint, revisions=len(record.revisions))
+    """Return the tried settings that are stored in the audit page of a dataset's build.
+
+    Returns:
+        A dictionary with the ``changes``, and a fingerprint of the dataset's results and settings under ``ledger``. The
+        changes are empty if there is no such page, or if its fingerprint differs from that of ``record``.
+    """
+    ledger_fingerprint = fingerprint(
+        ledger=record.ledger, settings=record.config_fingerprint, revisions=len(record.revisions)
+    )
     if dataset.name == DATASET_FOLDER:
-        with suppress(OSError, ValueError, KeyError, TypeError):  # no page, or not one of this version
-            _, tried, _ = _split(read_bytes(dataset.parent / AUDIT_NAME))
-            if tried["ledger"] == ledger:
+        with suppress(OSError, ValueError, KeyError, TypeError):  # The page may be missing, or from another release.
+            _, tried, _ = _split_page(read_bytes(dataset.parent / AUDIT_NAME))
+            if tried["ledger"] == ledger_fingerprint:
                 return tried
-    return {"ledger": ledger, "changes": []}
+    return {"ledger": ledger_fingerprint, "changes": []}
 
 
 def write_tried_changes(page: Path, changes: Sequence[TriedChange]) -> None:
-    """Put ``changes`` into a current ``page``. Raises ``OSError``, or ``ValueError`` if it has no place for them."""
-    before, tried, after = _split(read_bytes(page))
+    """Replace the tried settings in an existing audit page, which must be up to date with its dataset.
+
+    Raises:
+        OSError: If the page cannot be read or written.
+        ValueError: If the page has no place for them.
+    """
+    before, tried, after = _split_page(read_bytes(page))
     if tried["changes"] != list(changes):
         write_atomic(page.absolute(), before + _to_script_json(tried | {"changes": changes}).encode() + after)
 
 
-def _split(page: bytes) -> tuple[bytes, dict[str, Any], bytes]:
-    start = page.rindex(_START) + len(_START)
-    end = page.index(_END, start)
+def _split_page(page: bytes) -> tuple[bytes, dict[str, Any], bytes]:
+    """Split a page into the bytes before the value of ``tried``, that value parsed, and the bytes after it."""
+    start = page.rindex(_START_MARKER) + len(_START_MARKER)
+    end = page.index(_END_MARKER, start)
     return page[:start], json.loads(page[start:end]), page[end:]
