@@ -1,4 +1,14 @@
-"""The census frames of some lanes as candidates for stills, from the stored analysis alone."""
+"""List the video frames and photos that could become *stills* (single training images of a person), without decoding any.
+
+Everything comes from the *analysis*, the shots, faces and overlays that a build has stored for each clip.
+
+Terms:
+
+- A *lane* is one face tracked through one shot, or one face in a photo.
+- The *census* is a sparse face detection. Its frames are the candidates.
+- A *block* is a group of clips that are stored together. The column ``part`` has its number.
+- A *panel* is one rectangle of a split screen.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -43,12 +53,17 @@ from faceloom.shards._side_tables.analysis import ClipTables, read_record, recor
 
 PeopleTableRow = Mapping[str, Any]
 """A row of ``people.parquet``."""
-_BLINKS, _SMILES = [9, 10], [44, 45]  # among the blendshapes
-_LIPS = 13, 14
-_MOST_OF_LANE = 40
-_TABLES = {
-    each.name
-    for each in (
+_BLINK_BLENDSHAPES = [9, 10]
+"""The indices of the blendshapes for closing each eye."""
+_SMILE_BLENDSHAPES = [44, 45]
+"""The indices of the blendshapes for smiling with each corner of the mouth."""
+_INNER_LIP_LANDMARKS = 13, 14
+"""The landmark indices of the middle of the upper and the lower lip."""
+_MAX_CANDIDATES_PER_SHOT = 40
+"""A lane with more census frames is thinned out evenly."""
+_REQUIRED_TABLES = {
+    table.name
+    for table in (
         PARTS,
         CENSUS_TABLE,
         LANE_EMBEDDINGS_TABLE,
@@ -61,15 +76,25 @@ _TABLES = {
         SILHOUETTES_TABLE,
     )
 }
-"""All that is asked of the store here."""
+"""The names of all tables of the analysis that this module reads."""
 
 
 @dataclass(frozen=True, eq=False)
 class StillCandidate:
-    """The ``face`` of a ``lane`` at ``time_s``, which is None in a photo. Boxes are in px of the source's ``size``.
+    """One face in a video frame or a photo, which may become a still. All boxes are in pixels of the source.
 
-    ``others`` are faces, and ``bodies`` silhouettes. ``overlays`` are those of this moment; None if nobody has looked.
-    ``near_s`` are the times of this census frame and its neighbours. Nothing outside a ``panel`` counts.
+    Attributes:
+        lane: The row of ``people.parquet`` that the face belongs to.
+        time_s: The time since the source's first frame, or None for a photo.
+        size: The width and height of the source.
+        content: The region ``(x, y, w, h)`` within which the crop must lie.
+        others: The faces of other people.
+        bodies: The silhouettes of other people.
+        statistics: The head pose, face height, blink, smile and lip gap. A video frame also has ``inset``.
+        overlays: The captions and logos at this time, or None if the analysis has not searched for them.
+        near_s: The times of the previous census frame, this one and the next. A photo has just the time 0.
+        is_combed: Whether interlacing artefacts were detected in the video.
+        panel: The face's panel, if there is one. Nothing outside it is considered.
     """
 
     lane: PeopleTableRow
@@ -88,7 +113,13 @@ class StillCandidate:
 
 @dataclass(frozen=True)
 class StillCandidateFinder:
-    """Reads the analysis of the dataset ``root``. The sha256 of a block's fragment in ``ledgers`` spares reading it."""
+    """Finds the candidates for stills in the stored analysis of the dataset ``root``.
+
+    Attributes:
+        canonical: The reference face mesh to which head poses are fitted.
+        ledgers: The SHA-256 of each block's file in the ledger (the table of per-clip results), by block number. A
+            known hash saves reading that file.
+    """
 
     root: Path
     config: CurationConfig
@@ -96,97 +127,143 @@ class StillCandidateFinder:
     ledgers: Mapping[int, str] = field(default_factory=dict)
 
     def find(self, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
-        """A lane whose analysis a takedown has removed has none. Raises :class:`UserError` if that is damaged."""
-        for part, of_part in groupby(sorted(lanes, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")):
+        """Yield the candidates in the given lanes. A lane whose analysis a takedown has removed has none.
+
+        Raises:
+            UserError: If the analysis is damaged.
+        """
+        for part, part_lanes in groupby(
+            sorted(lanes, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")
+        ):
             if has_file(self.root, record_path(Path(), part).as_posix()):
-                clips = {clip: list(own) for clip, own in groupby(of_part, itemgetter("clip_id"))}
+                lanes_by_clip = {
+                    clip_id: list(clip_lanes) for clip_id, clip_lanes in groupby(part_lanes, itemgetter("clip_id"))
+                }
                 record = read_record(self.root, part, self.ledgers.get(part))
-                for clip, tables in read_clip_analyses(self.root, part, record, _TABLES, clips).items():
-                    yield from self._in_clip(clip, tables, clips[clip])
+                for clip_id, tables in read_clip_analyses(
+                    self.root, part, record, _REQUIRED_TABLES, lanes_by_clip
+                ).items():
+                    yield from self._in_clip(clip_id, tables, lanes_by_clip[clip_id])
 
-    def _in_clip(self, clip: str, tables: ClipTables, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
-        shots = list(iter_stored_results(tables, CENSUS_TABLE))
-        # After a missed cut, some frames of a lane show somebody else.
-        mixed = [
-            (each.t0_s, [*each.face])
-            for each in iter_stored_results(tables, LANE_EMBEDDINGS_TABLE)
-            if each.stranger is not None
+    def _in_clip(self, clip_id: str, tables: ClipTables, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
+        """Yield the candidates in some lanes of one clip, from the clip's tables of the analysis."""
+        shot_censuses = list(iter_stored_results(tables, CENSUS_TABLE))
+        # Skip the lanes in which some frames show somebody else, as happens after a missed cut.
+        mixed_lanes = [
+            (embedding.t0_s, [*embedding.face])
+            for embedding in iter_stored_results(tables, LANE_EMBEDDINGS_TABLE)
+            if embedding.stranger is not None
         ]
-        lanes = [lane for lane in lanes if (lane["t0_s"], lane["face"]) not in mixed]
-        for source, part in iter_stored_results(tables, PARTS):
-            store = AnalysisStore(clip, source, tables, footage=False)
-            zero_s = float(part.probed.pts_s[0])
-            for looks in (each for each in shots if each.times_s[0] in part.sampling.times_s):
-                times_s = (looks.times_s - zero_s).round(6)
-                for lane in (each for each in lanes if each["t0_s"] <= times_s[-1] and times_s[0] < each["t1_s"]):
-                    if lane["t1_s"] == PHOTO_DURATION_S:
-                        face = next(each for each in looks.faces[0] if _is_at(lane, each.box, looks))
-                        yield self._describe(lane, looks, 0, face)
-                    else:
-                        with suppress(NotAnalysed):  # another version has stored it
-                            yield from self._in_shot(lane, part, store, looks)
+        lanes = [lane for lane in lanes if (lane["t0_s"], lane["face"]) not in mixed_lanes]
 
-    def _in_shot(
-        self, lane: PeopleTableRow, part: SourceSegment, store: AnalysisStore, looks: CensusFrames
+        for source, segment in iter_stored_results(tables, PARTS):
+            store = AnalysisStore(clip_id, source, tables, footage=False)
+            first_pts_s = float(segment.probed.pts_s[0])
+            for census_frames in (
+                shot_census for shot_census in shot_censuses if shot_census.times_s[0] in segment.sampling.times_s
+            ):
+                times_s = (census_frames.times_s - first_pts_s).round(6)
+                for lane in (
+                    clip_lane
+                    for clip_lane in lanes
+                    if clip_lane["t0_s"] <= times_s[-1] and times_s[0] < clip_lane["t1_s"]
+                ):
+                    if lane["t1_s"] == PHOTO_DURATION_S:
+                        face = next(
+                            photo_face
+                            for photo_face in census_frames.faces[0]
+                            if _is_face_of_lane(lane, photo_face.box, census_frames)
+                        )
+                        yield self._describe(lane, census_frames, 0, face)
+                    else:
+                        with suppress(NotAnalysed):  # Another release may have stored the analysis.
+                            yield from self._iter_shot_candidates(lane, segment, store, census_frames)
+
+    def _iter_shot_candidates(
+        self, lane: PeopleTableRow, segment: SourceSegment, store: AnalysisStore, census_frames: CensusFrames
     ) -> Iterator[StillCandidate]:
-        footage = SegmentReader(part, store, None, self.config, StepClock())
-        whole = part.sampling
-        within = (looks.times_s[0] <= whole.times_s) & (whole.times_s <= looks.times_s[-1])
-        shot = replace(whole, indices=whole.indices[within], times_s=whole.times_s[within])
-        looks, borders = footage.run_census(shot, of_everybody=True)
+        """Yield the candidates of a lane in one shot of a video, by replaying the analysis from its stored results.
+
+        There are none if the person is not found again, if they are a poster or a mirror image, or if the shot lies on
+        its side or has swapped colour channels.
+
+        Args:
+            segment: The run of consecutive frames that contains the shot.
+            census_frames: The stored census of the shot.
+        """
+        reader = SegmentReader(segment, store, None, self.config, StepClock())
+        sampling = segment.sampling
+        is_in_shot = (census_frames.times_s[0] <= sampling.times_s) & (sampling.times_s <= census_frames.times_s[-1])
+        shot = replace(sampling, indices=sampling.indices[is_in_shot], times_s=sampling.times_s[is_in_shot])
+        census_frames, locate_panel = reader.run_census(shot, of_everybody=True)
+
+        # Find the lane's person among the people in the shot.
         try:
-            people = find_people_to_track(looks, borders, self.canonical, self.config, None)
-        except NotAnalysed:  # the list of clips has a box for this person
+            people = find_people_to_track(census_frames, locate_panel, self.canonical, self.config, None)
+        except NotAnalysed:  # The manifest has chosen this person with a box.
             people = []
-        people = [each for each in people if _is_at(lane, each.face, looks)]
-        people = people or find_people_to_track(looks, borders, self.canonical, self.config, lane["face"])
+        people = [person for person in people if _is_face_of_lane(lane, person.face, census_frames)]
+        people = people or find_people_to_track(census_frames, locate_panel, self.canonical, self.config, lane["face"])
         if (
             not people
             or people[0].aside
-            or any(footage.detect_conversion_errors(looks, people[0].census._panel).values())
+            or any(reader.detect_conversion_errors(census_frames, people[0].census._panel).values())
         ):
             return
-        census, overlays, alone = people[0].census, None, footage.separate_bodies(people[0], looks)
-        in_panel = {} if alone is people[0] else alone.silhouettes or {}
+
+        census = people[0].census
+        overlays = None
+        separated_person = reader.separate_bodies(people[0], census_frames)
+        panel_bodies = {} if separated_person is people[0] else separated_person.silhouettes or {}
         with suppress(NotAnalysed):
-            overlays = footage.detect_overlays(shot, looks, census._panel)
-        times_s = (looks.times_s - part.probed.pts_s[0]).round(6).tolist()
-        # The ends of a shot may be part of a transition.
-        seen = [(at, face) for at, face in enumerate(census.cast.main) if face and 0 < at < len(times_s) - 1]
-        for at, face in seen[:: 1 + len(seen) // _MOST_OF_LANE]:
-            frame = self._describe(lane, looks, at, face)
-            near = slice(at - 1, at + 2)
-            now = ([each for each in kind if each.t0_s <= looks.times_s[at] <= each.t1_s] for kind in overlays or ())
-            # Somebody who looks away for a moment is still there.
-            others = (each.box for present in census.cast.others[near] for each in present)
+            overlays = reader.detect_overlays(shot, census_frames, census._panel)
+        times_s = (census_frames.times_s - segment.probed.pts_s[0]).round(6).tolist()
+        # Skip the first and the last census frame, because the ends of a shot may be part of a transition.
+        sightings = [
+            (index, face) for index, face in enumerate(census.cast.main) if face and 0 < index < len(times_s) - 1
+        ]
+        for index, face in sightings[:: 1 + len(sightings) // _MAX_CANDIDATES_PER_SHOT]:
+            candidate = self._describe(lane, census_frames, index, face)
+            neighbours = slice(index - 1, index + 2)
+            current_overlays = (
+                [overlay for overlay in overlay_list if overlay.t0_s <= census_frames.times_s[index] <= overlay.t1_s]
+                for overlay_list in overlays or ()
+            )
+            # Include the neighbouring frames, because somebody who looks away for a moment is still there.
+            other_faces = (other.box for frame_faces in census.cast.others[neighbours] for other in frame_faces)
             yield replace(
-                frame,
-                time_s=times_s[at],
+                candidate,
+                time_s=times_s[index],
                 content=census.content,
-                others=[box for box in others if is_inside(box, census._panel)],
-                bodies=[box for box in in_panel.get(at, frame.bodies) if is_inside(box, census._panel)],
+                others=[box for box in other_faces if is_inside(box, census._panel)],
+                bodies=[box for box in panel_bodies.get(index, candidate.bodies) if is_inside(box, census._panel)],
                 panel=census._panel,
-                statistics={**frame.statistics, "inset": census.inset},
-                overlays=None if overlays is None else ShotOverlays(*now),
-                near_s=times_s[near],
-                is_combed=bool(part.statistics.get("combed_share")),
+                statistics={**candidate.statistics, "inset": census.inset},
+                overlays=None if overlays is None else ShotOverlays(*current_overlays),
+                near_s=times_s[neighbours],
+                is_combed=bool(segment.statistics.get("combed_share")),
             )
 
-    def _describe(self, lane: PeopleTableRow, looks: CensusFrames, at: int, face: Face) -> StillCandidate:
-        pose = metric_landmarks(face.points[None], *looks.size, self.canonical, only=[0]).pose
-        height_px = float(face_height_px(face.points, *looks.size))
-        lips = face.points[_LIPS, :2] * looks.size
+    def _describe(self, lane: PeopleTableRow, census_frames: CensusFrames, index: int, face: Face) -> StillCandidate:
+        """Create a candidate with the statistics of a face in the census frame ``index``.
+
+        It has no time, as suits a photo. For a video frame, the caller fills in the remaining fields.
+        """
+        pose = metric_landmarks(face.points[None], *census_frames.size, self.canonical, only=[0]).pose
+        height_px = float(face_height_px(face.points, *census_frames.size))
+        lips = face.points[_INNER_LIP_LANDMARKS, :2] * census_frames.size
         statistics = {
             **dict(zip(("yaw_deg", "pitch_deg", "roll_deg"), head_pose_deg(pose)[0].tolist(), strict=True)),
             "face_height_px": height_px,
-            "blink": float(face.blendshapes[_BLINKS].mean()),
-            "smile": float(face.blendshapes[_SMILES].mean()),
+            "blink": float(face.blendshapes[_BLINK_BLENDSHAPES].mean()),
+            "smile": float(face.blendshapes[_SMILE_BLENDSHAPES].mean()),
             "lip_gap": float(np.linalg.norm(lips[0] - lips[1])) / height_px,
         }
-        others = [each.box for each in looks.faces[at] if each is not face]
-        bodies = (looks.beside or {}).get(id(face), ())
-        return StillCandidate(lane, None, face, looks.size, looks.content, others, bodies, statistics)
+        others = [other.box for other in census_frames.faces[index] if other is not face]
+        bodies = (census_frames.beside or {}).get(id(face), ())
+        return StillCandidate(lane, None, face, census_frames.size, census_frames.content, others, bodies, statistics)
 
 
-def _is_at(lane: PeopleTableRow, face: Box, looks: CensusFrames) -> bool:
-    return bool(np.allclose(normalise_box(face, looks.size), lane["face"], atol=0.002))
+def _is_face_of_lane(lane: PeopleTableRow, face: Box, census_frames: CensusFrames) -> bool:
+    """Return whether a face box in pixels matches the normalised box that is stored with a lane."""
+    return bool(np.allclose(normalise_box(face, census_frames.size), lane["face"], atol=0.002))

@@ -1,4 +1,8 @@
-"""Who lacks stills, and in which lanes more may be found. No picture and no block is read."""
+"""Determine which people lack *stills* (single training images of a person), and in which lanes to search for more.
+
+A *lane* is one face tracked through one shot, or one face in a photo. A *person* is the set of lanes that show the same
+face. Only the dataset's tables of people and decisions are needed, so no image and no block of clips is read.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -24,14 +28,25 @@ from faceloom.shards._format.photos import are_photos
 from faceloom.shards._side_tables.people import read_people
 
 MAX_STILLS = 100_000
-"""Of a dataset, because the driver holds their rows."""
-_LANES_PER_STILL, _FEWEST_LANES = 10, 100
-"""A person may be in every block, so only some of their shots are searched."""
+"""The maximum number of stills in a dataset. The main process holds all their rows in memory."""
+_LANES_PER_STILL = 10
+"""The number of video lanes that are searched for each wanted still. A person may be in every block, so not all of
+their shots are searched.
+"""
+_MIN_LANE_LIMIT = 100
+"""The limit on a person's searched video lanes is never lower than this."""
 
 
 @dataclass(frozen=True)
 class StillsShortfall:
-    """A ``person`` with the rows of their ``lanes``. ``stamp`` changes with all that could give them other stills."""
+    """A person for whom more stills should be searched.
+
+    Attributes:
+        lanes: The rows of ``people.parquet`` to search, with the photos first.
+        kept: The person's kept stills, as :func:`resolve_still_decisions` returns them.
+        stamp: A hash of the inputs that could give the person other stills. While it is unchanged, another search is
+            pointless.
+    """
 
     person: str
     lanes: pa.Table
@@ -40,54 +55,96 @@ class StillsShortfall:
 
 
 class StillsPlanner:
-    """The people of ``dataset`` who should have ``wanted`` stills each. Raises :class:`UserError` for damaged files."""
+    """Chooses the people of a dataset who get stills, and finds those who have too few.
+
+    Only chosen people count. If their stills would exceed :data:`MAX_STILLS`, those with the most lanes are served.
+
+    Args:
+        wanted: The number of stills that each person should have.
+
+    Attributes:
+        people: All rows of ``people.parquet``, with the columns that stills need.
+        decisions: The reviewers' active decisions.
+        approved: The ids of the stills that a reviewer has decided to keep.
+        lane_ids: The ids of all lanes of chosen people that are neither replaced nor dropped.
+        served: The number of people who get stills.
+        unserved: The number of people who get none because of the limit.
+        lanes: The lanes of the served people, sorted by id.
+
+    Raises:
+        UserError: If a file of the dataset is damaged.
+    """
 
     def __init__(self, dataset: Path, wanted: int) -> None:
         self._dataset = dataset
-        self._wanted = wanted
+        self._num_wanted = wanted
         self.people = read_people(dataset, [*STILL_LANE_COLUMNS, "part"])
         self.decisions = list_active_decisions(read_decisions(dataset))
         self.approved = list_approved_stills(self.decisions)
+
         # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
         lanes = read_replaced(dataset).drop_replaced(self.people)
         lanes = lanes if pc.all(lanes["chosen"]).as_py() else lanes.filter(lanes["chosen"])
-        if dropped := resolve_lane_decisions(lanes, self.people, self.decisions).drops:
-            lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped)))
+        if dropped_rows := resolve_lane_decisions(lanes, self.people, self.decisions).drops:
+            lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped_rows)))
         self.lane_ids = lanes["lane_id"]
-        counts = pc.value_counts(lanes["person"])
-        order = pc.sort_indices(pa.Table.from_struct_array(counts), [("counts", "descending"), ("values", "ascending")])
-        served = counts.field("values").take(order[: MAX_STILLS // wanted if wanted else 0])
-        self.served = len(served)
-        self.unserved = len(counts) - len(served)
-        # Ids are hashes, so the first lanes of a person are from all over the footage.
-        self.lanes = lanes.filter(pc.is_in(lanes["person"], served)).sort_by("lane_id").combine_chunks()
-        numbered = self.lanes.select(["person"]).append_column("row", [np.arange(len(self.lanes))])
-        groups = numbered.group_by("person", use_threads=False).aggregate([("row", "list")])
-        self._groups = groups.take(pc.index_in(served, groups["person"]))
+
+        lane_counts = pc.value_counts(lanes["person"])
+        order = pc.sort_indices(
+            pa.Table.from_struct_array(lane_counts), [("counts", "descending"), ("values", "ascending")]
+        )
+        served_people = lane_counts.field("values").take(order[: MAX_STILLS // wanted if wanted else 0])
+        self.served = len(served_people)
+        self.unserved = len(lane_counts) - len(served_people)
+
+        # Lane ids are hashes, so in this order the first lanes of a person come from all over the footage.
+        self.lanes = lanes.filter(pc.is_in(lanes["person"], served_people)).sort_by("lane_id").combine_chunks()
+        numbered_lanes = self.lanes.select(["person"]).append_column("row", [np.arange(len(self.lanes))])
+        groups = numbered_lanes.group_by("person", use_threads=False).aggregate([("row", "list")])
+        self._lane_rows_by_person = groups.take(pc.index_in(served_people, groups["person"]))
 
     def judge(self, stills: pa.Table) -> list[StillRow]:
-        """See :func:`resolve_still_decisions`."""
+        """Return the kept stills with the reviewers' decisions applied, as :func:`resolve_still_decisions` describes."""
         return resolve_still_decisions(self._dataset, self.decisions, self.people, stills)
 
     def find_shortfalls(self, stills: pa.Table) -> Iterator[StillsShortfall]:
-        """Those who have too few of these ``stills``, or a new or approved photo that would come before one."""
-        tried = set(stills.filter(pc.field("outcome") != UNUSED_OUTCOME)["lane_id"].to_pylist())
-        rejected = stills.filter((pc.field("outcome") == "rejected") & pc.field("still_id").isin([*self.approved, ""]))
-        overruled = set(rejected["lane_id"].to_pylist())
-        kept = defaultdict[str, list[StillRow]](list)
+        """Yield the people for whom a search is due, given the dataset's table of stills.
+
+        These people have too few stills, a rejected photo that a reviewer has approved, or an untried photo that could
+        replace one of their video frames.
+        """
+        tried_lanes = set(stills.filter(pc.field("outcome") != UNUSED_OUTCOME)["lane_id"].to_pylist())
+        approved_rejections = stills.filter(
+            (pc.field("outcome") == "rejected") & pc.field("still_id").isin([*self.approved, ""])
+        )
+        overruled_lanes = set(approved_rejections["lane_id"].to_pylist())
+        kept_by_person = defaultdict[str, list[StillRow]](list)
         for row in self.judge(stills):
-            kept[row["person"]].append(row)
+            kept_by_person[row["person"]].append(row)
+
         is_photo = np.asarray(are_photos(self.lanes["source_key"]))
-        most = max(_FEWEST_LANES, _LANES_PER_STILL * self._wanted)
-        for person, listed in zip(self._groups["person"].to_pylist(), self._groups["row_list"], strict=True):
-            rows = np.asarray(listed.values)
-            photos = rows[is_photo[rows]]
-            shots = rows[~is_photo[rows]][:most]
-            chosen = [row for row in kept[person] if not row["left_out"]]
-            of_photos = self.lanes["lane_id"].take(photos).to_pylist()
-            has_new_photo = not tried.issuperset(of_photos)
-            due = sorted(overruled.intersection(of_photos))
-            if due or len(chosen) < self._wanted or (has_new_photo and chosen[-1]["time_s"] is not None):
-                lanes = self.lanes.take(np.append(photos, shots))
-                ids = lanes["lane_id"].to_pylist(), [row["still_id"] for row in chosen], due
-                yield StillsShortfall(person, lanes, kept[person], fingerprint(ids=ids, wanted=self._wanted)[:16])
+        max_video_lanes = max(_MIN_LANE_LIMIT, _LANES_PER_STILL * self._num_wanted)
+        for person, row_list in zip(
+            self._lane_rows_by_person["person"].to_pylist(), self._lane_rows_by_person["row_list"], strict=True
+        ):
+            rows = np.asarray(row_list.values)
+            photo_rows = rows[is_photo[rows]]
+            video_rows = rows[~is_photo[rows]][:max_video_lanes]
+            usable_stills = [row for row in kept_by_person[person] if not row["left_out"]]
+            photo_lanes = self.lanes["lane_id"].take(photo_rows).to_pylist()
+            has_new_photo = not tried_lanes.issuperset(photo_lanes)
+            overruled_photos = sorted(overruled_lanes.intersection(photo_lanes))
+            if (
+                overruled_photos
+                or len(usable_stills) < self._num_wanted
+                or (has_new_photo and usable_stills[-1]["time_s"] is not None)
+            ):
+                lanes = self.lanes.take(np.append(photo_rows, video_rows))
+                stamp_inputs = (
+                    lanes["lane_id"].to_pylist(),
+                    [row["still_id"] for row in usable_stills],
+                    overruled_photos,
+                )
+                yield StillsShortfall(
+                    person, lanes, kept_by_person[person], fingerprint(ids=stamp_inputs, wanted=self._num_wanted)[:16]
+                )

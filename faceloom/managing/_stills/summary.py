@@ -1,4 +1,4 @@
-"""What the summary of a build says of its stills."""
+"""Write the lines of a build's summary on its *stills*, which are single training images from photos or video frames."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -12,42 +12,55 @@ from faceloom.host._plural import pluralize
 from faceloom.shards._decisions.stills import StillRow, get_stills_per_person
 from faceloom.shards.dataset import DatasetRecord
 
-_REASONS = 4
+_MAX_LISTED_RULES = 4
 
 
-def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], people: int) -> Iterator[str]:
-    """``chosen`` are the rows of ``table`` that exports get. So many ``people`` should have some."""
-    wanted = get_stills_per_person(table)
-    of_each = Counter(row["person"] for row in chosen)
-    photos = sum(row["time_s"] is None for row in chosen)
+def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], num_people: int) -> Iterator[str]:
+    """Yield the summary lines: how many stills there are, who has too few, and what was rejected or unreadable.
+
+    Args:
+        table: The contents of ``stills.parquet``.
+        chosen: The rows that exports get, each with its ``person``.
+        num_people: The number of people who should have stills.
+    """
+    num_wanted = get_stills_per_person(table)
+    counts_by_person = Counter(row["person"] for row in chosen)
+    num_photos = sum(row["time_s"] is None for row in chosen)
     line = "stills: none"
     if chosen:
-        kinds = {"photo": photos, "video frame": len(chosen) - photos}
-        told = " and ".join(pluralize(number, noun, grouped=True) for noun, number in kinds.items() if number)
-        line = f"stills: {told} of {pluralize(len(of_each), 'person', 'people', grouped=True)}"
-    if short := people - sum(number >= wanted for number in of_each.values()):
-        line += f"; {pluralize(short, 'person has', 'people have', grouped=True)} fewer than {wanted}"
+        counts_by_kind = {"photo": num_photos, "video frame": len(chosen) - num_photos}
+        counts_text = " and ".join(
+            pluralize(number, noun, grouped=True) for noun, number in counts_by_kind.items() if number
+        )
+        line = f"stills: {counts_text} of {pluralize(len(counts_by_person), 'person', 'people', grouped=True)}"
+    if num_lacking := num_people - sum(number >= num_wanted for number in counts_by_person.values()):
+        line += f"; {pluralize(num_lacking, 'person has', 'people have', grouped=True)} fewer than {num_wanted}"
     yield line
-    if short and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
+    if num_lacking and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
         yield "  this build was begun without --stills; a new one with --reuse also searches shots too short for a clip"
-    rejected = (
+
+    rejected_rows = (
         table.filter(pc.field("outcome") == "rejected").select(["still_id", "source_key", "time_s", "rule"]).to_pylist()
     )
-    used = set(table.filter(pc.field("outcome") == "kept")["source_key"].to_pylist())
-    # A photo has a row for each face.
-    # Rejected frames are the usual way to good ones, so they matter only if too few were found.
-    of_photos = {
-        row["source_key"]: row["rule"] for row in rejected if row["time_s"] is None and row["source_key"] not in used
+    used_sources = set(table.filter(pc.field("outcome") == "kept")["source_key"].to_pylist())
+    # A photo has a row for each face, and counts as rejected only if none of them was kept. Rejecting frames is the
+    # usual way to find good ones, so they are reported only if somebody has too few stills.
+    rule_by_photo = {
+        row["source_key"]: row["rule"]
+        for row in rejected_rows
+        if row["time_s"] is None and row["source_key"] not in used_sources
     }
-    of_frames = {row["still_id"]: row["rule"] for row in rejected if row["time_s"] is not None and short}
-    for noun, by_name in {"photo": of_photos, "frame": of_frames}.items():
-        if rules := Counter(by_name.values()).most_common():
-            told = ", ".join(
-                [f"{rule} {number:,}" for rule, number in rules[:_REASONS]] + ["…"] * (len(rules) > _REASONS)
+    rule_by_frame = {row["still_id"]: row["rule"] for row in rejected_rows if row["time_s"] is not None and num_lacking}
+    for noun, rule_by_name in {"photo": rule_by_photo, "frame": rule_by_frame}.items():
+        if rule_counts := Counter(rule_by_name.values()).most_common():
+            counts_text = ", ".join(
+                [f"{rule} {number:,}" for rule, number in rule_counts[:_MAX_LISTED_RULES]]
+                + ["…"] * (len(rule_counts) > _MAX_LISTED_RULES)
             )
-            first = next(name for name, rule in by_name.items() if rule == rules[0][0])
-            command = format_command("explain", dataset, *escape_positional(first))
-            yield f"  {pluralize(len(by_name), noun, grouped=True)} rejected ({told}); for one of them: {command}"
-    if len(failed := table.filter(pc.field("outcome") == "failed")):
-        sources = pluralize(len(failed["source_key"].unique()), "source", grouped=True)
-        yield f"  {sources} could not be read ({failed['reason'][0]}); to try again, add --retry-failed"
+            example_name = next(name for name, rule in rule_by_name.items() if rule == rule_counts[0][0])
+            command = format_command("explain", dataset, *escape_positional(example_name))
+            yield f"  {pluralize(len(rule_by_name), noun, grouped=True)} rejected ({counts_text}); for one of them: {command}"
+
+    if len(failed_rows := table.filter(pc.field("outcome") == "failed")):
+        sources_text = pluralize(len(failed_rows["source_key"].unique()), "source", grouped=True)
+        yield f"  {sources_text} could not be read ({failed_rows['reason'][0]}); to try again, add --retry-failed"
