@@ -1,4 +1,9 @@
-"""Says what has changed in the originals of a repack since it was made."""
+"""Describe what has changed in the originals of a repack since it was made.
+
+A *repack* is a dataset whose samples were copied from another. Its *originals* are that dataset and, in turn, that
+dataset's originals, back to the *build* that was made from footage. A *takedown* removes somebody's footage from a
+dataset.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,13 +17,16 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def describe_outdated(root: Path) -> str | None:
-    """A note if ``root`` is a repack that is outdated, or that cannot be compared with its build; else None."""
+    """Return a note if the dataset ``root`` is a repack that is outdated, or that cannot be compared with its build.
+
+    Returns None for a repack that is up to date, and for any other dataset.
+    """
     try:
         if not (record := DatasetRecord.load(root)).repacked:
             return None
         originals = find_originals(root, record)
         for path, original in reversed(originals.items()):
-            if changes := ", ".join(_list_changes(SampleTable(root, record), SampleTable(path, original))):
+            if changes := ", ".join(_iter_changes(SampleTable(root, record), SampleTable(path, original))):
                 return f"note: the repack {root} is outdated: in {path}, {changes}; repack again, and start a new run"
     except UNREADABLE as error:
         return f"note: the repack {root} may be outdated: {error}"
@@ -29,17 +37,19 @@ def describe_outdated(root: Path) -> str | None:
     return None
 
 
-def _list_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
+def _iter_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
+    """Yield a phrase for each kind of difference between an original and its repack, with the number of samples."""
     columns = ["clip_id", "licence"]
-    ours = repack.read(columns)
-    theirs = original.read(columns, "stored")
-    theirs = theirs.take(pc.index_in(ours["clip_id"], theirs["clip_id"]))
-    # A worse copy is rightly in a repack that lacks the better one.
-    unwanted = original.read_left_out().filter(pc.field("instead").is_null())["clip_id"]
+    repack_rows = repack.read(columns)
+    original_rows = original.read(columns, "stored")
+    original_rows = original_rows.take(pc.index_in(repack_rows["clip_id"], original_rows["clip_id"]))
+    # Ignore the samples that are left out in favour of others. A worse near-duplicate rightly belongs in a repack that
+    # lacks the better one.
+    left_out_ids = original.read_left_out().filter(pc.field("instead").is_null())["clip_id"]
     counts = {
-        "taken down or lost": theirs["clip_id"].null_count,
-        "dropped, replaced or left out": pc.sum(pc.is_in(ours["clip_id"], unwanted)).as_py(),
-        "given another licence": pc.sum(pc.not_equal(ours["licence"], theirs["licence"])).as_py(),
+        "taken down or lost": original_rows["clip_id"].null_count,
+        "dropped, replaced or left out": pc.sum(pc.is_in(repack_rows["clip_id"], left_out_ids)).as_py(),
+        "given another licence": pc.sum(pc.not_equal(repack_rows["licence"], original_rows["licence"])).as_py(),
         "added": _count_added(original.record, list_original_states(repack.record.config)),
     }
     for change, count in counts.items():
@@ -47,10 +57,14 @@ def _list_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
             yield f"{pluralize(count, 'sample was', 'samples were', grouped=True)} {change}"
 
 
-def _count_added(record: DatasetRecord, bases: list[str]) -> int:
-    added = 0
-    for before, change in zip(reversed(record.continues), reversed(record.history), strict=False):
-        added += max(change.samples, 0)
-        if before[:ID_DIGITS] in bases:
-            return added
+def _count_added(record: DatasetRecord, states: list[str]) -> int:
+    """Return how many samples were added to a dataset since it last had one of the given states (checksum prefixes).
+
+    Returns 0 if its recorded history does not reach back to such a state.
+    """
+    num_added = 0
+    for previous_checksum, change in zip(reversed(record.continues), reversed(record.history), strict=False):
+        num_added += max(change.samples, 0)
+        if previous_checksum[:ID_DIGITS] in states:
+            return num_added
     return 0

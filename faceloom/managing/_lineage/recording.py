@@ -1,4 +1,10 @@
-"""Tells a build of the runs of its repacks and of their branches, so that a takedown needs no folder in between."""
+"""Register training runs with every dataset that they derive from, so that a takedown can find them.
+
+A *takedown* removes somebody's footage from a dataset and from all that was made from it. A run may train on a *repack*
+(a copy of a dataset's samples), or start from another run's checkpoint. It is registered directly with the original
+build as well, so that it is still found after a folder in between has been deleted. A run's *lineage* is the list of
+the datasets and samples that it and its earlier runs have used.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -21,47 +27,58 @@ from faceloom.storage._whole_files import file_names, remove_files, resolve
 logger = getLogger(__name__)
 
 
-def record_run(run: Path, known: Sequence[Path], *, is_new: bool) -> None:
-    """Store the lineage of ``run``, and tell every dataset in it. Datasets may have moved to ``known`` places.
+def record_run(run: Path, search_paths: Sequence[Path], *, is_new: bool) -> None:
+    """Write the lineage file of a training run, and register the run with every dataset in it.
 
-    Trouble only gives a warning.
+    If a file cannot be read or written, this only logs a warning.
+
+    Args:
+        run: The run's folder.
+        search_paths: Further folders in which its datasets may be, in case they have moved.
+        is_new: Whether the run starts afresh. A lineage file that is already in the folder is then discarded.
     """
     try:
-        if is_new and any(read_stored_uses(run)):  # of an earlier run in this folder
+        if is_new and any(read_stored_uses(run)):  # The file belongs to an earlier run in this folder.
             remove_files([run / LINEAGE_FILE])
-        _record_run(run, known, is_training=True)
+        _record_run(run, search_paths, is_training=True)
     except UNREADABLE as error:
         logger.warning("cannot record the data of %s, so name it in takedowns: %s", run, error)
 
 
 def adopt_derivatives(root: Path) -> None:
-    """Link what was made from the dataset ``root`` by a released version, or while ``root`` could not be found."""
-    for holder in (family := [resolve(root), *find_repacks(root)]):
-        for repack, record in find_linked_datasets(holder, "repack").items():
+    """Add the missing links between the dataset ``root``, its repacks and the training runs on any of them.
+
+    Links are missing for what an earlier release has made, and for what was made while ``root`` could not be found.
+    """
+    for dataset in (family := [resolve(root), *find_repacks(root)]):
+        for repack, record in find_linked_datasets(dataset, "repack").items():
             with suppress(*UNREADABLE):
-                # A backup must not take the link over.
-                if DatasetRecord.load(holder)._id not in {
-                    each._id for each in find_linked_datasets(repack, "original").values()
+                # If the repack is already linked to a dataset with this id, keep that link, so that a backup cannot
+                # take it over.
+                if DatasetRecord.load(dataset)._id not in {
+                    original._id for original in find_linked_datasets(repack, "original").values()
                 }:
-                    link_repack(repack, holder)
-                if holder != family[0]:
+                    link_repack(repack, dataset)
+                if dataset != family[0]:
                     register_derivative(root, Derivative.from_output(root, "repack", repack, record._id))
-    own = _find_runs(root)
+
+    registered_runs = _find_runs(root)
     for run in set().union(*map(_find_runs, family)):
         with suppress(*UNREADABLE):
-            if run not in own or LINEAGE_FILE not in file_names(run):
+            if run not in registered_runs or LINEAGE_FILE not in file_names(run):
                 _record_run(run, family, is_training=False)
 
 
 def find_repacks(root: Path) -> list[Path]:
-    """Find the repacks of the dataset ``root`` that are still there, and then theirs."""
+    """Return the folders of the existing repacks of the dataset ``root``, followed by their repacks, and so on."""
     family = [resolve(root)]
-    for holder in family:
-        family.extend(path for path in find_linked_datasets(holder, "repack") if path not in family)
+    for dataset in family:
+        family.extend(path for path in find_linked_datasets(dataset, "repack") if path not in family)
     return family[1:]
 
 
 def _find_runs(root: Path) -> set[Path]:
+    """Return the folders of the training runs that are registered with a dataset and still exist."""
     runs = set()
     for entry in read_derivatives_by_kind(root, "run"):
         with suppress(*UNREADABLE):
@@ -71,18 +88,26 @@ def _find_runs(root: Path) -> set[Path]:
     return runs
 
 
-def _record_run(run: Path, known: Sequence[Path], *, is_training: bool) -> None:
+def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -> None:
+    """Update a run's lineage file with the present locations of its datasets, and register the run with each of them.
+
+    Args:
+        search_paths: Further folders in which the datasets may be.
+        is_training: Whether the run itself is calling. Its first such call overwrites existing registrations, and warns
+            if the data of an earlier run cannot be found.
+    """
     is_first = is_training and LINEAGE_FILE not in file_names(run)
     uses = []
     datasets: DatasetsByPath = {}
-    for use in read_uses(run, known):
-        found = use.locate([*known, *datasets])
-        datasets |= found
-        if use.parent and is_first and not found:
+    for use in read_uses(run, search_paths):
+        located_datasets = use.locate([*search_paths, *datasets])
+        datasets |= located_datasets
+        if use.parent and is_first and not located_datasets:
             logger.warning("the data of %s was not found, so name %s in takedowns from it", use.parent, run)
-        # An id also fits a backup from before the run.
-        states = dict.fromkeys([*use.states, *(record._id for record in found.values())])
-        uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*found, *use.places]))))
+        # Store each dataset's lasting id too, because that also matches a backup from before the run.
+        states = dict.fromkeys([*use.states, *(record._id for record in located_datasets.values())])
+        uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*located_datasets, *use.places]))))
+
     for root, record in datasets.items():
         register_derivative(
             root, Derivative.from_output(root, "run", run, blocks=record.manifest.blocks), replaces=is_first
