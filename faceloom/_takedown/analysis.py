@@ -1,8 +1,13 @@
-"""Removes clips from the stored analysis.
+"""Remove clips from a dataset's stored analysis during a takedown (a removal of footage or of a person).
 
-Its rows are not kept by person: the census has everybody in the picture, and a track has the faces beside it. So a source
-that loses anything loses its whole analysis. Only the embeddings of the lanes that stay are kept, so that these stay
-the same people.
+The *analysis* holds the shots, faces and landmarks that curation has found. Its rows cannot be separated by person: the
+*census* (sparse face detection) has everybody in the frame, and a track also stores the faces beside it. So a source
+video that loses anything loses its whole analysis. Only the face embeddings of the remaining *lanes* (one face tracked
+through one shot) are kept, so that these lanes are still assigned to the same people.
+
+A *block* is a group of clips that were committed together, and ``part`` is its number. Each block has one *fragment* of
+the *ledger* (the table of per-clip results). Its analysis consists of several tables and a *record*, which lists the
+hashes of these tables and of the fragment.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -35,82 +40,107 @@ from faceloom.storage._whole_files import part_numbers, read_bytes, remove_files
 logger = getLogger("faceloom.shards.takedown")
 
 ClipIdsByBlock = Mapping[int, Collection[str]]
-"""Ids of clips, by the number of their block."""
+"""Maps the number of a block to the ids of some of its clips."""
 
 
 def group_clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
-    """The clips of the manifest that ``rows`` of a ledger, with their ``part``, belong to."""
-    clips: dict[int, set[str]] = {}
+    """Return the ids of the clips that some ledger rows belong to, grouped by the rows' ``part``.
+
+    The row of a clip's further sample counts for the clip that it names in ``of_clip``.
+    """
+    clips_by_block: dict[int, set[str]] = {}
     for row in rows.select(["part", "clip_id", "of_clip"]).to_pylist():
-        clips.setdefault(row["part"], set()).add(row["of_clip"] or row["clip_id"])
-    return clips
+        clips_by_block.setdefault(row["part"], set()).add(row["of_clip"] or row["clip_id"])
+    return clips_by_block
 
 
 def find_analysed_clips(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipIdsByBlock:
-    """Those of ``clips`` that have more than embeddings in the analysis, or may have, because it is damaged."""
+    """Return those of ``clips`` for which the analysis holds more than face embeddings.
+
+    If a block's analysis turns out to be damaged, all requested clips of that block are returned, because it may hold
+    any of them.
+    """
     root = survey.root
     parts = sorted(clips.keys() & survey.records.keys())
     blocks = ((part, set(clips[part])) for part in parts)
-    found = map_large_parts(
-        [root], partial(_find_stored, root), blocks, len(parts), count_shard_bytes(survey.record, parts)
+    stored_by_block = map_large_parts(
+        [root], partial(_find_stored_clips, root), blocks, len(parts), count_shard_bytes(survey.record, parts)
     )
-    return {part: stored for part, stored in zip(parts, found, strict=True) if stored}
+    return {part: stored_clips for part, stored_clips in zip(parts, stored_by_block, strict=True) if stored_clips}
 
 
-def _find_stored(root: Path, block: tuple[int, set[str]]) -> set[str]:
+def _find_stored_clips(root: Path, block: tuple[int, set[str]]) -> set[str]:
+    """Return the clips that have rows in an analysis table other than the embeddings, or all of them if reading fails.
+
+    Args:
+        block: The number of the block, and the ids of the clips to look for.
+    """
     part, clips = block
-    stored: set[str] = set()
+    stored_clips: set[str] = set()
     try:
         record = read_record(root, part)
         for name in sorted(record.tables):
-            ids = read_columns(root, name, part, record, ["clip_id"])["clip_id"]
+            clip_ids = read_columns(root, name, part, record, ["clip_id"])["clip_id"]
             if name != EMBEDDINGS_TABLE:
-                stored |= clips.intersection(ids.unique().to_pylist())
-            if stored == clips:
+                stored_clips |= clips.intersection(clip_ids.unique().to_pylist())
+            if stored_clips == clips:
                 break
     except AnalysisError:
         return clips
-    return stored
+    return stored_clips
 
 
 def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
-    """Delete each file of the suspect blocks that no whole record of a committed block vouches for: it may hold anybody.
+    """Delete the analysis files of the survey's suspect blocks, unless an intact record of a committed block lists them.
 
-    That is what killed runs leave, what is damaged or foreign, and what a takedown by an older version has left behind.
+    Such a file may show anybody. It was left by a killed run or by an older version's takedown, is damaged, or comes
+    from another dataset. An intact table of export checksums, which no record lists, stays if its block is intact.
+    Temporary files are deleted too.
     """
     root = survey.root
     parts = sorted(survey.suspect)
     for folder in (root / ANALYSIS_FOLDER, *(root / ANALYSIS_FOLDER / name for name in survey.tables)):
         remove_temporaries(folder)
-    blocks = ((part, {name for name, found in survey.tables.items() if part in found}) for part in parts)
-    whole = map_large_parts(
-        [root], partial(_clean, root), blocks, len(parts), count_shard_bytes(survey.record, parts), root
+    blocks = ((part, {name for name, table_parts in survey.tables.items() if part in table_parts}) for part in parts)
+    intact_flags = map_large_parts(
+        [root], partial(_check_and_clean_block, root), blocks, len(parts), count_shard_bytes(survey.record, parts), root
     )
-    damaged = [part for part, is_whole in zip(parts, whole, strict=True) if not is_whole]
-    erase_blocks(root, survey.committed.intersection(damaged))
-    _remove_damaged(survey, damaged)
+    damaged_parts = [part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact]
+    erase_blocks(root, survey.committed.intersection(damaged_parts))
+    _remove_damaged_blocks(survey, damaged_parts)
 
 
-def _clean(root: Path, block: tuple[int, set[str]]) -> bool:
-    """Whether the analysis of a block is whole. If so, it loses the tables that its record does not list."""
-    part, tables = block
+def _check_and_clean_block(root: Path, block: tuple[int, set[str]]) -> bool:
+    """Return whether the analysis of a block is intact, and if so, delete the tables that its record does not list.
+
+    The table of export checksums is never listed, and stays if it is intact.
+
+    Args:
+        block: The number of the block, and the names of the tables for which it has a file.
+    """
+    part, table_names = block
     try:
         record = read_record(root, part)
         for name in record.tables:
             read_table(root, name, part, record)
     except AnalysisError:
         return False
-    unlisted = tables - record.tables.keys()
-    if EXPORT_TABLE in unlisted and _has_whole_export_table(root, part):
-        unlisted.remove(EXPORT_TABLE)
-    remove_files([table_path(root, name, part) for name in unlisted])
+    unlisted_names = table_names - record.tables.keys()
+    if EXPORT_TABLE in unlisted_names and _has_intact_export_table(root, part):
+        unlisted_names.remove(EXPORT_TABLE)
+    remove_files([table_path(root, name, part) for name in unlisted_names])
     return True
 
 
-def _remove_damaged(survey: TakedownSurvey, parts: Iterable[int]) -> None:
+def _remove_damaged_blocks(survey: TakedownSurvey, parts: Iterable[int]) -> None:
+    """Delete the whole analysis of ``parts``, drop them from ``survey.records``, and log a warning for each committed
+    one.
+    """
     for part in parts:
         remove_files([record_path(survey.root, part)])
-        remove_files([table_path(survey.root, name, part) for name, found in survey.tables.items() if part in found])
+        remove_files(
+            [table_path(survey.root, name, part) for name, table_parts in survey.tables.items() if part in table_parts]
+        )
         survey.records.pop(part, None)
         if part in survey.committed:
             logger.warning(
@@ -118,7 +148,8 @@ def _remove_damaged(survey: TakedownSurvey, parts: Iterable[int]) -> None:
             )
 
 
-def _has_whole_export_table(root: Path, part: int) -> bool:
+def _has_intact_export_table(root: Path, part: int) -> bool:
+    """Return whether the block's table of export checksums passes :func:`check_export_table`."""
     try:
         check_export_table(root, part)
     except AnalysisError:
@@ -129,30 +160,53 @@ def _has_whole_export_table(root: Path, part: int) -> bool:
 def prepare_analysis_without(
     survey: TakedownSurvey, prepared: Path, clips: ClipIdsByBlock, lost: LostLanes | None = None
 ) -> None:
-    """Write into ``prepared`` the analysis without ``clips``, and a new record for each ledger fragment that is there.
+    """Write the analysis without ``clips`` into a staging folder, from which it later replaces the dataset's files.
 
-    Their embeddings stay, but for those of the ``lost`` lanes.
-    The export's checksums of these blocks are deleted at once. Without them, a later build only encodes its videos again.
+    Each analysed block whose ledger fragment is already staged also gets a new record. Two things are deleted from the
+    dataset right away: the analysis of a block that turns out to be damaged, and the export checksums of the rewritten
+    blocks. Without these checksums, a later build only has to encode its videos again.
+
+    Args:
+        prepared: The staging folder.
+        lost: The lanes that lose their face embeddings. All other embeddings stay, even those of the removed clips.
     """
     root = survey.root
-    fragments = set(part_numbers(prepared / LEDGER_FOLDER))
-    parts = sorted(fragments.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
-    blocks = ((part, clips.get(part, ()), part in fragments) for part in parts)
-    work = partial(_prepare_block, root, prepared, set(survey.tables), lost)
-    whole = map_large_parts([prepared], work, blocks, len(parts), count_shard_bytes(survey.record, parts), prepared)
-    _remove_damaged(survey, [part for part, is_whole in zip(parts, whole, strict=True) if not is_whole])
+    rewritten_parts = set(part_numbers(prepared / LEDGER_FOLDER))
+    parts = sorted(rewritten_parts.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
+    blocks = ((part, clips.get(part, ()), part in rewritten_parts) for part in parts)
+    prepare_block = partial(_prepare_block, root, prepared, set(survey.tables), lost)
+    intact_flags = map_large_parts(
+        [prepared], prepare_block, blocks, len(parts), count_shard_bytes(survey.record, parts), prepared
+    )
+    _remove_damaged_blocks(survey, [part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact])
 
 
 def _prepare_block(
-    root: Path, prepared: Path, tables: set[str], lost: LostLanes | None, job: tuple[int, Collection[str], bool]
+    root: Path,
+    staging_folder: Path,
+    table_names: set[str],
+    lost_lanes: LostLanes | None,
+    job: tuple[int, Collection[str], bool],
 ) -> bool:
-    """False if the block's analysis is damaged."""
+    """Stage the analysis of one block without some clips. Return False, and write nothing, if it is damaged.
+
+    The block's tables that its record does not list are deleted from the dataset right away.
+
+    Args:
+        table_names: The names of all analysis tables of the dataset.
+        job: The number of the block, the ids of the clips to remove, and whether a new ledger fragment is staged.
+    """
     part, clips, has_new_fragment = job
     try:
         block = BlockAnalysis(root, part)
     except AnalysisError:
         return False
-    remove_files([table_path(root, name, part) for name in tables - block.record.tables.keys()])
-    left_of = {EMBEDDINGS_TABLE: lost.filter_embeddings if lost else lambda rows: rows}
-    block.write_without(clips, prepared, read_bytes(ledger_path(prepared, part)) if has_new_fragment else None, left_of)
+    remove_files([table_path(root, name, part) for name in table_names - block.record.tables.keys()])
+    filter_by_table = {EMBEDDINGS_TABLE: lost_lanes.filter_embeddings if lost_lanes else lambda rows: rows}
+    block.write_without(
+        clips,
+        staging_folder,
+        read_bytes(ledger_path(staging_folder, part)) if has_new_fragment else None,
+        filter_by_table,
+    )
     return True

@@ -1,4 +1,13 @@
-"""Follows a takedown's videos by their content. ``ledger`` has the rows of all datasets, with the number of its ``root``."""
+"""Recognise the videos of a takedown by their checksums, so that they are also found under other names.
+
+A *takedown* removes footage or a person from datasets, and stores *keys* (hashes of what it removed) in a *receipt*.
+The *ledger* is the table of per-clip results. Here it may hold the rows of several datasets, with the index of each
+row's dataset in the column ``root``. A *source* is a video under one name, and a *replaced* row is one that no longer
+counts.
+
+The checksums of failed clips are treated with care, because failed downloads of different videos may hold the same
+error page.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,54 +21,87 @@ from faceloom._takedown.rows import join_columns, mask_equal, mask_same_id, qual
 from faceloom.shards._side_tables.receipts import KeptOut, make_content_keys
 from faceloom.shards._side_tables.sources import hash_sources, read_sources
 
-_Flags = npt.NDArray[np.bool_]
+_Mask = npt.NDArray[np.bool_]
 
 
-def find_same_content(ledger: pa.Table, rows: _Flags) -> _Flags:
-    """The rows of the videos of which ``rows`` leave nothing, under any name. A list may give one file several names."""
-    counts = ~ledger["replaced"].to_numpy() & ledger["file_checksum"].is_valid().to_numpy()
-    if not (rows & counts).any():
-        return np.zeros(len(rows), bool)
-    found = mask_same_id(ledger["file_checksum"], rows & counts)
-    near = ledger.filter(found)
-    chosen = rows[found]
-    counts = counts[found]
-    files = join_columns(near, "dataset", "path", "file_checksum")
-    whole = chosen & counts & ~mask_same_id(files, ~chosen & counts)
-    found[found.copy()] = mask_same_id(near["file_checksum"], whole) & ~mask_equal(near["outcome"], "failed")
-    return found
+def find_same_content(ledger: pa.Table, rows: _Mask) -> _Mask:
+    """Return a mask of the rows, under any name, of each video whose file is chosen entirely.
 
+    A list of clips may give one file several names. A file is chosen entirely if all its current rows are. Failed clips
+    are not returned.
 
-def list_content_keys(ledger: pa.Table, losing: _Flags, whole: _Flags, meant: _Flags) -> Iterator[str]:
-    """The keys of the videos with ``losing`` rows.
-
-    ``whole`` are the rows of the sources of which nothing stays. Of the rows that are ``meant``, all of the file is to go.
+    Args:
+        rows: A mask of the chosen rows.
     """
-    near = mask_same_id(ledger["file_checksum"], losing & ledger["file_checksum"].is_valid().to_numpy())
-    near &= losing | ~mask_equal(ledger["outcome"], "failed")
-    rows = ledger.filter(near)
-    searched = mask_same_id(join_columns(rows, "root", "file_checksum"), losing[near])
-    stays = mask_same_id(rows["file_checksum"], ~whole[near]) | ~mask_same_id(rows["file_checksum"], meant[near])
-    videos = pa.table({"checksum": rows["file_checksum"], "stays": stays, "name": qualify_names(rows, "source_key")})
-    for video in videos.filter(searched).group_by(["checksum", "stays"]).aggregate([("name", "distinct")]).to_pylist():
+    is_comparable = ~ledger["replaced"].to_numpy() & ledger["file_checksum"].is_valid().to_numpy()
+    if not (rows & is_comparable).any():
+        return np.zeros(len(rows), bool)
+    is_same_video = mask_same_id(ledger["file_checksum"], rows & is_comparable)
+    candidates = ledger.filter(is_same_video)
+    is_chosen = rows[is_same_video]
+    is_comparable = is_comparable[is_same_video]
+    file_ids = join_columns(candidates, "dataset", "path", "file_checksum")
+    in_removed_file = is_chosen & is_comparable & ~mask_same_id(file_ids, ~is_chosen & is_comparable)
+    is_same_video[is_same_video.copy()] = mask_same_id(candidates["file_checksum"], in_removed_file) & ~mask_equal(
+        candidates["outcome"], "failed"
+    )
+    return is_same_video
+
+
+def list_content_keys(
+    ledger: pa.Table, is_affected: _Mask, in_removed_source: _Mask, in_removed_file: _Mask
+) -> Iterator[str]:
+    """Yield the receipt keys that identify the affected videos by their content.
+
+    A video is barred entirely if all its rows, apart from failed clips that stay, are in removed sources, and one of
+    them stands for the whole file. Otherwise the keys say that a part was removed, and under which names the rest
+    stays. See :func:`make_content_keys`.
+
+    Args:
+        is_affected: A mask of the rows that lose something.
+        in_removed_source: A mask of the rows of the sources of which nothing stays.
+        in_removed_file: A mask of the rows for which the whole file is to be removed, and not just a time span of it.
+    """
+    is_same_video = mask_same_id(ledger["file_checksum"], is_affected & ledger["file_checksum"].is_valid().to_numpy())
+    is_same_video &= is_affected | ~mask_equal(ledger["outcome"], "failed")
+    rows = ledger.filter(is_same_video)
+    dataset_loses_part = mask_same_id(join_columns(rows, "root", "file_checksum"), is_affected[is_same_video])
+    video_stays = mask_same_id(rows["file_checksum"], ~in_removed_source[is_same_video]) | ~mask_same_id(
+        rows["file_checksum"], in_removed_file[is_same_video]
+    )
+    videos = pa.table(
+        {"checksum": rows["file_checksum"], "stays": video_stays, "name": qualify_names(rows, "source_key")}
+    )
+    for video in (
+        videos.filter(dataset_loses_part).group_by(["checksum", "stays"]).aggregate([("name", "distinct")]).to_pylist()
+    ):
         yield from make_content_keys(video["checksum"], video["name_distinct"] if video["stays"] else ())
 
 
 def recover_content_keys(root: Path, ledger: pa.Table) -> Iterator[str]:
-    """The keys that the receipts of released versions lack, as far as ``sources.parquet`` knows the content."""
-    if not len(lost := read_sources(root).filter(pc.field("taken_down").is_valid())):
+    """Yield the content keys that the receipts of released versions lack, as far as ``sources.parquet`` has the
+    checksums.
+
+    Args:
+        ledger: The rows that stay in the dataset ``root``.
+    """
+    if not len(affected_sources := read_sources(root).filter(pc.field("taken_down").is_valid())):
         return
-    sources = hash_sources(ledger)
-    names = qualify_names(ledger, "source_key")
-    for row in lost.to_pylist():
-        for checksum in {each.partition("+")[0] for each in row["taken_down"].split()}:
-            staying = (sources == np.uint64(row["source"])) | mask_equal(ledger["file_checksum"], checksum)
-            yield from make_content_keys(checksum, names.filter(staying).unique().to_pylist())
+    source_hashes = hash_sources(ledger)
+    source_names = qualify_names(ledger, "source_key")
+    for row in affected_sources.to_pylist():
+        for checksum in {stored_checksum.partition("+")[0] for stored_checksum in row["taken_down"].split()}:
+            is_same_video = (source_hashes == np.uint64(row["source"])) | mask_equal(ledger["file_checksum"], checksum)
+            yield from make_content_keys(checksum, source_names.filter(is_same_video).unique().to_pylist())
 
 
 def find_aliased_rows(rows: pa.Table, taken_down: KeptOut) -> pa.Table:
-    """The ``rows`` whose video has lost a part under another name. Nothing says which of them that part is."""
+    """Return the rows whose video has had a part taken down under another name. Nothing says which of them show that
+    part.
+    """
     checksums = rows["file_checksum"].unique().drop_null()
     rows = rows.filter(pc.is_in(rows["file_checksum"], checksums.filter(taken_down.among("partial", checksums))))
-    found = map(taken_down.is_alias, rows["file_checksum"].to_pylist(), qualify_names(rows, "source_key").to_pylist())
-    return rows.filter(np.fromiter(found, bool, len(rows)))
+    alias_flags = map(
+        taken_down.is_alias, rows["file_checksum"].to_pylist(), qualify_names(rows, "source_key").to_pylist()
+    )
+    return rows.filter(np.fromiter(alias_flags, bool, len(rows)))

@@ -1,4 +1,16 @@
-"""What a takedown is asked to remove, and what it has found."""
+"""Define the request of a takedown, and the description of what it will remove.
+
+A *takedown* removes footage or a person from datasets. It leaves a *receipt* with *keys*, which are hashes that keep
+the footage out of later runs.
+
+Other terms:
+
+- A *source* is a video or photo. The *ledger* has one row per clip, and one per further sample. ``part`` is the number
+  of the block of clips that holds a row.
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- A *doubtful* lane may show the removed person. An *unsure* track is removed as the person's, but may show somebody else.
+- The *analysis* holds the shots, faces and landmarks that curation has stored.
+"""
 
 import hashlib
 import json
@@ -26,11 +38,14 @@ from faceloom.shards._side_tables.receipts import Receipt
 
 @dataclass(frozen=True)
 class Request:
-    """What is to be taken down. Sources and persons may be named with their dataset before them: ``DATASET/NAME``.
+    """What the user asks to take down. It is false if it names nothing.
 
-    ``persons`` are names of the user's list, or ids of ``people.parquet``.
-    ``same_person`` are clips, by id or source, of people who are to be removed wherever ``faceloom copies`` found them.
-    ``tracks`` are samples, by id, that go with all samples of the same person in the same shot.
+    Sources and persons may be prefixed with their dataset, as ``DATASET/NAME``.
+
+    Attributes:
+        persons: Names from the user's list of clips, or people in ``people.parquet``, by id or name.
+        same_person: Clips, by id or source, whose people are removed wherever ``faceloom copies`` has found them.
+        tracks: Ids of samples, each of which is removed with all samples of the same person in the same shot.
     """
 
     sources: tuple[str, ...] = ()
@@ -44,103 +59,114 @@ class Request:
 
     @property
     def digest(self) -> str:
-        """A hash by which the same request is recognised."""
-        asked = [sorted(names) for names in (self.sources, self.persons, self.licences, self.same_person)]
-        asked += [sorted(self.tracks)] if self.tracks else []  # receipts of released versions have hashes without them
-        return hashlib.sha256(json.dumps(asked).encode()).hexdigest()
+        """A hash by which a repetition of the request is recognised. It does not depend on the order of the names."""
+        name_lists = [sorted(names) for names in (self.sources, self.persons, self.licences, self.same_person)]
+        # Released versions hashed no list of tracks. Leave an empty one out, so that their receipts still match.
+        name_lists += [sorted(self.tracks)] if self.tracks else []
+        return hashlib.sha256(json.dumps(name_lists).encode()).hexdigest()
 
 
 @dataclass(frozen=True)
 class Found:
-    """What is to be removed from one dataset: ``rows`` of its ledger, with ``part`` and the reason ``why``."""
+    """What a takedown will remove from one dataset, and what the user should know about the rest.
+
+    Attributes:
+        root: The dataset's folder.
+        rows: The ledger rows to remove, with their ``part``, and with the reason in the column ``why``.
+        survey: Says which of the dataset's files can be trusted without reading them.
+    """
 
     root: Path
     rows: pa.Table
     other_tracks: int = 0
-    """How many tracks with samples stay in the sources that lose only some."""
+    """The number of tracks that stay in the sources which lose a single track."""
     tracks: tuple[TrackSummary, ...] = ()
-    """The tracks with samples, also those that stay, of the sources that were named or that lose a track."""
+    """All tracks, including those that stay, of the sources that were named or that lose a single track."""
     shares_audio: bool = False
-    """Whether samples stay in a source from which a person goes. Their audio may have the person's voice."""
+    """Whether samples stay in a source from which a person is removed. Their audio may have the person's voice."""
     analysed: ClipIdsByBlock = field(default_factory=dict)
-    """The clips that lose their stored analysis, also those that stay."""
+    """The clips that lose their stored analysis, including clips that stay in the ledger."""
     lanes: tuple[StoredLane, ...] = ()
-    """The lanes in which the people were recognised, and the doubtful ones without samples."""
+    """The lanes to remove: those in which the people were recognised, and the doubtful ones that have no samples."""
     doubts: tuple[DoubtfulTrack, ...] = ()
-    """The tracks that stay, but may show the people."""
+    """The tracks that stay, but may show the removed people."""
     unsearched: tuple[str, ...] = ()
-    """Where the people may be without having been found, in words."""
+    """Warnings about the footage that could not be searched, and may still show the people."""
     reviewed: RemainingDecisions | None = None
-    """What stays of the decisions of reviewers, if there are any."""
+    """What stays of the reviewers' decisions. It is None if there are none and the takedown adds none."""
     survey: TakedownSurvey | None = field(default=None, compare=False, repr=False)
     _gaps: tuple[SearchGap, ...] = ()
-    """``unsearched``, with its sources."""
+    """The warnings of ``unsearched``, each with its sources and keys."""
     _keys: frozenset[str] | None = None
+    """The keys for this dataset's receipt. If None, those of :class:`Findings` are used."""
     _runs: tuple[str, ...] = ()
-    """These two are for its receipt."""
+    """The training runs that used the removed samples, for the receipt, as the names of their files in ``derivatives/``."""
 
     @property
     def decisions(self) -> int:
-        """Number of decisions that go, or lose some of their places."""
+        """The number of reviewers' decisions that are removed or changed."""
         return 0 if self.reviewed is None else self.reviewed.count
 
     @property
     def changes(self) -> bool:
-        """Whether anything of the ledger is to be removed, or to be kept out of training."""
-        return bool(len(self.rows) or self.lanes or any(each.drop for each in self.doubts))
+        """Whether any ledger row or lane is to be removed, or any doubtful track is to be newly kept out of training."""
+        return bool(len(self.rows) or self.lanes or any(doubt.drop for doubt in self.doubts))
 
     @property
     def _unsure(self) -> list[TrackSummary]:
-        """The tracks that go, although they may show somebody else."""
+        """The tracks that are removed although they may show somebody else, sorted by source and time."""
         tracks = (lane_to_track(lane) for lane in self.lanes if lane.track and not lane.sure)
-        return sorted(tracks, key=lambda each: (each.source, each.spans))
+        return sorted(tracks, key=lambda track: (track.source, track.spans))
 
     @property
     def bare_lanes(self) -> list[TrackSummary]:
-        """Those of the lanes that have no samples."""
+        """Summaries of the removed lanes that have no samples."""
         return [lane_to_track(lane) for lane in self.lanes if lane.track is None]
 
     def _with_gaps(self, gaps: Sequence[SearchGap]) -> "Found":
+        """Return a copy in which ``gaps`` are the footage that could not be searched."""
         return replace(self, unsearched=tuple(gap.warning for gap in gaps), _gaps=tuple(gaps))
 
     def loses(self, track: TrackSummary) -> bool:
-        """Whether ``track`` is to be removed."""
+        """Return whether ``track`` is to be removed."""
         return bool(mask_equal(self.rows["track"], track.name).any())
 
     @property
     def clips(self) -> int:
-        """Number of clips; further windows do not count."""
+        """The number of clips that lose a row. A clip counts once, however many of its samples are removed."""
         return len(clip_of(self.rows).unique())
 
     @property
     def samples(self) -> int:
-        """Number of samples."""
+        """The number of samples to remove."""
         return int(np.count_nonzero(mask_kept(self.rows)))
 
     @property
     def shards(self) -> int:
-        """Number of shards that hold samples to be removed."""
+        """The number of shards that hold samples to be removed, counting one per part."""
         return len(self.rows.filter(pa.array(mask_kept(self.rows)))["part"].unique())
 
     @property
     def analysed_clips(self) -> int:
-        """Number of clips that lose their stored analysis."""
+        """The number of clips that lose their stored analysis."""
         return sum(map(len, self.analysed.values()))
 
     @property
     def sources(self) -> "list[FoundSource]":
-        """What is to be removed of each source."""
+        """The numbers of clips and samples to remove, for each source and reason."""
         rows = self.rows
         columns = qualify_names(rows, "source_key"), rows["why"], clip_of(rows), rows["outcome"]
-        clips: dict[tuple[str, str], set[str]] = {}
-        samples: Counter[tuple[str, str]] = Counter()
-        for name, why, clip, outcome in zip(*(column.to_pylist() for column in columns), strict=True):
-            clips.setdefault((name, why), set()).add(clip)
-            samples[name, why] += outcome == "kept"
-        return [FoundSource(name, why, len(clips[name, why]), samples[name, why]) for name, why in clips]
+        clip_ids: dict[tuple[str, str], set[str]] = {}
+        num_samples: Counter[tuple[str, str]] = Counter()
+        for source, why, clip, outcome in zip(*(column.to_pylist() for column in columns), strict=True):
+            clip_ids.setdefault((source, why), set()).add(clip)
+            num_samples[source, why] += outcome == "kept"
+        return [
+            FoundSource(source, why, len(clip_ids[source, why]), num_samples[source, why]) for source, why in clip_ids
+        ]
 
     def as_json(self) -> dict[str, Any]:
-        """What ``--json`` prints."""
+        """Return this dataset's findings as ``takedown --json`` prints them."""
         return {
             "dataset": str(self.root),
             "clips": self.clips,
@@ -150,10 +176,10 @@ class Found:
             "decisions": self.decisions,
             "other_tracks": self.other_tracks,
             "sources": [vars(source) for source in self.sources],
-            "tracks": [each.as_json() | {"removed": self.loses(each)} for each in self.tracks],
-            "lanes_without_samples": [each.as_json() for each in self.bare_lanes],
-            "unsure": [each.as_json() for each in self._unsure],
-            "doubtful": [each.track.as_json() | {"why": each.why} for each in self.doubts],
+            "tracks": [track.as_json() | {"removed": self.loses(track)} for track in self.tracks],
+            "lanes_without_samples": [lane.as_json() for lane in self.bare_lanes],
+            "unsure": [track.as_json() for track in self._unsure],
+            "doubtful": [doubt.track.as_json() | {"why": doubt.why} for doubt in self.doubts],
             "unsearched": self.unsearched,
             "unsearched_sources": sorted({source for gap in self._gaps for source in gap.sources}),
         }
@@ -161,7 +187,7 @@ class Found:
 
 @dataclass(frozen=True)
 class FoundSource:
-    """What is to be removed of one source for one reason: numbers of clips and samples."""
+    """The numbers of clips and samples that are removed from one source for one reason, which is given in ``why``."""
 
     source: str
     why: str
@@ -174,10 +200,17 @@ class FoundSource:
 
 @dataclass(frozen=True)
 class Findings:
-    """What a request concerns in all datasets, and the keys that keep it out of them."""
+    """What a request concerns in all datasets.
+
+    Attributes:
+        found: One entry per dataset.
+        keys: The receipt keys that keep the footage out of the datasets.
+    """
 
     request: Request
     found: tuple[Found, ...]
     keys: frozenset[str]
     done: tuple[Receipt, ...]
-    """Receipts of the same request: it was carried out before, or was interrupted."""
+    """The receipts of the same request, which exist if it was carried out before or was interrupted. For an empty
+    request, these are all receipts of the datasets that the user has named.
+    """

@@ -1,4 +1,9 @@
-"""Describes the tracks of sources by time and place, so that a user can tell which of several people to take down."""
+"""Describe tracks by their time and position, so that a user can tell which of several people in a video to take down.
+
+A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The times and face boxes come
+from the *stretches* (time spans of one lane with one outcome) in the *ledger*, the table of per-clip results. A *part*
+is one block of its clips.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator
@@ -15,73 +20,82 @@ from faceloom.shards.dataset import ledger_path
 from faceloom.storage._whole_files import parquet_sources
 
 _COLUMNS = ["clip_id", "dataset", "source_key", "outcome", "track", "stretches"]
-_BESIDE = ("left", "middle", "right")
-_ABOVE = ("top", "", "bottom")
-_EDGES = (0.42, 0.58), (0.28, 0.6)
-"""Of the middle, in x and y. A face in a picture of its own is above the centre."""
+_HORIZONTAL_WORDS = ("left", "middle", "right")
+_VERTICAL_WORDS = ("top", "", "bottom")
+_MIDDLE_BOUNDS = (0.42, 0.58), (0.28, 0.6)
+"""The bounds of the frame's middle in x and in y, as fractions of the frame. Those in y are shifted upwards, because a
+face that has the frame to itself is above the centre.
+"""
 
 
 @dataclass(frozen=True)
 class TrackSummary:
-    """One person in one shot. ``spans`` are start and end of each sample in s, and ``centre`` is that of the face.
+    """When and where one person is seen in one shot.
 
-    x and y of the centre are shares of the frame.
+    Attributes:
+        name: The track's id, or an empty string for a lane without samples.
+        spans: The start and end in seconds of each sample, or of the whole lane.
+        centre: The x and y of the face's centre as fractions of the frame, or None if they are unknown.
     """
 
     name: str
     source: tuple[str, str]
-    """Corpus and source key."""
+    """The video's ``dataset`` (its corpus) and ``source_key``."""
     spans: tuple[tuple[float, float], ...]
     centre: tuple[float, float] | None
 
     @property
     def place(self) -> str:
-        """Where the face is in the picture, such as ``top left``; empty if that is not known."""
+        """The position of the face in the frame in words, such as ``top left``, or an empty string if it is unknown."""
         if self.centre is None:
             return ""
-        x, y = (sum(value > edge for edge in edges) for value, edges in zip(self.centre, _EDGES, strict=True))
-        return f"{_ABOVE[y]} {_BESIDE[x]}".strip()
+        x, y = (sum(value > edge for edge in edges) for value, edges in zip(self.centre, _MIDDLE_BOUNDS, strict=True))
+        return f"{_VERTICAL_WORDS[y]} {_HORIZONTAL_WORDS[x]}".strip()
 
     def as_json(self) -> dict[str, Any]:
-        """What ``--json`` prints."""
+        """Return the summary as ``takedown --json`` prints it."""
         return {"track": self.name or None, "source": "/".join(self.source), "place": self.place, "spans_s": self.spans}
 
 
 def lane_to_track(lane: StoredLane) -> TrackSummary:
-    """``lane`` with all its time as one span. Without samples, it has no name."""
+    """Summarise a lane, with its whole duration as one span. The summary's name is empty if the lane has no samples."""
     centre = ((lane.face[0] + lane.face[2]) / 2, (lane.face[1] + lane.face[3]) / 2) if lane.face else None
     return TrackSummary(lane.track or "", (lane.dataset, lane.source_key), ((lane.t0_s, lane.t1_s),), centre)
 
 
 def list_source_tracks(root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]) -> list[TrackSummary]:
-    """The tracks with samples that ``sources`` have in these ``parts``, by source, time and place.
+    """Return the tracks that ``sources`` have in the given ``parts``, sorted by source, start time and position.
 
-    There are none in a dataset without stretches.
+    The list is empty for a dataset without stretches.
+
+    Args:
+        sources: Pairs of a ``dataset`` and a ``source_key``.
     """
-    found: dict[tuple[tuple[str, str], str], list[dict[str, Any]]] = defaultdict(list)
-    for source, track, stretch in _kept_stretches(root, parts, sources):
-        found[source, track].append(stretch)
+    stretches_by_track: dict[tuple[tuple[str, str], str], list[dict[str, Any]]] = defaultdict(list)
+    for source, track, stretch in _iter_kept_stretches(root, parts, sources):
+        stretches_by_track[source, track].append(stretch)
     tracks = []
-    for (source, name), stretches in found.items():
-        faces = [each["face"] for each in stretches if each["face"]]
+    for (source, name), stretches in stretches_by_track.items():
+        faces = [stretch["face"] for stretch in stretches if stretch["face"]]
         x, y = ([(face[axis] + face[axis + 2]) / 2 for face in faces] for axis in (0, 1))
-        spans = tuple(sorted((each["t0_s"], each["t1_s"]) for each in stretches))
+        spans = tuple(sorted((stretch["t0_s"], stretch["t1_s"]) for stretch in stretches))
         tracks.append(TrackSummary(name, source, spans, (fmean(x), fmean(y)) if faces else None))
     return sorted(tracks, key=lambda track: (track.source, track.spans[0][0], track.centre or ()))
 
 
-def _kept_stretches(
+def _iter_kept_stretches(
     root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]
 ) -> Iterator[tuple[tuple[str, str], str, dict[str, Any]]]:
-    keys = [key for _, key in sources]
+    """Yield the source, the track id and the stretch for each stretch of ``sources`` that became a kept sample."""
+    source_keys = [key for _, key in sources]
     for _, fragment in parquet_sources([ledger_path(root, part) for part in sorted(parts)]):
         with pq.ParquetFile(fragment) as file:
             if not set(_COLUMNS) <= set(file.schema_arrow.names):
                 continue
-            rows = file.read(columns=_COLUMNS).filter(pc.field("source_key").isin(keys)).to_pylist()
-        tracks = {row["clip_id"]: row["track"] for row in rows if row["outcome"] == "kept"}
+            rows = file.read(columns=_COLUMNS).filter(pc.field("source_key").isin(source_keys)).to_pylist()
+        track_by_sample = {row["clip_id"]: row["track"] for row in rows if row["outcome"] == "kept"}
         for row in rows:
             if (source := (row["dataset"], row["source_key"])) in sources:
                 for stretch in row["stretches"] or ():
-                    if track := tracks.get(stretch["sample"]):
+                    if track := track_by_sample.get(stretch["sample"]):
                         yield source, track, stretch

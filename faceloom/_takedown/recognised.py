@@ -1,4 +1,15 @@
-"""Finds the lanes of the people whom a takedown names, and the lanes that may be theirs."""
+"""Find the lanes of the people whom a takedown removes, and the *doubtful* lanes, which may show them too.
+
+A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. ``people.parquet`` assigns each
+lane to a ``person``, and lists in ``may_be`` the other people whom it may show.
+
+A takedown deletes the person's face embeddings, so their lanes are recognised again by the *keys* in its *receipt*.
+These are hashes of each lane's ``name``, which is the same in builds with the same face detections, and *marks* of its
+time and position, which work in other builds (see :mod:`faceloom._takedown.other_cuts`).
+
+The *ledger* is the table of per-clip results. It lists each clip's *stretches*, the time spans of one lane with one
+outcome. A *repack* is a dataset made of another's samples.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, fields
@@ -34,13 +45,20 @@ from faceloom.shards._side_tables.worse_copies import get_base_checksum
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.storage._whole_files import parquet_sources
 
-_Flags = npt.NDArray[np.bool_]
-_LANE = [each.name for each in fields(StoredLane)]
+_Mask = npt.NDArray[np.bool_]
+_LANE_COLUMNS = [lane_field.name for lane_field in fields(StoredLane)]
 
 
 @dataclass(frozen=True)
 class RecognisedLanes:
-    """The lanes of one dataset that are ``theirs`` or ``doubtful``. ``people`` has all lanes, each with its ``name``."""
+    """The result of searching one dataset for the people of a takedown.
+
+    Attributes:
+        people: All lanes of the dataset, each with its ``name``. A lane may occur twice if ``people.parquet`` is out of
+            date. The table is empty if there was nobody to search for.
+        theirs: The lanes that show these people.
+        doubtful: The lanes that may show them.
+    """
 
     people: pa.Table
     theirs: list[StoredLane]
@@ -48,151 +66,221 @@ class RecognisedLanes:
 
     @property
     def lanes_to_remove(self) -> list[StoredLane]:
-        """A doubtful lane without samples goes, too: there is nothing in it for the user to keep."""
+        """The people's lanes, and the doubtful lanes without samples, in which there is nothing for the user to keep."""
         return [*self.theirs, *(lane for lane in self.doubtful if lane.track is None)]
 
     @property
     def keys(self) -> set[str]:
-        """By what :func:`recognise_people` finds the same lanes again, when no embedding of the people is left."""
-        kinds = ("lane", self.theirs), ("doubtful", self.doubtful)
-        return {key_of(kind, lane.name) for kind, lanes in kinds for lane in lanes}
+        """The receipt keys by which :func:`recognise_people` finds the same lanes again when no embedding of the people
+        is left.
+        """
+        lanes_by_kind = ("lane", self.theirs), ("doubtful", self.doubtful)
+        return {key_of(kind, lane.name) for kind, lanes in lanes_by_kind for lane in lanes}
 
 
 def recognise_people(
     roots: Sequence[Path],
     names: Sequence[str],
-    listed: pa.Array,
-    before: KeptOut,
-    taken: Sequence[pa.Array],
-    cuts: CrossCutMatcher,
+    listed_tracks: pa.Array,
+    earlier_keys: KeptOut,
+    taken_down_tracks: Sequence[pa.Array],
+    matcher: CrossCutMatcher,
 ) -> tuple[list[RecognisedLanes], set[str]]:
-    """The lanes in each dataset of the people with these ids or ``names``, and the names that any lane has.
+    """Find the lanes that show the requested people, or may show them, in each dataset.
 
-    ``listed`` are the tracks that the user's list gives to them. ``before`` has the keys of earlier takedowns of them.
-    ``taken`` are the tracks that each dataset loses by such keys alone.
-    Raises :class:`UserError` if a ``people.parquet`` cannot be read.
+    Args:
+        names: The ids or names of the people.
+        listed_tracks: The tracks that have one of these names in the user's list of clips.
+        earlier_keys: The receipt keys of earlier takedowns of these people.
+        taken_down_tracks: For each dataset, the tracks that it loses because of earlier keys alone.
+        matcher: Finds the lanes in other builds of their footage. It receives their marks.
+
+    Returns:
+        The result for each dataset, and those of ``names`` that some lane has.
+
+    Raises:
+        UserError: If a ``people.parquet`` cannot be read.
     """
-    wanted = names or before.knows("lane") or before.knows("doubtful")
-    views = [_people_of(root) if wanted else [SCHEMA.empty_table()] for root in roots]
-    tables = [pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in some) for some in views]
+    needs_search = names or earlier_keys.knows("lane") or earlier_keys.knows("doubtful")
+    views_by_dataset = [_read_people_views(root) if needs_search else [SCHEMA.empty_table()] for root in roots]
+    tables = [
+        pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in dataset_views)
+        for dataset_views in views_by_dataset
+    ]
     tables = [*map(add_lane_names, tables)]
     people = pa.concat_tables(tables)
-    by_name = {name: np.concatenate([_called(view, name, before) for view in chain(*views)]) for name in names}
-    named = np.logical_or.reduce([np.zeros(len(people), bool), *by_name.values()])
-    named |= _sharing(people["person_name"], named)  # a name may have spread to several groups
-    # Another build of the footage may know the same lanes by another id.
-    asked = _sharing(people["name"], named | _among(people["track"], listed))
-    theirs = asked | before.among("lane", people["name"])
-    # No match has led to a lane that the list names, or that is the only one.
-    is_alone = len(people["name"].filter(theirs).unique()) == 1
-    grades = cuts.mark_and_match(PERSON_MARK, tables, theirs)
-    theirs |= grades == SURE_MATCH
-    doubted = before.among("doubtful", people["name"])
-    maybe = _sharing(people["person"], theirs | (grades == LIKELY_MATCH))
-    if before.knows("lane") and not before.knows(PERSON_MARK):
-        maybe |= doubted | _sharing(people["person"], _find_unmarked(tables, theirs, taken, before))
-    others = people["may_be"].combine_chunks()
-    near = _among(pc.list_flatten(others), people["person"].filter(named).unique())
-    maybe[pc.list_parent_indices(others).to_numpy()[near]] = True
-    if named.any() and any(has_strict_people(DatasetRecord.load(root).config) for root in roots):
-        maybe |= _among(people["person"], _find_wholes(people.filter(named)))
-    # A lane that matches in part leaves no mark, or the doubt would creep from shot to shot.
-    maybe |= cuts.mark_and_match(DOUBT_MARK, tables, _sharing(people["name"], maybe) & ~theirs & (grades == 0)) > 0
-    maybe = _sharing(people["name"], maybe | doubted | (grades > 0)) & ~theirs
-    sure = np.asarray(people["sure"]) | _among(people["track"], listed) | is_alone
+
+    # Find the people's own lanes. All masks run over the lanes of all datasets.
+    mask_by_name = {
+        name: np.concatenate([_mask_person_lanes(view, name, earlier_keys) for view in chain(*views_by_dataset)])
+        for name in names
+    }
+    is_named = np.logical_or.reduce([np.zeros(len(people), bool), *mask_by_name.values()])
+    is_named |= _expand_to_same_value(people["person_name"], is_named)  # A name may have spread to several people.
+    # Another build of the footage may have the same lanes under another person id.
+    is_requested = _expand_to_same_value(people["name"], is_named | _mask_among(people["track"], listed_tracks))
+    is_theirs = is_requested | earlier_keys.among("lane", people["name"])
+    # A lane that is the only one, or that the list names, was not found by comparing faces. It counts as sure below.
+    is_only_lane = len(people["name"].filter(is_theirs).unique()) == 1
+    grades = matcher.mark_and_match(PERSON_MARK, tables, is_theirs)
+    is_theirs |= grades == SURE_MATCH
+
+    # Doubt the other lanes of everybody who has one of these lanes, or a likely match of one.
+    was_doubtful = earlier_keys.among("doubtful", people["name"])
+    is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
+    if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
+        is_doubtful |= was_doubtful | _expand_to_same_value(
+            people["person"], _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
+        )
+
+    # Doubt the lanes that list a requested person in `may_be`.
+    may_be_lists = people["may_be"].combine_chunks()
+    is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
+    is_doubtful[pc.list_parent_indices(may_be_lists).to_numpy()[is_named_person]] = True
+    if is_named.any() and any(has_strict_people(DatasetRecord.load(root).config) for root in roots):
+        is_doubtful |= _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
+    # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
+    # from shot to shot.
+    is_doubtful |= (
+        matcher.mark_and_match(
+            DOUBT_MARK, tables, _expand_to_same_value(people["name"], is_doubtful) & ~is_theirs & (grades == 0)
+        )
+        > 0
+    )
+    is_doubtful = _expand_to_same_value(people["name"], is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
+
+    is_sure = np.asarray(people["sure"]) | _mask_among(people["track"], listed_tracks) | is_only_lane
     tables = [
-        with_columns(table, sure=pa.array(own))
-        for table, own in zip(tables, split_by_tables(tables, sure), strict=True)
+        with_columns(table, sure=pa.array(sure_mask))
+        for table, sure_mask in zip(tables, split_by_tables(tables, is_sure), strict=True)
     ]
-    found = [
-        RecognisedLanes(table, to_stored_lanes(table.filter(own)), to_stored_lanes(table.filter(doubtful)))
-        for table, own, doubtful in zip(
-            tables, split_by_tables(tables, theirs), split_by_tables(tables, maybe), strict=True
+    recognised = [
+        RecognisedLanes(table, to_stored_lanes(table.filter(their_mask)), to_stored_lanes(table.filter(doubtful_mask)))
+        for table, their_mask, doubtful_mask in zip(
+            tables, split_by_tables(tables, is_theirs), split_by_tables(tables, is_doubtful), strict=True
         )
     ]
-    return found, {name for name, rows in by_name.items() if rows.any()}
+    return recognised, {name for name, mask in mask_by_name.items() if mask.any()}
 
 
 def add_lane_names(people: pa.Table) -> pa.Table:
-    """``people`` with the ``name`` of each lane."""
+    """Return the rows of ``people.parquet`` with the column ``name``, which holds the result of :func:`make_lane_keys`."""
     return people.append_column("name", make_lane_keys(people))
 
 
-def _find_unmarked(tables: Sequence[pa.Table], theirs: _Flags, taken: Sequence[pa.Array], before: KeptOut) -> _Flags:
-    """Receipts of released versions have no marks. So where no lane is ``theirs``, the tracks that they remove stand in."""
-    found = []
-    for table, tracks, own in zip(tables, taken, split_by_tables(tables, theirs), strict=True):
+def _find_stand_in_lanes(
+    tables: Sequence[pa.Table], is_theirs: _Mask, taken_down_tracks: Sequence[pa.Array], earlier_keys: KeptOut
+) -> _Mask:
+    """Return a mask of the lanes that stand in for the person's, for receipts of released versions, which have no marks.
+
+    These are the lanes of the tracks that such receipts remove from a closed source (one that gives no new samples) in
+    which no lane was recognised as the person's.
+
+    Args:
+        tables: The lanes of each dataset.
+        is_theirs: A mask of the recognised lanes, over all tables in order. The result has the same layout.
+        taken_down_tracks: For each dataset, the tracks that the receipts remove.
+    """
+    masks = []
+    for table, tracks, is_theirs_here in zip(
+        tables, taken_down_tracks, split_by_tables(tables, is_theirs), strict=True
+    ):
         sources = qualify_names(table, "source_key")
-        goes = _among(table["track"], tracks) & ~_sharing(sources, own)
-        goes[goes.copy()] = before.among("closed", sources.filter(goes))
-        found.append(goes)
-    return np.concatenate(found)
+        is_stand_in = _mask_among(table["track"], tracks) & ~_expand_to_same_value(sources, is_theirs_here)
+        is_stand_in[is_stand_in.copy()] = earlier_keys.among("closed", sources.filter(is_stand_in))
+        masks.append(is_stand_in)
+    return np.concatenate(masks)
 
 
-def _find_wholes(lanes: pa.Table) -> pa.Array:
-    """The people whom all ``lanes`` of some person may show. Somebody with many ids names only the largest in return."""
-    shared: dict[str, set[str]] = {}
-    for person, others in zip(lanes["person"].to_pylist(), lanes["may_be"].to_pylist(), strict=True):
-        shared.setdefault(person, set(others)).intersection_update(others)
-    return pa.array(set().union(*shared.values()), pa.string())
+def _find_common_may_be(lanes: pa.Table) -> pa.Array:
+    """Return the ids that are in the ``may_be`` of all the given lanes of some person.
+
+    These links must be followed from this side, because somebody who is split into many ids names only the largest of
+    them in return.
+    """
+    common_ids_by_person: dict[str, set[str]] = {}
+    for person, may_be_ids in zip(lanes["person"].to_pylist(), lanes["may_be"].to_pylist(), strict=True):
+        common_ids_by_person.setdefault(person, set(may_be_ids)).intersection_update(may_be_ids)
+    return pa.array(set().union(*common_ids_by_person.values()), pa.string())
 
 
 def has_face_embeddings(record: DatasetRecord) -> bool:
-    """Whether the dataset's faces have embeddings, or had them before a repack."""
+    """Return whether the dataset was configured to compute face embeddings. For a repack, this refers to its original."""
     return bool(record.config.get("people", {}).get("find"))
 
 
 def to_stored_lanes(people: pa.Table) -> list[StoredLane]:
-    """The lanes in some rows of :attr:`Recognised.people`, each once."""
-    return list({(row["clip_id"], row["name"]): StoredLane(**row) for row in people.select(_LANE).to_pylist()}.values())
+    """Convert rows of :attr:`RecognisedLanes.people` to lanes. A lane that occurs twice is returned once."""
+    return list(
+        {(row["clip_id"], row["name"]): StoredLane(**row) for row in people.select(_LANE_COLUMNS).to_pylist()}.values()
+    )
 
 
 def find_lane_row_ids(root: Path, lanes: Collection[StoredLane]) -> set[str]:
-    """The ids of the ledger's rows and tracks that have nothing but these ``lanes``."""
-    return {lane.track for lane in lanes if lane.track} | set(_without_samples(root, lanes))
+    """Return the ids of the tracks and ledger rows that show nothing but ``lanes``, and so are removed with them."""
+    return {lane.track for lane in lanes if lane.track} | set(_iter_sampleless_row_ids(root, lanes))
 
 
-def _without_samples(root: Path, lanes: Collection[StoredLane]) -> Iterator[str]:
-    """Windows of ``lanes`` that have failed, and clips without a sample in which nobody else is seen."""
-    bare = [lane for lane in lanes if lane.track is None]
-    spans = group_lanes_by_clip(lanes)
-    parts = {lane.part for lane in bare}.intersection(list_committed_parts(root) if bare else ())
+def _iter_sampleless_row_ids(root: Path, lanes: Collection[StoredLane]) -> Iterator[str]:
+    """Yield the ids of the rows to remove with ``lanes`` from the clips in which one of them has no samples.
+
+    These are the rows of the lanes' windows, such as those that failed to become samples, and the rows of the clips
+    that were not kept and show nobody else.
+    """
+    sampleless_lanes = [lane for lane in lanes if lane.track is None]
+    spans_by_clip = group_lanes_by_clip(lanes)
+    parts = {lane.part for lane in sampleless_lanes}.intersection(
+        list_committed_parts(root) if sampleless_lanes else ()
+    )
     paths = [ledger_path(root, part) for part in sorted(parts)]
-    clips = pc.field("clip_id").isin([lane.clip_id for lane in bare])
+    clip_filter = pc.field("clip_id").isin([lane.clip_id for lane in sampleless_lanes])
     for _, fragment in parquet_sources(paths):
         with pq.ParquetFile(fragment) as file:
-            rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(clips).to_pylist()
+            rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(clip_filter).to_pylist()
         for row in rows:
-            seen = [each for each in row.get("stretches") or () if each["face"] and each["rule"] != TAKEN_DOWN_RULE]
-            own = [each for each in seen if is_span_covered(each, spans[row["clip_id"]])]
-            yield from (each["sample"] for each in own if each["sample"])
-            if row["outcome"] != "kept" and len(own) == len(seen):
+            face_stretches = [
+                stretch
+                for stretch in row.get("stretches") or ()
+                if stretch["face"] and stretch["rule"] != TAKEN_DOWN_RULE
+            ]
+            covered_stretches = [
+                stretch for stretch in face_stretches if is_span_covered(stretch, spans_by_clip[row["clip_id"]])
+            ]
+            yield from (stretch["sample"] for stretch in covered_stretches if stretch["sample"])
+            if row["outcome"] != "kept" and len(covered_stretches) == len(face_stretches):
                 yield row["clip_id"]
 
 
-def _people_of(root: Path) -> list[pa.Table]:
-    """``people.parquet``, as reviewed. If that is out of date, a new grouping follows, so both views count."""
+def _read_people_views(root: Path) -> list[pa.Table]:
+    """Return a list with the dataset's ``people.parquet``, to which the reviewers' decisions are applied.
+
+    If that table is out of date, the faces will be clustered again later, and both views count. The list then also has
+    the result of a new clustering, unless the dataset is a repack or has no embeddings.
+    """
     record = DatasetRecord.load(root)
-    stored = read_people(root)
-    is_current = get_base_checksum(stored) == record.checksum and record.in_work(root) is record
-    tables = [apply_people_decisions(stored, read_decisions(root))]
+    stored_people = read_people(root)
+    is_current = get_base_checksum(stored_people) == record.checksum and record.in_work(root) is record
+    views = [apply_people_decisions(stored_people, read_decisions(root))]
     if has_face_embeddings(record) and not record.repacked and not is_current:
-        from faceloom.managing._people.run import cluster_people_in_parts  # imports SciPy
+        from faceloom.managing._people.run import cluster_people_in_parts  # This imports SciPy.
 
-        tables.append(cluster_people_in_parts(root, set(list_analysed_parts(root)), stored))
-    return tables
-
-
-def _called(people: pa.Table, name: str, before: KeptOut) -> _Flags:
-    """The lanes of the person with this id, or with this name in any corpus."""
-    # Once the person has gone, whoever was wrongly sorted to them must not be taken for them.
-    ids = find_people_by_name(people, name, formerly=key_of("person", name) not in before.keys)
-    return _among(people["person"], pa.array(ids, pa.string()))
+        views.append(cluster_people_in_parts(root, set(list_analysed_parts(root)), stored_people))
+    return views
 
 
-def _among(values: pa.ChunkedArray, some: pa.Array) -> _Flags:
-    return np.array(pc.is_in(values, some, skip_nulls=True).to_numpy(zero_copy_only=False), bool)
+def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> _Mask:
+    """Return a mask of the lanes of the person who has this id, or this name in any corpus."""
+    # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
+    # mistaken for them.
+    person_ids = find_people_by_name(people, name, formerly=key_of("person", name) not in earlier_keys.keys)
+    return _mask_among(people["person"], pa.array(person_ids, pa.string()))
 
 
-def _sharing(values: pa.ChunkedArray, rows: _Flags) -> _Flags:
-    return _among(values, values.filter(rows).unique())
+def _mask_among(values: pa.ChunkedArray, wanted_values: pa.Array) -> _Mask:
+    """Return a writable mask of the ``values`` that are in ``wanted_values``. Nulls never match."""
+    return np.array(pc.is_in(values, wanted_values, skip_nulls=True).to_numpy(zero_copy_only=False), bool)
+
+
+def _expand_to_same_value(values: pa.ChunkedArray, rows: _Mask) -> _Mask:
+    """Return a mask of the rows that have the same non-null value as some row in the mask ``rows``."""
+    return _mask_among(values, values.filter(rows).unique())

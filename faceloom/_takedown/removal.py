@@ -1,4 +1,21 @@
-"""Removes clips from one dataset: from its ledger, its shards, all its layers and whatever else lies beside them."""
+"""Remove clips from one dataset: from its ledger, its shards, all its layers, and the tables beside them.
+
+This is the writing half of a *takedown*, which removes footage or a person. Files that belong to no clip are deleted
+first. Then each file that changes is written into the staging folder ``next/``, with the new record and the takedown's
+*receipt*, and all of them replace the dataset's files at once.
+
+Terms:
+
+- The *record* is ``dataset.json``, and the *inventory* lists the files that must exist.
+- The *manifest* lists the input clips, and the *ledger* holds their results, in one *fragment* per block of clips.
+  ``part`` is a block's number.
+- A *layer* is a group of fields with its own tars. The *catalogue* caches the blocks' small tables in files called
+  *volumes*.
+- The *analysis* holds the shots, faces and landmarks that curation has stored.
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *still* is a single image
+  of a person for training.
+- A *repack* is a dataset made of another's samples.
+"""
 
 import os
 from collections import defaultdict
@@ -79,21 +96,30 @@ def remove_clips(
     survey: TakedownSurvey | None = None,
     withheld: Sequence[StoredLane] = (),
 ) -> Receipt:
-    """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
+    """Remove ledger rows and their samples from the dataset ``root``, and return the receipt with the list of changed
+    files.
 
-    ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
-    ``lanes`` go, too; the samples of any that has some must be among ``rows``. :class:`LostLanes` explains ``doubtful``.
-    ``analysed`` are further clips that lose their stored analysis. ``reviewed`` is what stays of the reviewers' decisions.
-    With a ``survey``, :func:`remove_strays` has run, and files that it trusts are not searched.
-    Readers that have begun skip what is removed, and the samples of the lanes ``withheld``.
-    No run may be writing the dataset. Until everything is prepared, nothing changes; then everything does.
+    No run may be writing to the dataset. The rows stay until everything is staged, and then all files change at once.
+    Readers that have already started skip the removed samples.
 
-    Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
+    Args:
+        rows: The rows of whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and,
+            if the ledger has it, ``track``.
+        analysed: Further clips that lose their stored analysis.
+        lanes: Lanes to remove too. If one has samples, these must be among the rows.
+        doubtful: Lanes that stay, but lose the embedding of a second face in them. See :class:`LostLanes`.
+        reviewed: What stays of the reviewers' decisions.
+        survey: Says which files need not be searched. If it is passed, :func:`remove_strays` must have run already.
+            Otherwise that is called here, and no file is trusted.
+        withheld: Lanes that stay, but whose samples are also skipped by readers that have already started.
+
+    Raises:
+        UserError: If the dataset is damaged where it would be rewritten, or cannot be written.
     """
     if survey is None:
         remove_strays(root, survey := TakedownSurvey(root, thorough=True))
-    with _explained(root):
-        return _Removal(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
+    with _convert_to_user_errors(root):
+        return _DatasetRemoval(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
 
 
 def remove_analysed(
@@ -103,39 +129,57 @@ def remove_analysed(
     reviewed: RemainingDecisions | None = None,
     survey: TakedownSurvey | None = None,
 ) -> Receipt:
-    """Like :func:`remove_clips`, for a dataset that loses only some analysis or decisions. Its record stays as it is."""
+    """Apply a takedown to a dataset that loses only stored analysis or decisions, and no ledger row.
+
+    The dataset's record stays as it is.
+
+    Args:
+        analysed: The clips that lose their stored analysis.
+        reviewed: What stays of the reviewers' decisions.
+
+    Returns:
+        The stored receipt, with the list of changed files.
+
+    Raises:
+        UserError: If the dataset is damaged where it would be rewritten, or cannot be written.
+    """
     record = DatasetRecord.load(root)
-    with _explained(root):
-        prepared = _prepare(root)
+    with _convert_to_user_errors(root):
+        staging_folder = _make_staging_folder(root)
         erase_blocks(root, set(analysed))
-        prepare_analysis_without(survey or TakedownSurvey(root, thorough=True), prepared, analysed)
+        prepare_analysis_without(survey or TakedownSurvey(root, thorough=True), staging_folder, analysed)
         if reviewed is not None and reviewed.count:
-            write_decisions(prepared, reviewed.decisions)
-            if not reviewed.people.equals(before := read_people(root), check_metadata=True):
-                write_people(prepared, reviewed.people, get_base_checksum(before) or "")
-        return _replace(root, record, record, receipt)
+            write_decisions(staging_folder, reviewed.decisions)
+            if not reviewed.people.equals(old_people := read_people(root), check_metadata=True):
+                write_people(staging_folder, reviewed.people, get_base_checksum(old_people) or "")
+        return _commit_staged_files(root, record, record, receipt)
 
 
-def _prepare(root: Path) -> Path:
-    """The folder for the new files. It begins with the inventory, to which their writers add."""
-    make_folder(prepared := root / NEXT_FOLDER)
-    write_inventory(prepared, read_inventory(root))
-    return prepared
+def _make_staging_folder(root: Path) -> Path:
+    """Create and return the staging folder. It starts with a copy of the inventory, to which the writers of new files
+    add.
+    """
+    make_folder(staging_folder := root / NEXT_FOLDER)
+    write_inventory(staging_folder, read_inventory(root))
+    return staging_folder
 
 
-def _replace(root: Path, record: DatasetRecord, new: DatasetRecord, receipt: Receipt) -> Receipt:
-    """Put the prepared files in place, with the ``new`` record and the receipt. Returns the receipt, which lists them."""
-    prepared = root / NEXT_FOLDER
-    new.save(prepared)
-    names = ("/".join(path.parts[len(prepared.parts) :]) for path in files_below(prepared))
-    receipt = receipt.model_copy(update={"files": tuple(sorted(names))})
-    write_receipt(prepared, receipt)
+def _commit_staged_files(root: Path, record: DatasetRecord, new_record: DatasetRecord, receipt: Receipt) -> Receipt:
+    """Put the staged files in place, with ``new_record`` and the receipt. Return the receipt, which now lists these
+    files.
+    """
+    staging_folder = root / NEXT_FOLDER
+    new_record.save(staging_folder)
+    staged_names = ("/".join(path.parts[len(staging_folder.parts) :]) for path in files_below(staging_folder))
+    receipt = receipt.model_copy(update={"files": tuple(sorted(staged_names))})
+    write_receipt(staging_folder, receipt)
     record._commit_prepared_files(root)
     return receipt
 
 
 @contextmanager
-def _explained(root: Path) -> Iterator[None]:
+def _convert_to_user_errors(root: Path) -> Iterator[None]:
+    """Turn a :class:`DamageError` or ``OSError`` in the ``with`` block into a :class:`UserError` that gives the remedy."""
     try:
         yield
     except DamageError as error:
@@ -150,66 +194,93 @@ def _explained(root: Path) -> Iterator[None]:
 
 
 def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
-    """Delete what belongs to no row of the ledger, and so cannot be told from what is taken down.
+    """Delete the data that belongs to no ledger row, because it cannot be told apart from what is taken down.
 
-    Interrupted runs leave such files. Released versions also wrote captions of clips that were taken down meanwhile.
-    An analysis that cannot be trusted goes, too. Files that the ``survey`` trusts are not read.
+    Interrupted runs leave such files, and released versions also wrote captions for clips that were taken down
+    meanwhile. Stale catalogue volumes and any analysis that cannot be trusted are deleted too.
+
+    Args:
+        survey: Says which files need not be read. Without it, no file is trusted.
     """
     survey = survey or TakedownSurvey(root, thorough=True)
-    with _explained(root):
+    with _convert_to_user_errors(root):
         _remove_uncommitted(root)
         remove_stale_volumes(root, survey.record)
-        erase_blocks(root, set(range(len(survey.record.ledger))) - survey.committed)  # fragments deleted by hand
-        if survey.thorough:  # a backup may have brought back a volume from before a takedown
+        # Erase from the catalogue the blocks whose fragments were deleted by hand.
+        erase_blocks(root, set(range(len(survey.record.ledger))) - survey.committed)
+        if survey.thorough:  # A backup may have brought back a volume from before a takedown.
             erase_blocks(root, survey.rewritten)
         remove_untrusted_analysis(survey)
-        searched = survey.committed - survey.find_trusted_parts(CAPTIONS_FOLDER)
-        parts = sorted(searched.intersection(part_numbers(root / CAPTIONS_FOLDER)))
-        for part, left in zip(parts, map_small_files(root, partial(_without_stray_captions, root), parts), strict=True):
-            if left is not None:
+
+        untrusted_parts = survey.committed - survey.find_trusted_parts(CAPTIONS_FOLDER)
+        parts = sorted(untrusted_parts.intersection(part_numbers(root / CAPTIONS_FOLDER)))
+        for part, remaining_captions in zip(
+            parts, map_small_files(root, partial(_filter_stray_captions, root), parts), strict=True
+        ):
+            if remaining_captions is not None:
                 erase_blocks(root, [part])
-                write_table(root / captions_file(part), left)
+                write_table(root / captions_file(part), remaining_captions)
 
 
-def _without_stray_captions(root: Path, part: int) -> pa.Table | None:
-    """The captions of the clips that ``part`` has; None if there are no others."""
-    clips = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id"])["clip_id"]
-    table = read_table_for_takedown(path := root / captions_file(part), parquet_source(path))
-    left = table.filter(pc.is_in(table["clip_id"], clips.combine_chunks()))
-    return left if len(left) < len(table) else None
+def _filter_stray_captions(root: Path, part: int) -> pa.Table | None:
+    """Return the captions of ``part`` without those whose clip is not in its ledger fragment, or None if there are none
+    such.
+    """
+    clip_ids = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id"])["clip_id"]
+    captions = read_table_for_takedown(path := root / captions_file(part), parquet_source(path))
+    remaining_captions = captions.filter(pc.is_in(captions["clip_id"], clip_ids.combine_chunks()))
+    return remaining_captions if len(remaining_captions) < len(captions) else None
 
 
 def remove_stray_stills(root: Path) -> None:
-    """Delete the pictures of the stills whose lanes have gone, and any rows of them that a backup has brought back."""
-    with _explained(root):
+    """Delete the stills whose lanes were removed, and all images of stills that have no row.
+
+    This includes rows that a backup has brought back.
+    """
+    with _convert_to_user_errors(root):
         if len(stills := read_stills(root)):
-            stay = pc.is_in(stills["lane_id"], read_people(root, ["lane_id"])["lane_id"])
-            if not pc.all(stay).as_py():
-                write_stills(root, stills := stills.filter(stay))
+            has_lane = pc.is_in(stills["lane_id"], read_people(root, ["lane_id"])["lane_id"])
+            if not pc.all(has_lane).as_py():
+                write_stills(root, stills := stills.filter(has_lane))
         remove_unlisted_images(root, stills)
 
 
 def rename_groups(root: Path, gone: Collection[str]) -> None:
-    """Rename the groups of people that are named after a clip that is ``gone``. They get the same name in every dataset."""
+    """Rename each ``person_group`` in ``relations.parquet`` that is named after a removed clip.
+
+    The new name is a hash of the old one, so the group gets the same name in every dataset.
+
+    Args:
+        gone: The ids of the removed clips and tracks.
+    """
     table = find_relations(root)
     if table is None:
         return
-    before = table["person_group"].to_pylist()
-    names = [key_of("group", name)[-len(name) :] if name in gone else name for name in before]
-    if names != before:
-        place = table.schema.get_field_index("person_group")
-        write_table(root / RELATIONS_NAME, table.set_column(place, table.schema.field(place), pa.array(names)))
+    old_names = table["person_group"].to_pylist()
+    new_names = [key_of("group", name)[-len(name) :] if name in gone else name for name in old_names]
+    if new_names != old_names:
+        column_index = table.schema.get_field_index("person_group")
+        write_table(
+            root / RELATIONS_NAME, table.set_column(column_index, table.schema.field(column_index), pa.array(new_names))
+        )
 
 
 @dataclass
-class _Changed:
-    """What a layer's record has to say of the parts that were written again."""
+class _LayerChanges:
+    """The new files of the parts that were rewritten in one layer.
+
+    Attributes:
+        files: The new tars, by part.
+        ledger: The sha256 of each new ledger fragment, by part.
+    """
 
     files: dict[int, LayerFile] = field(default_factory=dict)
     ledger: dict[int, str] = field(default_factory=dict)
 
     def get_record_updates(self, record: DatasetRecord | LayerRecord) -> dict[str, object]:
-        """The changed fields of ``record``; none if it lists no files yet."""
+        """Return the new ``shards`` and ``ledger`` of the layer's record, or no fields if it is unfinished and lists no
+        files yet.
+        """
         if not record.complete:
             return {}
         return {
@@ -218,30 +289,35 @@ class _Changed:
         }
 
 
-class _Removal:
-    """The removal of some rows from one dataset."""
+class _DatasetRemoval:
+    """The removal of some rows and lanes from one dataset. Creating it creates the staging folder.
+
+    :func:`remove_clips` describes the arguments.
+    """
 
     def __init__(
         self, survey: TakedownSurvey, rows: pa.Table, lanes: Sequence[StoredLane], doubtful: Sequence[StoredLane]
     ) -> None:
         self._survey = survey
         self._root = survey.root
-        self._next = _prepare(survey.root)
+        self._staging_folder = _make_staging_folder(survey.root)
         self._rows = rows
-        self._lost = LostLanes(rows, lanes, doubtful)
-        self._clips = group_clips_by_block(rows)
+        self._lost_lanes = LostLanes(rows, lanes, doubtful)
+        self._affected_clips_by_part = group_clips_by_block(rows)
         for lane in lanes:
-            self._clips.setdefault(lane.part, set()).add(lane.clip_id)
-        self._lanes = group_lanes_by_clip(lanes)
-        self._gone: defaultdict[int, list[str]] = defaultdict(list)
+            self._affected_clips_by_part.setdefault(lane.part, set()).add(lane.clip_id)
+        self._lanes_by_clip = group_lanes_by_clip(lanes)
+        self._removed_ids_by_part: defaultdict[int, list[str]] = defaultdict(list)
         for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
-            self._gone[part].append(clip)
-        self._heirs: dict[int, int] = {}
-        """By part: how many clips lose their own row, and stay."""
+            self._removed_ids_by_part[part].append(clip)
+        self._num_successors: dict[int, int] = {}
+        """For each part, the number of clips that lose their own row but stay, because another of their samples takes
+        its place.
+        """
         self._rewritten: list[_RewrittenPart] = []
         self._record = survey.record
-        self._in_work = self._record.in_work(self._root)
-        """Differs from the record while clips are being added."""
+        self._latest_record = self._record.in_work(self._root)
+        """The record of an unfinished run that is adding clips, or else the same object as ``_record``."""
 
     def carry_out(
         self,
@@ -250,127 +326,189 @@ class _Removal:
         reviewed: RemainingDecisions | None,
         withheld: Sequence[StoredLane],
     ) -> Receipt:
+        """Stage all changed files and records, put them in place, and return the stored receipt.
+
+        :func:`remove_clips` describes the arguments.
+        """
         record = self._record
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
-        changed = self._write_parts(layers)
+        changes_by_layer = self._write_parts(layers)
         update = {
-            **changed[BASE_LAYER].get_record_updates(record),
+            **changes_by_layer[BASE_LAYER].get_record_updates(record),
             "manifest": self._update_summary(record.manifest),
             "licences": self._list_remaining_licences(record),
             # Parts that keep their files, and the layers made of them, are still valid.
             "continues": (*record.continues, record.checksum) if record.complete else record.continues,
-            **self._forget(record),
+            **self._make_fields_without_rows(record),
         }
-        new = record.model_copy(update=update)._with_history_from(record, "takedown")
+        new_record = record.model_copy(update=update)._with_history_from(record, "takedown")
         if record.complete:
-            new = new.model_copy(update=self._tell_readers(withheld))
-        for layer in layers:
-            now = new.checksum if layer.base == record.checksum else layer.base
-            layer.model_copy(update=changed[layer.layer].get_record_updates(layer) | {"base": now}).save(self._next)
-        if self._in_work is not record:
-            continues = (*self._in_work.continues, new.checksum)
-            update = {
-                "manifest": self._update_summary(self._in_work.manifest),
-                "continues": continues,
-                "grown_from": {**new.grown_from, new.checksum: new.manifest.blocks},
-                **self._forget(self._in_work),
-            }
-            self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
-        else:
-            remove_files([self._root / NEXT_RECORD_NAME])  # a finished run may have left it, with the ids of these rows
-        clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
-        self._write_beside(new, reviewed, {*clips, *self._lost.doubtful_parts})
-        prepare_analysis_without(self._survey, self._next, clips, self._lost)
-        return _replace(self._root, record, new, receipt.model_copy(update={"base": record.checksum}))
+            new_record = new_record.model_copy(update=self._make_fields_for_readers(withheld))
 
-    def _tell_readers(self, withheld: Sequence[StoredLane]) -> dict[str, object]:
-        """The fields of the new record by which a run that has begun goes on."""
+        # A layer that was up to date with the dataset stays so.
+        for layer in layers:
+            base_checksum = new_record.checksum if layer.base == record.checksum else layer.base
+            layer.model_copy(
+                update=changes_by_layer[layer.layer].get_record_updates(layer) | {"base": base_checksum}
+            ).save(self._staging_folder)
+
+        # Update the record of an unfinished run too, so that the run can resume.
+        if self._latest_record is not record:
+            continues = (*self._latest_record.continues, new_record.checksum)
+            update = {
+                "manifest": self._update_summary(self._latest_record.manifest),
+                "continues": continues,
+                "grown_from": {**new_record.grown_from, new_record.checksum: new_record.manifest.blocks},
+                **self._make_fields_without_rows(self._latest_record),
+            }
+            self._latest_record.model_copy(update=update).save(self._staging_folder, NEXT_RECORD_NAME)
+        else:
+            # A finished run may have left its record behind, with the ids of the removed rows in it.
+            remove_files([self._root / NEXT_RECORD_NAME])
+
+        clips_by_part = {
+            part: {*analysed.get(part, ()), *self._affected_clips_by_part.get(part, ())}
+            for part in {*analysed, *self._affected_clips_by_part}
+        }
+        self._write_side_tables(new_record, reviewed, {*clips_by_part, *self._lost_lanes.doubtful_parts})
+        prepare_analysis_without(self._survey, self._staging_folder, clips_by_part, self._lost_lanes)
+        return _commit_staged_files(
+            self._root, record, new_record, receipt.model_copy(update={"base": record.checksum})
+        )
+
+    def _make_fields_for_readers(self, withheld: Sequence[StoredLane]) -> dict[str, object]:
+        """Return the fields of the new record by which a reader that started before the takedown, such as a training
+        run, continues.
+
+        Args:
+            withheld: The lanes whose samples stay, but must be skipped by such a reader.
+        """
         record = self._record
         tracks = pa.array({lane.track for lane in withheld}, pa.string())
         # A repack spreads the samples of a track over its parts.
         parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
         samples = read_sample_spans(self._root, sorted(self._survey.committed & parts))
-        ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
-        doubtful = tuple(sorted(map(_TakedownEntry.hash_id, ids)))
-        done = _TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=doubtful)
+        withheld_ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
+        withheld_hashes = tuple(sorted(map(_TakedownEntry.hash_id, withheld_ids)))
+        entry = _TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=withheld_hashes)
         return {
-            "grown_from": {**record.grown_from, done.base: record.manifest.blocks},
-            "removals": (*record.removals, done),
+            "grown_from": {**record.grown_from, entry.base: record.manifest.blocks},
+            "removals": (*record.removals, entry),
         }
 
-    def _forget(self, record: DatasetRecord) -> dict[str, object]:
-        """The history in ``record``, without the rows that go. Revisions keep their numbers, which are part of ids."""
-        gone = set(self._rows["clip_id"].to_pylist())
+    def _make_fields_without_rows(self, record: DatasetRecord) -> dict[str, object]:
+        """Return the fields of ``record`` that list replaced, unlisted and restored rows, without the ids of the
+        removed rows.
+
+        A revision (a new processing of some clips) stays even if it is now empty, because its number is part of clip ids.
+        """
+        removed_ids = set(self._rows["clip_id"].to_pylist())
         return {
-            "revisions": tuple(each.without_rows(gone) for each in record.revisions),
-            "unlisted": record.unlisted and record.unlisted.without_rows(gone),
-            "restored": tuple(clip for clip in record.restored if clip not in gone),
+            "revisions": tuple(revision.without_rows(removed_ids) for revision in record.revisions),
+            "unlisted": record.unlisted and record.unlisted.without_rows(removed_ids),
+            "restored": tuple(clip for clip in record.restored if clip not in removed_ids),
         }
 
-    def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _Changed]:
-        """Prepare the parts that lose anything. Returns the changes by layer."""
-        parts = sorted(self._survey.committed.intersection(self._clips))
-        present = [(layer, set(part_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
-        writer = PartWriter(self._root, self._next, self._record, present, self._lanes)
-        jobs = ((part, self._gone[part]) for part in parts)
-        written = map_large_parts(
-            [self._next], writer.prepare, jobs, len(parts), count_shard_bytes(self._record, parts), self._next
+    def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _LayerChanges]:
+        """Stage the committed parts that lose anything, and return their new files by the name of the layer."""
+        parts = sorted(self._survey.committed.intersection(self._affected_clips_by_part))
+        layers_with_parts = [(layer, set(part_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
+        writer = PartWriter(self._root, self._staging_folder, self._record, layers_with_parts, self._lanes_by_clip)
+        jobs = ((part, self._removed_ids_by_part[part]) for part in parts)
+        prepared_parts = map_large_parts(
+            [self._staging_folder],
+            writer.prepare,
+            jobs,
+            len(parts),
+            count_shard_bytes(self._record, parts),
+            self._staging_folder,
         )
-        changed: defaultdict[str, _Changed] = defaultdict(_Changed)
-        for part, made in zip(parts, written, strict=True):
-            self._lost.record_fragment(made.stretches, made.heirs)
-            self._heirs[part] = len(made.heirs)
-            self._rewritten += made.rewritten
-            for name, file in made.files.items():
-                changed[name].files[part] = file
-            for name, sha256 in made.ledger.items():
-                changed[name].ledger[part] = sha256
-        return changed
+        changes_by_layer: defaultdict[str, _LayerChanges] = defaultdict(_LayerChanges)
+        for part, prepared_part in zip(parts, prepared_parts, strict=True):
+            self._lost_lanes.record_fragment(prepared_part.stretches, prepared_part.heirs)
+            self._num_successors[part] = len(prepared_part.heirs)
+            self._rewritten += prepared_part.rewritten
+            for layer_name, file in prepared_part.files.items():
+                changes_by_layer[layer_name].files[part] = file
+            for layer_name, sha256 in prepared_part.ledger.items():
+                changes_by_layer[layer_name].ledger[part] = sha256
+        return changes_by_layer
 
     def _update_summary(self, manifest: ManifestSummary) -> ManifestSummary:
-        """The summary of a manifest that no longer has these clips: the number of those that stay in each block."""
-        of_manifest = self._rows
+        """Return a summary of the manifest that has, for each committed block, the number of clips that stay."""
+        manifest_rows = self._rows
         if not self._record.repacked:
-            of_manifest = of_manifest.filter(pc.is_null(of_manifest["of_clip"]))
-        removed = np.bincount(of_manifest["part"].to_numpy(), minlength=manifest.blocks)
-        done = self._survey.committed.intersection(range(manifest.blocks))
-        left = [0] * (max(done, default=-1) + 1)
-        for block in done:
-            left[block] = manifest.block_rows(block) - int(removed[block]) + self._heirs.get(block, 0)
-        return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(left))
+            manifest_rows = manifest_rows.filter(pc.is_null(manifest_rows["of_clip"]))
+        num_removed = np.bincount(manifest_rows["part"].to_numpy(), minlength=manifest.blocks)
+        committed_blocks = self._survey.committed.intersection(range(manifest.blocks))
+        num_remaining = [0] * (max(committed_blocks, default=-1) + 1)
+        for block in committed_blocks:
+            num_remaining[block] = (
+                manifest.block_rows(block) - int(num_removed[block]) + self._num_successors.get(block, 0)
+            )
+        return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(num_remaining))
 
     def _list_remaining_licences(self, record: DatasetRecord) -> tuple[str, ...]:
-        """The licences of the clips that stay. All that there were, if the run has not seen all clips yet."""
+        """Return the licences of the clips that stay.
+
+        All recorded licences are returned if the run has not yet seen all clips, or if the ledger has no column for them.
+        """
         if not record.complete:
             return record.licences
-        left: set[str] = set()
+        remaining_licences: set[str] = set()
         for part, table in iter_ledger_fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
             if "licence" not in table.column_names:
                 return record.licences
-            stay = pc.invert(pc.is_in(table["clip_id"], pa.array(self._gone[part], pa.string())))
-            left.update(table["licence"].filter(stay).unique().to_pylist())
-        return tuple(licence for licence in record.licences if licence in left)
+            is_remaining = pc.invert(pc.is_in(table["clip_id"], pa.array(self._removed_ids_by_part[part], pa.string())))
+            remaining_licences.update(table["licence"].filter(is_remaining).unique().to_pylist())
+        return tuple(licence for licence in record.licences if licence in remaining_licences)
 
-    def _write_beside(self, new: DatasetRecord, reviewed: RemainingDecisions | None, parts: set[int]) -> None:
-        """Prepare the files beside the ledger. Folders of the user's own tables lose these clips, too."""
+    def _write_side_tables(
+        self, new_record: DatasetRecord, reviewed: RemainingDecisions | None, parts: set[int]
+    ) -> None:
+        """Stage the files beside the ledger without the removed clips. Folders of the user's own tables lose these
+        clips too.
+
+        Args:
+            parts: The blocks that lose rows, analysis or embeddings.
+        """
         people = (
-            self._lost.filter_people(revert_review(read_people(self._root))) if reviewed is None else reviewed.people
+            self._lost_lanes.filter_people(revert_review(read_people(self._root)))
+            if reviewed is None
+            else reviewed.people
         )
         decisions = None if reviewed is None else reviewed.decisions
-        checksums = (self._record.checksum, new.checksum)
-        trusted = self._survey.find_trusted_parts
-        loss = DatasetErasure(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
-        for name in sorted(file_names(self._root) | {DECISIONS_NAME}):  # a doubt may be the first decision
+
+        find_trusted_parts = self._survey.find_trusted_parts
+        erasure = DatasetErasure(
+            self._root,
+            self._staging_folder,
+            self._rows,
+            self._record.checksum,
+            new_record.checksum,
+            people,
+            decisions,
+            parts,
+            find_trusted_parts,
+        )
+
+        # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.
+        for name in sorted(file_names(self._root) | {DECISIONS_NAME}):
             erase = erase_rows if (kind := find_file_kind(name)) is None else kind.takedown
             if callable(erase):
-                erase(loss, name)
+                erase(erasure, name)
 
 
 def _remove_uncommitted(root: Path) -> None:
-    """Delete what an interrupted run has written of blocks that it did not commit. It would write them again."""
+    """Delete what an interrupted run has written for blocks that it did not commit. The run would write these again
+    anyway.
+
+    That includes its trial dataset and the export clips that it cut in advance. Raise :class:`UserError` if one of
+    these two local folders cannot be deleted.
+    """
     for folder in (root / TRIAL_FOLDER, root / _PRECUT_FOLDER):
         remove_folder(folder)
-        if not is_remote(folder) and os.path.lexists(folder):  # a link, or another user's files
+        if not is_remote(folder) and os.path.lexists(folder):  # It is a link, or has another user's files.
             raise UserError(
                 f"{folder} may hold this footage, but cannot be deleted; delete it and its files, then run this again"
             )

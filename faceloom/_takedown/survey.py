@@ -1,7 +1,13 @@
-"""Tells which files of a dataset hold only what the ledger says, without reading them. A takedown can pass over these.
+"""Tell from modification times which files of a dataset a takedown can trust without reading them.
 
-A run writes the ledger fragment of a block after its other files, and the record last. A file that has changed out of turn,
-as when a backup is restored, may hold anybody. All times are the storage's own.
+A *takedown* removes footage or a person, and leaves a *receipt*. It can skip the files that hold only what the *ledger*
+(the table of per-clip results) says. A *block* is a group of clips that are committed together, and ``part`` is its
+number. A run writes each block's ledger *fragment* after the block's other files, and the dataset's *record* last of
+all. A file that has changed out of this order, as when a backup is restored, may hold anybody. All times come from the
+storage's own clock.
+
+The *analysis* holds the shots, faces and landmarks that curation has stored, as several tables and one record per
+block. The *catalogue* is a cache of the blocks' small tables.
 """
 
 import re
@@ -21,56 +27,87 @@ from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, DatasetRecord, part_name
 from faceloom.storage._whole_files import change_times
 
-_PART = re.compile(r"part-([0-9]+)\.")
+_PART_PATTERN = re.compile(r"part-([0-9]+)\.")
 
 
 class TakedownSurvey:
-    """The dataset ``root`` before a takedown. It trusts no file if it is ``thorough``, or the dataset small and local."""
+    """The state of a dataset's files before a takedown, and which of them can be trusted.
+
+    Args:
+        thorough: Trust no file. This also applies if the dataset is local, small and without a catalogue, or if its
+            record has no modification time.
+
+    Attributes:
+        committed: The blocks that have a ledger fragment.
+        records: The modification time of each block's analysis record, by part.
+        tables: The modification times of the analysis tables, by the table's name and then by part.
+    """
 
     def __init__(self, root: Path, *, thorough: bool) -> None:
         self.root = root
         self.record = DatasetRecord.load(root)
-        sealed = change_times(root).get(RECORD_NAME)
-        self._fragments = _part_times(root / LEDGER_FOLDER)
-        self.committed = set(self._fragments)
-        self.thorough = thorough or not sealed or not self._is_large()
-        listed = len(self.record.ledger)
+        record_time = change_times(root).get(RECORD_NAME)
+        self._fragment_times = _read_part_times(root / LEDGER_FOLDER)
+        self.committed = set(self._fragment_times)
+        self.thorough = thorough or not record_time or not self._is_large()
+        num_listed_parts = len(self.record.ledger)
         self.unchanged = {
             part
-            for part, time in self._fragments.items()
-            if sealed and not self.thorough and (time <= sealed or part >= listed)
+            for part, time in self._fragment_times.items()
+            if record_time and not self.thorough and (time <= record_time or part >= num_listed_parts)
         }
-        """The blocks whose ledger fragment has not changed since the record listed it."""
+        """The blocks whose ledger fragment is trusted: it is no newer than the record, or a run has added the block
+        since.
+        """
         receipts = read_receipts(root)
-        self.rewritten = {int(found[1]) for each in receipts for file in each.files if (found := _PART.search(file))}
-        """The blocks that earlier takedowns have changed."""
-        self._cleaned = 0.0
-        """When the last takedown has ended, if it has cleaned the analysis. Old versions did not."""
+        self.rewritten = {
+            int(match[1]) for receipt in receipts for file in receipt.files if (match := _PART_PATTERN.search(file))
+        }
+        """The blocks of which earlier takedowns have rewritten a file."""
+        self._cleaned_time = 0.0
+        """The time at which the last takedown ended, if it rewrote the analysis, and otherwise 0. Old versions did not
+        clean the analysis.
+        """
         if receipts and any(file.startswith(f"{ANALYSIS_FOLDER}/") for file in receipts[-1].files):
-            self._cleaned = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
-        self.records = _part_times(root / ANALYSIS_FOLDER, ".json")
-        self.tables = {folder.name: _part_times(folder) for folder in list_analysis_folders(root)[1:]}
-        newest = dict(self.records)
-        for part, time in (each for name in self.tables.keys() - {EXPORT_TABLE} for each in self.tables[name].items()):
-            if part in newest:
-                newest[part] = max(newest[part], time)
-        self.suspect = set(newest).union(*self.tables.values()) - self._in_turn(newest)
-        """The blocks whose analysis must be hashed."""
-        self.uncleaned = self.suspect | {part for part, time in newest.items() if time > self._cleaned}
-        """The blocks whose analysis may still have a source of an earlier takedown."""
+            self._cleaned_time = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
+
+        self.records = _read_part_times(root / ANALYSIS_FOLDER, ".json")
+        self.tables = {folder.name: _read_part_times(folder) for folder in list_analysis_folders(root)[1:]}
+        newest_analysis_times = dict(self.records)
+        for part, time in (
+            part_and_time for name in self.tables.keys() - {EXPORT_TABLE} for part_and_time in self.tables[name].items()
+        ):
+            if part in newest_analysis_times:
+                newest_analysis_times[part] = max(newest_analysis_times[part], time)
+        self.suspect = set(newest_analysis_times).union(*self.tables.values()) - self._find_parts_written_in_order(
+            newest_analysis_times
+        )
+        """The blocks whose analysis is not trusted, and must be checked against its hashes."""
+        self.uncleaned = self.suspect | {
+            part for part, time in newest_analysis_times.items() if time > self._cleaned_time
+        }
+        """The blocks whose analysis may still hold a source that an earlier takedown has affected."""
 
     def find_trusted_parts(self, folder: str) -> set[int]:
-        """The parts whose table in ``folder`` has only clips of their own ledger fragment."""
+        """Return the parts whose table in the dataset's ``folder`` is known to hold only clips of the part's own ledger
+        fragment.
+
+        The set is empty for a folder about which nothing is known.
+        """
         is_copied = self.record.repacked or "redecided_from" in self.record.config
         if folder == _TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
-            return self._in_turn(_part_times(self.root / folder))
+            return self._find_parts_written_in_order(_read_part_times(self.root / folder))
         if folder == CAPTIONS_FOLDER:
-            return self._with_own_captions
+            return self._parts_without_stray_captions
         return set(self.unchanged) if folder == MEASURES_FOLDER else set()
 
     @cached_property
-    def _with_own_captions(self) -> set[int]:
-        """Captions may be written at any time, but the catalogue follows their content."""
+    def _parts_without_stray_captions(self) -> set[int]:
+        """The unchanged parts whose captions all belong to clips of their own ledger fragment.
+
+        Captions may be written at any time, so their modification times say nothing. They are read instead, which is
+        cheap because the catalogue follows their content.
+        """
         parts = sorted(self.unchanged)
         blocks = zip(
             iter_ledger_fragments(self.root, ["clip_id"], parts), StoredCaptions(self.root).read(parts), strict=True
@@ -81,19 +118,27 @@ class TakedownSurvey:
                 for (part, rows), captions in blocks
                 if captions is None or pc.all(pc.is_in(captions["clip_id"], rows["clip_id"]), min_count=0).as_py()
             }
-        except UserError:  # the search reports the damage
+        except UserError:  # Trust nothing. The search of these files will report the damage.
             return set()
 
     def _is_large(self) -> bool:
+        """Return whether the dataset has enough blocks for a catalogue, has a catalogue, or is remote."""
         return len(self.committed) >= MIN_CATALOGUE_BLOCKS or may_have_catalogue(self.root)
 
-    def _in_turn(self, times: dict[int, float]) -> set[int]:
-        parts = self.unchanged.intersection(times).difference(() if self._cleaned else self.rewritten)
-        return {part for part in parts if times[part] <= max(self._fragments[part], self._cleaned)}
+    def _find_parts_written_in_order(self, times: dict[int, float]) -> set[int]:
+        """Return the unchanged parts whose file is no newer than their ledger fragment, or than the last cleaning
+        takedown.
+
+        Parts that a takedown has rewritten are left out, unless the last takedown also cleaned the analysis.
+
+        Args:
+            times: The modification time of each part's file.
+        """
+        parts = self.unchanged.intersection(times).difference(() if self._cleaned_time else self.rewritten)
+        return {part for part in parts if times[part] <= max(self._fragment_times[part], self._cleaned_time)}
 
 
-def _part_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
-    numbered = ((_PART.match(name), name, time) for name, time in change_times(folder).items())
-    return {
-        int(found[1]): time for found, name, time in numbered if found and name == part_name(int(found[1])) + suffix
-    }
+def _read_part_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
+    """Return the modification time of each part's file with this suffix in ``folder``, by the part's number."""
+    matches = ((_PART_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
+    return {int(match[1]): time for match, name, time in matches if match and name == part_name(int(match[1])) + suffix}

@@ -1,8 +1,19 @@
-"""Finds everything in datasets that came from a source, a person, a track or a licence, and removes it.
+"""Find everything in some datasets that came from a source, a person, a track or a licence, and remove it.
 
-Only the shards that hold some of it are written again, and what stays in them keeps its bytes. A dataset changes all at once,
-see :mod:`faceloom.storage._replacing`. Its receipt (:mod:`faceloom.shards._side_tables.receipts`) keeps what was removed
-out of it.
+This is a *takedown*. :func:`find` plans it without writing, and :func:`take_down` carries it out within
+:func:`reserved`. Only the shards that hold removed samples are rewritten, and the other samples in them keep their
+bytes. Each dataset changes all at once (see :mod:`faceloom.storage._replacing`). It gets a *receipt*, whose *keys* are
+hashes that keep the removed footage out (see :mod:`faceloom.shards._side_tables.receipts`).
+
+Other terms:
+
+- A *source* is a video or photo. The *ledger* has one row per clip, and one per further sample.
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *doubtful* track stays, but
+  may show the removed person.
+- A *cut* is one build of some footage, and a *repack* is a dataset made of another's samples. A *copy* is the same
+  footage in another file.
+- The *analysis* holds the shots, faces and landmarks that curation has stored. The *catalogue* is a cache of the
+  dataset's small tables.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -77,13 +88,19 @@ __all__ = ["Findings", "Found", "FoundSource", "Request", "find", "reserved", "t
 
 logger = getLogger("faceloom.shards.takedown")
 
-_TIME = "%Y-%m-%dT%H:%M:%SZ"
+_TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
 
 @contextmanager
 def reserved(roots: Sequence[Path]) -> Iterator[None]:
-    """Keep runs away from the datasets during the block. Raises :class:`UserError` if one is at work."""
-    with ExitStack() as held:
+    """Hold the datasets' leases (lock files) during the ``with`` block, to keep other runs away.
+
+    Files that an interrupted command has staged but not committed are discarded.
+
+    Raises:
+        UserError: If a run or a review is at work on one of the datasets, or a dataset cannot be loaded.
+    """
+    with ExitStack() as leases:
         for root in roots:
             if (
                 (holder := read_holder(lease_for_decisions(root, "takedown").path))
@@ -96,233 +113,398 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
                 )
         for root in roots:
             DatasetRecord.load(root)
-            held.enter_context(lease_for_takedown(root))
+            leases.enter_context(lease_for_takedown(root))
             discard_prepared(root)
         yield
 
 
 def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] = ()) -> Findings:
-    """Find what ``request`` concerns. An empty one stands for all that was ever taken down from one of the datasets.
+    """Find everything in the datasets ``roots`` that ``request`` concerns. Nothing is removed yet.
 
-    That is how a restored backup is cleaned, so it trusts no file: see :class:`TakedownSurvey`.
-    A source also stands for files with the same bytes. If a build or ``faceloom copies`` has looked for copies, those are
-    found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
-    The ``_derived`` datasets were not named by the user, and need no ``faceloom copies`` of their own.
+    A source also stands for the files with the same bytes. If a build or ``faceloom copies`` has looked for copies,
+    those are found as well.
+
+    An empty request stands for everything that was ever taken down from one of the named datasets. That is how a
+    restored backup is cleaned, so no file is trusted then (see :class:`TakedownSurvey`).
+
+    Args:
+        _derived: Those of the datasets that the user did not name. They need no ``faceloom copies`` of their own.
+
+    Raises:
+        UserError: If a dataset cannot be read or is passed twice, if a source's name is ambiguous, or if the request is
+            empty and nothing was ever taken down. Also if a name matches nothing, unless the request was made before or
+            an unfinished run may still reach it.
     """
     if len({root.absolute() for root in roots}) < len(roots):
         raise UserError("a dataset is given twice; name each one once")
+
+    # Find the receipts that this request repeats.
     records = [DatasetRecord.load(root) for root in roots]
-    of_root = [read_receipts(root) for root in roots]
-    receipts = list(chain(*of_root))
-    # What was taken down only from a repack must not go from its original.
-    of_named = (each for root, own in zip(roots, of_root, strict=True) if root not in _derived for each in own)
-    done = tuple((each for each in receipts if each.request == request.digest) if request else of_named)
-    if not request and not done:
+    receipts_by_dataset = [read_receipts(root) for root in roots]
+    receipts = list(chain(*receipts_by_dataset))
+    # An empty request ignores the receipts of derived datasets. What was taken down only from a repack must not be
+    # removed from its original.
+    named_receipts = (
+        receipt
+        for root, dataset_receipts in zip(roots, receipts_by_dataset, strict=True)
+        if root not in _derived
+        for receipt in dataset_receipts
+    )
+    same_request_receipts = tuple(
+        (receipt for receipt in receipts if receipt.request == request.digest) if request else named_receipts
+    )
+    if not request and not same_request_receipts:
         raise UserError(
             "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
         )
+
     surveys = [TakedownSurvey(root, thorough=not request) for root in roots]
-    ledger = pa.concat_tables(read_ledger(number, survey) for number, survey in enumerate(surveys))
-    # A repack may have had only one person of a source, and then its receipt bars all of that source.
-    originals = [at for at, root in enumerate(roots) if root not in _derived and not records[at].repacked]
-    of_originals = [each for at in originals for each in of_root[at] if each in done]
-    taken_before = _join_keys(of_originals if request and originals else done)
-    # sources.parquet does not say why a source went, and footage may come back with another licence.
-    for number, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
-        if root not in _derived and any(each.complete is None for each in of_root[number]):
-            rest = taken_before.without(ledger.filter(pc.field("root") == number))
-            taken_before = KeptOut(taken_before.keys.union(recover_content_keys(root, rest)))
-    chosen = TakedownSelection(ledger, taken_before)
-    finished = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
-    # A user who decides on a doubtful track adds it to a request whose person may be gone by now.
-    former = {name: [each for each in receipts if key_of("person", name) in each.keys] for name in request.persons}
-    before = _join_keys(earlier := [*chain(done, *former.values())])
-    cuts = CrossCutMatcher(surveys, ledger, of_root, earlier)
-    taken = [chosen.list_tracks(number, "taken down") for number in range(len(roots))]
-    people, known = recognise_people(
-        roots, request.persons, chosen.find_listed_tracks(request.persons), before, taken, cuts
+    ledger = pa.concat_tables(read_ledger(dataset_index, survey) for dataset_index, survey in enumerate(surveys))
+    # Prefer the keys of original datasets. A repack may have had only one person of a source, and its receipt then bars
+    # the whole source.
+    original_indices = [
+        index for index, root in enumerate(roots) if root not in _derived and not records[index].repacked
+    ]
+    original_receipts = [
+        receipt
+        for index in original_indices
+        for receipt in receipts_by_dataset[index]
+        if receipt in same_request_receipts
+    ]
+    taken_before = _join_keys(original_receipts if request and original_indices else same_request_receipts)
+    # Recover the content keys that the receipts of released versions lack. Skip this if a licence was taken down:
+    # sources.parquet does not say why a source was removed, and such footage may come back with another licence.
+    for dataset_index, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
+        if root not in _derived and any(receipt.complete is None for receipt in receipts_by_dataset[dataset_index]):
+            remaining_rows = taken_before.without(ledger.filter(pc.field("root") == dataset_index))
+            taken_before = KeptOut(taken_before.keys.union(recover_content_keys(root, remaining_rows)))
+
+    # Choose what the request names, and then the same tracks in other cuts, their copies, and the replaced rows.
+    selection = TakedownSelection(ledger, taken_before)
+    finished_flags = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
+    # Also continue earlier takedowns of the same people. A user who decides on a doubtful track adds it to a request
+    # whose person may have been removed by now.
+    receipts_by_person = {
+        name: [receipt for receipt in receipts if key_of("person", name) in receipt.keys] for name in request.persons
+    }
+    earlier_keys = _join_keys(earlier_receipts := [*chain(same_request_receipts, *receipts_by_person.values())])
+    matcher = CrossCutMatcher(surveys, ledger, receipts_by_dataset, earlier_receipts)
+    taken_down_tracks = [selection.list_tracks(dataset_index, "taken down") for dataset_index in range(len(roots))]
+    people, known_persons = recognise_people(
+        roots, request.persons, selection.find_listed_tracks(request.persons), earlier_keys, taken_down_tracks, matcher
     )
-    missing = chosen.add_named(request, known | {name for name, found in former.items() if found})
-    missing += _choose_more(chosen, request, surveys, people, _derived)
-    people = _follow_tracks(roots, people, chosen, "track", cuts)
-    _choose_copies(chosen, roots)
-    people = _follow_tracks(roots, people, chosen, "copy", cuts)
-    chosen.add_replaced()
-    if missing and not done and (all(finished) or not len(ledger)):
-        raise _explain_missing(surveys, ledger, request, missing)
-    rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
-    rows = rows.filter(pa.array(chosen.why != ""))
-    others = chosen.list_other_tracks()
-    named = chosen.get_named_source_rows()
-    beside = chosen.get_neighbouring_samples()
-    staying = [chosen.get_remaining_rows(number) for number in range(len(roots))]
-    samples = (rest.filter(mask_kept(rest)) for rest in staying)
-    is_new = any(key_of("lane", lane.name) not in before.keys for each in people for lane in each.theirs)
-    doubted = plan_withholding(
-        roots, [find_doubtful_tracks(*each, before) for each in zip(roots, people, samples, strict=True)], is_new=is_new
+    missing = selection.add_named(
+        request, known_persons | {name for name, person_receipts in receipts_by_person.items() if person_receipts}
     )
-    keys = chosen.collect_keys(request).union(
-        chosen.collect_content_keys(surveys), taken_before.keys, *(each.keys for each in people)
+    missing += _choose_tracks_and_people(selection, request, surveys, people, _derived)
+    people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher)
+    _choose_copies(selection, roots)
+    people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher)
+    selection.add_replaced()
+    if missing and not same_request_receipts and (all(finished_flags) or not len(ledger)):
+        raise _make_missing_error(surveys, ledger, request, missing)
+
+    # Derive the doubtful tracks and the receipt keys from the selection.
+    removed_rows = ledger.append_column("why", pa.array(selection.why.tolist(), pa.string()))
+    removed_rows = removed_rows.filter(pa.array(selection.why != ""))
+    other_tracks = selection.list_other_tracks()
+    named_source_rows = selection.get_named_source_rows()
+    neighbouring_samples = selection.get_neighbouring_samples()
+    remaining_by_dataset = [selection.get_remaining_rows(dataset_index) for dataset_index in range(len(roots))]
+    remaining_samples = (remaining_rows.filter(mask_kept(remaining_rows)) for remaining_rows in remaining_by_dataset)
+    is_new_person = any(
+        key_of("lane", lane.name) not in earlier_keys.keys for recognised in people for lane in recognised.theirs
     )
-    keys |= cuts.keys | {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP_REASON}
-    of_losing_sources = lru_cache(2)(chosen.get_affected_source_rows)
-    found = []
-    for number, (root, survey, rest) in enumerate(zip(roots, surveys, staying, strict=True)):
-        own, own_before = pc.field("root") == number, KeptOut.of(of_root[number]).keys
-        listed = named.filter(own)
-        sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
-        tracks = tuple(list_source_tracks(root, listed["part"].unique().to_pylist(), sources))
+    doubts_by_dataset = plan_withholding(
+        roots,
+        [
+            find_doubtful_tracks(*doubt_inputs, earlier_keys)
+            for doubt_inputs in zip(roots, people, remaining_samples, strict=True)
+        ],
+        is_new=is_new_person,
+    )
+    keys = selection.collect_keys(request).union(
+        selection.collect_content_keys(surveys), taken_before.keys, *(recognised.keys for recognised in people)
+    )
+    keys |= matcher.keys | {
+        key_of("beside", doubt.track.name) for doubt in chain(*doubts_by_dataset) if doubt.why == IN_CROP_REASON
+    }
+
+    # Describe what each dataset loses.
+    get_affected_rows = lru_cache(2)(selection.get_affected_source_rows)
+    findings_by_dataset = []
+    for dataset_index, (root, survey, remaining_rows) in enumerate(
+        zip(roots, surveys, remaining_by_dataset, strict=True)
+    ):
+        in_dataset = pc.field("root") == dataset_index
+        dataset_earlier_keys = KeptOut.of(receipts_by_dataset[dataset_index]).keys
+        named_rows = named_source_rows.filter(in_dataset)
+        sources = set(zip(named_rows["dataset"].to_pylist(), named_rows["source_key"].to_pylist(), strict=True))
+        tracks = tuple(list_source_tracks(root, named_rows["part"].unique().to_pylist(), sources))
+
+        # A source that loses anything loses its whole analysis. Catch up on that for earlier takedowns, too.
         analysed: ClipIdsByBlock = {}
         if survey.records:
-            losing = group_clips_by_block(of_losing_sources(keys).filter(own))
-            if survey.uncleaned and own_before - keys:
-                more = group_clips_by_block(of_losing_sources(keys | own_before).filter(own))
-                losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
-            analysed = find_analysed_clips(survey, losing)
-        lost = rows.filter(own)
-        lanes = tuple(people[number].lanes_to_remove)
-        doubts = doubted[number]
-        own_keys = spare_colliding_tracks(keys, rest)
-        drops = [each.drop for each in doubts if each.drop]
-        taken_down = KeptOut(own_keys | own_before)
-        reviewed = find_remaining_decisions(root, ledger.filter(own), lost, lanes, taken_down, request.persons, drops)
-        gaps = tuple(find_alias_gaps(rest, KeptOut(keys), taken_down))
+            affected_clips = group_clips_by_block(get_affected_rows(keys).filter(in_dataset))
+            if survey.uncleaned and dataset_earlier_keys - keys:
+                earlier_clips = group_clips_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
+                affected_clips |= {part: clips for part, clips in earlier_clips.items() if part in survey.uncleaned}
+            analysed = find_analysed_clips(survey, affected_clips)
+
+        dataset_removed_rows = removed_rows.filter(in_dataset)
+        lanes = tuple(people[dataset_index].lanes_to_remove)
+        doubts = doubts_by_dataset[dataset_index]
+        dataset_keys = spare_colliding_tracks(keys, remaining_rows)
+        drops = [doubt.drop for doubt in doubts if doubt.drop]
+        taken_down = KeptOut(dataset_keys | dataset_earlier_keys)
+        reviewed = find_remaining_decisions(
+            root, ledger.filter(in_dataset), dataset_removed_rows, lanes, taken_down, request.persons, drops
+        )
+
+        # Collect the footage that could not be searched, now or by the takedowns that this one continues.
+        gaps = tuple(find_alias_gaps(remaining_rows, KeptOut(keys), taken_down))
         if (request.persons or lanes) and any(map(has_face_embeddings, records)):
-            gaps += tuple(find_search_gaps(root, rest, people[number].people, finished=finished[number]))
-        missed = frozenset(key for each in of_root[number] if not request or each in earlier for key in each.unsearched)
-        gaps += tuple(recall_search_gaps(rest, KeptOut(missed.difference(*(gap.keys for gap in gaps)))))
-        stay = len(others.filter(own))
-        shares_audio = bool(len(beside.filter(own)))
-        made = Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, (), reviewed, survey)
-        found.append(replace(made, _keys=own_keys)._with_gaps(gaps))
-    return Findings(request, tuple(found), keys, done)
+            gaps += tuple(
+                find_search_gaps(
+                    root, remaining_rows, people[dataset_index].people, finished=finished_flags[dataset_index]
+                )
+            )
+        unsearched_keys = frozenset(
+            key
+            for receipt in receipts_by_dataset[dataset_index]
+            if not request or receipt in earlier_receipts
+            for key in receipt.unsearched
+        )
+        gaps += tuple(
+            recall_search_gaps(remaining_rows, KeptOut(unsearched_keys.difference(*(gap.keys for gap in gaps))))
+        )
+
+        num_other_tracks = len(other_tracks.filter(in_dataset))
+        shares_audio = bool(len(neighbouring_samples.filter(in_dataset)))
+        dataset_found = Found(
+            root,
+            dataset_removed_rows,
+            num_other_tracks,
+            tracks,
+            shares_audio,
+            analysed,
+            lanes,
+            doubts,
+            (),
+            reviewed,
+            survey,
+        )
+        findings_by_dataset.append(replace(dataset_found, _keys=dataset_keys)._with_gaps(gaps))
+    return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts)
 
 
 def _join_keys(receipts: Sequence[Receipt]) -> KeptOut:
+    """Return the union of the receipts' keys, with the track keys enabled again that the prefix :data:`SPARED` disables."""
     return KeptOut(frozenset(key.removeprefix(SPARED) for receipt in receipts for key in receipt.keys))
 
 
-def _choose_more(
-    chosen: TakedownSelection,
+def _choose_tracks_and_people(
+    selection: TakedownSelection,
     request: Request,
     surveys: Sequence[TakedownSurvey],
     people: Sequence[RecognisedLanes],
     derived: Collection[Path],
 ) -> list[str]:
-    """Choose tracks and faces, and the same clips under other labels. Returns the ids that nothing has."""
+    """Add the requested tracks, the recognised lanes and the people of ``--same-person`` to the selection.
+
+    Clips that are chosen for a label are also chosen in derived datasets, where they may have another label.
+
+    Args:
+        people: The recognised lanes of each dataset.
+        derived: The datasets that the user did not name.
+
+    Returns:
+        A phrase for each requested track or clip that no dataset has.
+    """
     roots = [survey.root for survey in surveys]
-    missing = chosen.add_tracks(request.tracks)
-    for number, (root, recognised) in enumerate(zip(roots, people, strict=True)):
-        chosen.add_lanes(number, find_lane_row_ids(root, recognised.theirs), recognised.lanes_to_remove)
+    missing = selection.add_tracks(request.tracks)
+    for dataset_index, (root, recognised) in enumerate(zip(roots, people, strict=True)):
+        selection.add_lanes(dataset_index, find_lane_row_ids(root, recognised.theirs), recognised.lanes_to_remove)
         if request.tracks and root not in derived:
-            chosen.add_tracks(find_recut_sample_ids(root, request.tracks, of_lane=True), number)
+            selection.add_tracks(find_recut_sample_ids(root, request.tracks, of_lane=True), dataset_index)
     if request.same_person:
-        compared = [read_relations(each.root, each.record) for each in surveys if each.root not in derived]
-        missing += chosen.add_people(request.same_person, compared)
-    chosen.add_relabelled([at for at, each in enumerate(surveys) if each.record.repacked or each.root in derived])
+        relations = [read_relations(survey.root, survey.record) for survey in surveys if survey.root not in derived]
+        missing += selection.add_people(request.same_person, relations)
+    selection.add_relabelled(
+        [index for index, survey in enumerate(surveys) if survey.record.repacked or survey.root in derived]
+    )
     return missing
 
 
-def _choose_copies(chosen: TakedownSelection, roots: Sequence[Path]) -> None:
-    chosen.add_duplicates()
-    chosen.add_copies([table for root in roots if (table := find_relations(root)) is not None])
-    for number, root in enumerate(roots):
-        chosen.add_same_footage(number, read_copies(root))
+def _choose_copies(selection: TakedownSelection, roots: Sequence[Path]) -> None:
+    """Add the byte-identical files and the known copies of the chosen footage to the selection."""
+    selection.add_duplicates()
+    selection.add_copies([table for root in roots if (table := find_relations(root)) is not None])
+    for dataset_index, root in enumerate(roots):
+        selection.add_same_footage(dataset_index, read_copies(root))
 
 
-def _follow_tracks(
-    roots: Sequence[Path], found: Sequence[RecognisedLanes], chosen: TakedownSelection, why: str, cuts: CrossCutMatcher
+def _choose_tracks_in_other_cuts(
+    roots: Sequence[Path],
+    people: Sequence[RecognisedLanes],
+    selection: TakedownSelection,
+    why: str,
+    matcher: CrossCutMatcher,
 ) -> list[RecognisedLanes]:
-    """Choose in other cuts the tracks that are ``chosen`` for this reason. Returns ``found`` with new doubts."""
-    tracks = [chosen.list_tracks(number, why) for number in range(len(roots))]
-    if not any(map(len, tracks)) and not cuts.needs_search(TRACK_MARK):
-        return list(found)
-    tables = [each.people or add_lane_names(read_people(root)) for root, each in zip(roots, found, strict=True)]
-    own = np.concatenate(
-        [np.asarray(pc.is_in(table["track"], some), bool) for table, some in zip(tables, tracks, strict=True)]
+    """Find the tracks that are chosen for the reason ``why`` in other cuts of their footage, and choose the sure matches.
+
+    Args:
+        people: The recognised lanes of each dataset.
+
+    Returns:
+        The recognised lanes of each dataset, with the tracks that match less surely added as doubtful.
+    """
+    chosen_tracks = [selection.list_tracks(dataset_index, why) for dataset_index in range(len(roots))]
+    if not any(map(len, chosen_tracks)) and not matcher.needs_search(TRACK_MARK):
+        return list(people)
+    tables = [
+        recognised.people or add_lane_names(read_people(root)) for root, recognised in zip(roots, people, strict=True)
+    ]
+    is_chosen = np.concatenate(
+        [
+            np.asarray(pc.is_in(table["track"], dataset_tracks), bool)
+            for table, dataset_tracks in zip(tables, chosen_tracks, strict=True)
+        ]
     )
-    grades = split_by_tables(tables, cuts.mark_and_match(TRACK_MARK, tables, own))
-    followed = []
-    for number, (each, table, grade) in enumerate(zip(found, tables, grades, strict=True)):
-        chosen.add_found_tracks(number, table["track"].filter(grade == SURE_MATCH), why)
-        unsure = [lane for lane in to_stored_lanes(table.filter((grade > 0) & (grade < SURE_MATCH))) if lane.track]
-        followed.append(RecognisedLanes(table, each.theirs, [*each.doubtful, *unsure]) if unsure else each)
-    return followed
+    grades = split_by_tables(tables, matcher.mark_and_match(TRACK_MARK, tables, is_chosen))
+    updated_people = []
+    for dataset_index, (recognised, table, dataset_grades) in enumerate(zip(people, tables, grades, strict=True)):
+        selection.add_found_tracks(dataset_index, table["track"].filter(dataset_grades == SURE_MATCH), why)
+        unsure_lanes = [
+            lane
+            for lane in to_stored_lanes(table.filter((dataset_grades > 0) & (dataset_grades < SURE_MATCH)))
+            if lane.track
+        ]
+        updated_people.append(
+            RecognisedLanes(table, recognised.theirs, [*recognised.doubtful, *unsure_lanes])
+            if unsure_lanes
+            else recognised
+        )
+    return updated_people
 
 
-def _explain_missing(
+def _make_missing_error(
     surveys: Sequence[TakedownSurvey], ledger: pa.Table, request: Request, missing: Sequence[str]
 ) -> UserError:
-    fault = f"no clip of {', '.join(str(each.root) for each in surveys)} has {' or '.join(missing)}"
-    if near := _same_file_name(ledger, request.sources):
-        return UserError(f"{fault}; did you mean {' or '.join(f'--source {quote_word(key)}' for key in near)}?")
-    first = surveys[0]
-    of_tracks = "clip_id, track, " if request.tracks else ""
-    query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
-    ids = (
-        f", or faceloom people {quote_path(first.root)}"
-        if request.persons and has_face_embeddings(first.record)
+    """Create the error for requested names that match nothing. It suggests similar sources, or else how to list the
+    names.
+    """
+    problem = f"no clip of {', '.join(str(survey.root) for survey in surveys)} has {' or '.join(missing)}"
+    if similar_keys := _suggest_source_keys(ledger, request.sources):
+        return UserError(
+            f"{problem}; did you mean {' or '.join(f'--source {quote_word(key)}' for key in similar_keys)}?"
+        )
+    first_survey = surveys[0]
+    track_columns = "clip_id, track, " if request.tracks else ""
+    query = f"SELECT DISTINCT {track_columns}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
+    people_advice = (
+        f", or faceloom people {quote_path(first_survey.root)}"
+        if request.persons and has_face_embeddings(first_survey.record)
         else ""
     )
-    return UserError(f'{fault}; see what there is: faceloom audit sql {quote_path(first.root)} "{query}"{ids}')
+    return UserError(
+        f'{problem}; see what there is: faceloom audit sql {quote_path(first_survey.root)} "{query}"{people_advice}'
+    )
 
 
 def take_down(findings: Findings, reason: str) -> dict[Path, str]:
-    """Remove what was found, one dataset after the other. Returns the receipt of each. Use it within :func:`reserved`.
+    """Remove what :func:`find` has found, one dataset after the other. Call this within :func:`reserved`.
 
-    Interrupted, it leaves each dataset as it was or as it will be, and the same request goes on. Raises :class:`UserError` if
-    a dataset is damaged or cannot be written.
+    If it is interrupted, each dataset is left either as it was or as it will be, and the same request continues the work.
+
+    Args:
+        reason: The user's reason, which is stored in the receipts.
+
+    Returns:
+        The path of each new receipt relative to its dataset, by dataset. A dataset that needs no change has no entry.
+
+    Raises:
+        UserError: If a dataset is damaged or cannot be written.
     """
-    request = findings.request.digest
-    # Groups that go as a whole keep their names, so that an interrupted request still finds all their clips.
-    alone = (each.rows.filter(pc.field("why") != "same person") for each in findings.found)
-    gone = {clip for rows in alone for clip in get_track_ids(rows).to_pylist()}
-    for each in findings.found:
-        rename_groups(each.root, gone)
-    written = {}
-    extracts = {each.root: list_catalogue_tables(each.root) for each in findings.found}
-    for each in findings.found:
+    digest = findings.request.digest
+    # Rename the groups of people that are named after a removed clip. Groups that are removed as a whole keep their
+    # names, so that an interrupted request still finds all their clips.
+    ungrouped_rows = (
+        dataset_findings.rows.filter(pc.field("why") != "same person") for dataset_findings in findings.found
+    )
+    removed_tracks = {clip for rows in ungrouped_rows for clip in get_track_ids(rows).to_pylist()}
+    for dataset_findings in findings.found:
+        rename_groups(dataset_findings.root, removed_tracks)
+
+    receipt_paths = {}
+    catalogue_tables = {
+        dataset_findings.root: list_catalogue_tables(dataset_findings.root) for dataset_findings in findings.found
+    }
+    for dataset_findings in findings.found:
         receipt = Receipt(
             when=_now(),
             reason=reason,
-            request=request,
-            clips=each.clips,
-            samples=each.samples,
+            request=digest,
+            clips=dataset_findings.clips,
+            samples=dataset_findings.samples,
             files=(),
-            keys=tuple(sorted(findings.keys if each._keys is None else each._keys)),
-            decisions=each.decisions,
-            removed_decisions=() if each.reviewed is None else each.reviewed.removed,
-            complete=False,  # until what was made from the dataset has followed
-            unsearched=tuple(sorted({key for gap in each._gaps for key in gap.keys})),
-            runs=each._runs,
+            keys=tuple(sorted(findings.keys if dataset_findings._keys is None else dataset_findings._keys)),
+            decisions=dataset_findings.decisions,
+            removed_decisions=() if dataset_findings.reviewed is None else dataset_findings.reviewed.removed,
+            complete=False,  # It stays False until the dataset's derivatives are cleaned too.
+            unsearched=tuple(sorted({key for gap in dataset_findings._gaps for key in gap.keys})),
+            runs=dataset_findings._runs,
         )
-        while receipt.name in file_names(each.root / RECEIPTS_FOLDER):  # the same request, within one second
-            later = datetime.fromisoformat(receipt.when) + timedelta(seconds=1)
-            receipt = receipt.model_copy(update={"when": later.strftime(_TIME)})
-        remove_strays(each.root, each.survey)
-        if each.changes:
-            doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE_PERSON_REASON]
-            withheld = [doubt.lane for doubt in each.doubts]
+        # The name is taken if the same request was made within the same second.
+        while receipt.name in file_names(dataset_findings.root / RECEIPTS_FOLDER):
+            later_time = datetime.fromisoformat(receipt.when) + timedelta(seconds=1)
+            receipt = receipt.model_copy(update={"when": later_time.strftime(_TIME_FORMAT)})
+
+        remove_strays(dataset_findings.root, dataset_findings.survey)
+        if dataset_findings.changes:
+            doubtful_lanes = [doubt.lane for doubt in dataset_findings.doubts if doubt.why == MAY_BE_PERSON_REASON]
+            withheld_lanes = [doubt.lane for doubt in dataset_findings.doubts]
             receipt = remove_clips(
-                each.root, each.rows, receipt, each.analysed, each.lanes, doubtful, each.reviewed, each.survey, withheld
+                dataset_findings.root,
+                dataset_findings.rows,
+                receipt,
+                dataset_findings.analysed,
+                dataset_findings.lanes,
+                doubtful_lanes,
+                dataset_findings.reviewed,
+                dataset_findings.survey,
+                withheld_lanes,
             )
-        elif each.analysed or each.decisions:
-            receipt = remove_analysed(each.root, each.analysed, receipt, each.reviewed, each.survey)
-        elif kept_out(each.root).find_lacking(findings.keys):
-            write_receipt(each.root, receipt)
+        elif dataset_findings.analysed or dataset_findings.decisions:
+            receipt = remove_analysed(
+                dataset_findings.root,
+                dataset_findings.analysed,
+                receipt,
+                dataset_findings.reviewed,
+                dataset_findings.survey,
+            )
+        elif kept_out(dataset_findings.root).find_lacking(findings.keys):
+            write_receipt(dataset_findings.root, receipt)
         else:
             continue
-        written[each.root] = f"{RECEIPTS_FOLDER}/{receipt.name}"
-    for each in findings.found:
-        remove_stray_stills(each.root)
-        _fill_catalogue(each.root, extracts[each.root])
-        _update_card(each.root)
-    return written
+        receipt_paths[dataset_findings.root] = f"{RECEIPTS_FOLDER}/{receipt.name}"
+
+    for dataset_findings in findings.found:
+        remove_stray_stills(dataset_findings.root)
+        _fill_catalogue(dataset_findings.root, catalogue_tables[dataset_findings.root])
+        _update_card(dataset_findings.root)
+    return receipt_paths
 
 
-def _fill_catalogue(root: Path, names: Collection[str]) -> None:
-    """Bring up to date what readers and the next takedown need, if it was there. The next build does the rest."""
-    if not names:
+def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
+    """Update the catalogue tables that readers and the next takedown need, if the dataset had them before.
+
+    The next build updates the rest. A failure is only logged, because a stale catalogue merely costs time.
+
+    Args:
+        table_names: The tables that the catalogue had before the takedown.
+    """
+    if not table_names:
         return
     from faceloom.managing._people.lanes import LANES_CATALOGUE_TABLE
 
@@ -330,37 +512,48 @@ def _fill_catalogue(root: Path, names: Collection[str]) -> None:
         Catalogue(root).update(
             [
                 LEDGER_CATALOGUE_TABLE,
-                *(each for each in (SAMPLE_SPANS_TABLE, CAPTIONS, LANES_CATALOGUE_TABLE) if each.name in names),
+                *(
+                    table
+                    for table in (SAMPLE_SPANS_TABLE, CAPTIONS, LANES_CATALOGUE_TABLE)
+                    if table.name in table_names
+                ),
             ]
         )
-        if any(name.startswith("measure_") for name in names):
+        if any(name.startswith("measure_") for name in table_names):
             catalogue_measures(root, lambda store, volumes, _: map(store, volumes))
     except (UserError, OSError) as error:
         logger.warning("the catalogue of %s was not updated, which only costs time: %s", root, error)
 
 
 def _update_card(root: Path) -> None:
+    """Update the dataset card of a complete dataset. Log a warning if that raises a :class:`UserError`."""
     record = DatasetRecord.load(root)
     try:
         if record.complete:
             update_card(root, record)
-    except UserError as error:  # damage in other parts must not stop a takedown
+    except UserError as error:  # Damage in other parts must not stop a takedown.
         logger.warning("the card of %s was not updated: %s", root, error)
 
 
 def _now() -> str:
-    return datetime.now(UTC).strftime(_TIME)
+    """Return the current time in UTC, as receipts store it."""
+    return datetime.now(UTC).strftime(_TIME_FORMAT)
 
 
-def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
-    """A few source keys with the file name of one of ``names`` that is not a source's own."""
-    known = (ledger["source_key"], ledger["path"], qualify_names(ledger, "source_key"))
-    files = {Path(name).name for name in names if not any(mask_equal(column, name).any() for column in known)}
-    keys = ledger["source_key"].unique().drop_null().to_pylist() if files else []
-    return [key for key in keys if key.rpartition("/")[2] in files][:5]
+def _suggest_source_keys(ledger: pa.Table, names: Sequence[str]) -> list[str]:
+    """Return up to five source keys that have the same file name as one of the ``names`` that match no source."""
+    name_columns = (ledger["source_key"], ledger["path"], qualify_names(ledger, "source_key"))
+    unmatched_file_names = {
+        Path(name).name for name in names if not any(mask_equal(column, name).any() for column in name_columns)
+    }
+    keys = ledger["source_key"].unique().drop_null().to_pylist() if unmatched_file_names else []
+    return [key for key in keys if key.rpartition("/")[2] in unmatched_file_names][:5]
 
 
 def surely_lacks(root: Path, sources: KeptOut) -> bool:
-    """Whether no row is of these ``sources``. Without checksums, one may be there under another name."""
-    blocks = (rows for _, rows in iter_ledger_fragments(root, [*COLUMNS]))
-    return all("file_checksum" in rows.column_names and not sources.rows(rows).any() for rows in blocks)
+    """Return whether it is certain that no row of the dataset ``root`` matches the receipt keys ``sources``.
+
+    Return False if a block has no column of checksums, because a video may then be there under another name.
+    """
+    fragments = (rows for _, rows in iter_ledger_fragments(root, [*COLUMNS]))
+    return all("file_checksum" in rows.column_names and not sources.rows(rows).any() for rows in fragments)

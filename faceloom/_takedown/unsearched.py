@@ -1,4 +1,12 @@
-"""Where a takedown could not look, so that what it removes may still be there, or may come back."""
+"""Report the footage that a takedown could not search, where what it removes may still be, or from where it may come
+back.
+
+A *takedown* removes footage or a person. A person is found by the face embeddings of *lanes* (one face tracked through
+one shot), so footage without embeddings is a *gap* in the search. The takedown's *receipt* stores *keys* (hashes) of
+the gaps, so that later takedowns report them again.
+
+A *source* is a video or photo, a *track* is a lane that has samples, and the *ledger* is the table of per-clip results.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,45 +23,76 @@ from faceloom.shards._format.tracks import TAKEN_DOWN_RULE, get_track_ids
 from faceloom.shards._side_tables.receipts import KeptOut, key_of
 from faceloom.shards._side_tables.sources import read_sources
 
-_NAMED = 10
+_MAX_NAMED_SOURCES = 10
+"""The number of sources that a warning lists by name."""
 _UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
-_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
-"""If a clip with one of these rules has no lane, there is nobody to find in it."""
-_LOOK = "look for them with `faceloom people`"
+_RULES_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
+"""If a clip was rejected by one of these rules and has no lane, there is nobody to find in it."""
+_LOOK_ADVICE = "look for them with `faceloom people`"
 
 
 @dataclass(frozen=True)
 class SearchGap:
-    """A ``warning`` about some ``sources``. By its ``keys``, a receipt remembers it."""
+    """Some footage that a takedown could not search.
+
+    Attributes:
+        warning: The message for the user.
+        keys: The keys by which a receipt remembers the gap.
+        sources: The source keys of the affected videos, if they are known.
+    """
 
     warning: str
     keys: frozenset[str] = frozenset()
     sources: tuple[str, ...] = ()
 
 
-def find_search_gaps(root: Path, staying: pa.Table, people: pa.Table, *, finished: bool) -> Iterator[SearchGap]:
-    """Where no face was compared with the person's. ``staying`` are rows of the ledger; ``people`` has all lanes."""
+def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, finished: bool) -> Iterator[SearchGap]:
+    """Yield the footage of the dataset ``root`` in which no face was compared with the person's.
+
+    That is the rest of an unfinished run, tracks without an embedding, failed clips, clips that were rejected as
+    damaged or before their faces were compared, and unread photos.
+
+    Args:
+        remaining_rows: The ledger rows that stay.
+        people: All lanes of the dataset.
+        finished: Whether the dataset's latest run is complete.
+    """
     if not finished:
         yield SearchGap(
             "the run is not finished, and nothing recognises the person in the footage that it has left; finish it first, or "
             "look for them afterwards with `faceloom people`",
             frozenset([_UNFINISHED]),
         )
-    samples = staying.filter(mask_kept(staying))
-    if len(unknown := samples.filter(pc.invert(pc.is_in(get_track_ids(samples), people["track"].combine_chunks())))):
-        tracks = pluralize(len(get_track_ids(unknown).unique()), "track")
-        warning = f"the person was not searched for in {tracks} without an embedding, in {{}}"
-        yield _describe(f"{warning}; --source NAME --plan lists the tracks of a source", unknown, "track")
-    if len(failed := staying.filter(mask_equal(staying["outcome"], "failed") & ~staying["replaced"].to_numpy())):
+
+    samples = remaining_rows.filter(mask_kept(remaining_rows))
+    if len(
+        unembedded_samples := samples.filter(
+            pc.invert(pc.is_in(get_track_ids(samples), people["track"].combine_chunks()))
+        )
+    ):
+        tracks_phrase = pluralize(len(get_track_ids(unembedded_samples).unique()), "track")
+        warning = f"the person was not searched for in {tracks_phrase} without an embedding, in {{}}"
+        yield _make_gap(f"{warning}; --source NAME --plan lists the tracks of a source", unembedded_samples, "track")
+
+    if len(
+        failed_rows := remaining_rows.filter(
+            mask_equal(remaining_rows["outcome"], "failed") & ~remaining_rows["replaced"].to_numpy()
+        )
+    ):
         remedy = "fix that and build with --retry-failed first, or add --source NAME"
-        yield _describe(f"the person was not searched for in the failed clips of {{}}; {remedy}", failed, "source")
-    rejected = staying.filter(mask_equal(staying["outcome"], "rejected") & ~staying["replaced"].to_numpy())
-    is_seen = pc.or_(
-        pc.is_in(clip_of(rejected), people["clip_id"]), pc.is_in(rejected["rule"], pa.array(_WITHOUT_FACES))
+        yield _make_gap(f"the person was not searched for in the failed clips of {{}}; {remedy}", failed_rows, "source")
+
+    rejected_rows = remaining_rows.filter(
+        mask_equal(remaining_rows["outcome"], "rejected") & ~remaining_rows["replaced"].to_numpy()
     )
-    if len(unseen := rejected.filter(~is_seen.to_numpy() | mask_equal(rejected["rule"], "damaged"))):
+    is_seen = pc.or_(
+        pc.is_in(clip_of(rejected_rows), people["clip_id"]),
+        pc.is_in(rejected_rows["rule"], pa.array(_RULES_WITHOUT_FACES)),
+    )
+    if len(unseen_rows := rejected_rows.filter(~is_seen.to_numpy() | mask_equal(rejected_rows["rule"], "damaged"))):
         warning = "the person was not searched for in clips of {} that were rejected before any face was compared"
-        yield _describe(warning, unseen, "source")
+        yield _make_gap(warning, unseen_rows, "source")
+
     for row in read_sources(root).filter(pc.field("unread_photos").is_valid()).to_pylist():
         photos = f"{pluralize(row['size'], 'photo')} in {row['unread_photos']}"
         yield SearchGap(
@@ -61,31 +100,55 @@ def find_search_gaps(root: Path, staying: pa.Table, people: pa.Table, *, finishe
         )
 
 
-def recall_search_gaps(staying: pa.Table, earlier: KeptOut) -> Iterator[SearchGap]:
-    """The gaps with these ``earlier`` keys, unless their footage has gone since."""
-    for kind in filter(earlier.knows, ("track", "source")):
-        if len(rows := staying.filter(earlier.among(kind, _name_rows(staying, kind)))):
-            yield _describe(f"{{}} could not be searched when the person was taken down; {_LOOK}", rows, kind)
-    if keys := earlier.keys & {_UNFINISHED, _PHOTOS}:
-        yield SearchGap(f"some footage or photos had not been read when the person was taken down; {_LOOK}", keys)
+def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: KeptOut) -> Iterator[SearchGap]:
+    """Yield the gaps that earlier receipts remember, except for tracks and sources that have been removed since.
+
+    Args:
+        remaining_rows: The ledger rows that stay.
+    """
+    for kind in filter(earlier_gap_keys.knows, ("track", "source")):
+        if len(rows := remaining_rows.filter(earlier_gap_keys.among(kind, _get_row_names(remaining_rows, kind)))):
+            yield _make_gap(f"{{}} could not be searched when the person was taken down; {_LOOK_ADVICE}", rows, kind)
+    if keys := earlier_gap_keys.keys & {_UNFINISHED, _PHOTOS}:
+        yield SearchGap(
+            f"some footage or photos had not been read when the person was taken down; {_LOOK_ADVICE}", keys
+        )
 
 
-def find_alias_gaps(staying: pa.Table, now: KeptOut, ever: KeptOut) -> Iterator[SearchGap]:
-    """The sources whose video loses a part ``now`` in another dataset, and nothing ``ever`` under its name here."""
-    if now.knows("partial") and len(
-        rows := find_aliased_rows(find_aliased_rows(staying.filter(mask_kept(staying)), now), ever)
+def find_alias_gaps(remaining_rows: pa.Table, new_keys: KeptOut, dataset_keys: KeptOut) -> Iterator[SearchGap]:
+    """Yield one gap for the remaining samples, if any, whose video loses a part in another dataset under another name.
+
+    Args:
+        remaining_rows: The ledger rows that stay in this dataset.
+        new_keys: The keys of this takedown.
+        dataset_keys: All keys that this dataset has or gets. If they know the video under its name here, it is no gap.
+    """
+    if new_keys.knows("partial") and len(
+        rows := find_aliased_rows(
+            find_aliased_rows(remaining_rows.filter(mask_kept(remaining_rows)), new_keys), dataset_keys
+        )
     ):
         remedy = "name the person, track or source as this dataset knows it"
-        yield _describe(f"a part of {{}} was taken down under another name; {remedy}", rows, "alias")
+        yield _make_gap(f"a part of {{}} was taken down under another name; {remedy}", rows, "alias")
 
 
-def _describe(warning: str, rows: pa.Table, kind: str) -> SearchGap:
-    """``warning`` has a place for the sources of ``rows``."""
+def _make_gap(warning: str, rows: pa.Table, kind: str) -> SearchGap:
+    """Create the gap for some ledger rows.
+
+    Args:
+        warning: The message, with ``{}`` in place of the list of sources.
+        kind: The kind of the gap's keys. They name tracks if it is ``track``, and otherwise sources.
+    """
     sources = rows["source_key"].unique().to_pylist()
-    more = f" and {pluralize(len(sources) - _NAMED, 'other source')}, which --json lists" if sources[_NAMED:] else ""
-    keys = frozenset(key_of(kind, name) for name in _name_rows(rows, kind).unique().to_pylist())
-    return SearchGap(warning.format(", ".join(sources[:_NAMED]) + more), keys, tuple(sources))
+    more_phrase = (
+        f" and {pluralize(len(sources) - _MAX_NAMED_SOURCES, 'other source')}, which --json lists"
+        if sources[_MAX_NAMED_SOURCES:]
+        else ""
+    )
+    keys = frozenset(key_of(kind, name) for name in _get_row_names(rows, kind).unique().to_pylist())
+    return SearchGap(warning.format(", ".join(sources[:_MAX_NAMED_SOURCES]) + more_phrase), keys, tuple(sources))
 
 
-def _name_rows(rows: pa.Table, kind: str) -> pa.Array | pa.ChunkedArray:
+def _get_row_names(rows: pa.Table, kind: str) -> pa.Array | pa.ChunkedArray:
+    """Return each row's track id if ``kind`` is ``track``, and otherwise its source as ``DATASET/KEY``."""
     return get_track_ids(rows) if kind == "track" else qualify_names(rows, "source_key")

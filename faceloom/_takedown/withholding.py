@@ -1,6 +1,11 @@
-"""Keeps the doubtful tracks of a takedown out of exports and training until somebody decides.
+"""Keep the doubtful tracks of a takedown out of exports and training until somebody decides about them.
 
-The takedown drops each, as a reviewer drops a shot. So all that follows a review follows this, and restoring it is an answer.
+A *takedown* removes a person or footage. A *lane* is one face tracked through one shot, and a *track* is a lane that
+has samples. A *doubtful* track stays in the dataset, but may show the removed person.
+
+The takedown *withholds* each such track with a ``drop`` decision, just as a reviewer drops a shot. So everything that
+obeys a review also obeys this. The drop is a question to the user, and restoring the track in a review answers it. A
+decision names *places*, which are time spans of one face in a source video.
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,8 +31,15 @@ from faceloom.shards._decisions.verdicts import DecisionResolver
 from faceloom.shards.dataset import DatasetRecord
 
 
-class _Question(NamedTuple):
-    """``asked`` is when a takedown last dropped the track, if ever. It ``is_out`` if all its samples still are."""
+class _DoubtStatus(NamedTuple):
+    """A doubtful track, and what earlier takedowns and reviews have done about it.
+
+    Attributes:
+        places: The places that a drop of the track must name.
+        asked: The time at which a takedown last dropped the track, or None if none has.
+        is_out: Whether all its samples are withheld now.
+        is_answered: Whether a takedown has dropped it, and none of its samples is withheld any more.
+    """
 
     doubt: DoubtfulTrack
     places: tuple[FaceSpan, ...]
@@ -39,45 +51,74 @@ class _Question(NamedTuple):
 def plan_withholding(
     roots: Sequence[Path], doubts: Sequence[Sequence[DoubtfulTrack]], *, is_new: bool
 ) -> list[tuple[DoubtfulTrack, ...]]:
-    """The ``doubts`` of each dataset that nobody has answered, each with a ``drop`` if it needs one. Nothing is written.
+    """Return the doubtful tracks of each dataset that the user has not restored, each with a ``drop`` if it needs a new
+    one.
 
-    If the person ``is_new`` to the receipts, earlier answers were about somebody else. An answer holds for all datasets.
+    Nothing is written. Restoring a track in one dataset counts for all of them.
+
+    Args:
+        doubts: The doubtful tracks of each dataset.
+        is_new: Whether the person has lanes that no earlier receipt knows. Earlier answers are then ignored, because
+            they were about somebody else.
     """
-    questions = [list(_recall(root, some)) if some else [] for root, some in zip(roots, doubts, strict=True)]
-    asked = sorted(
-        (q.asked, q.is_answered, q.doubt.lane.name) for some in questions for q in some if q.asked is not None
+    statuses_by_dataset = [
+        list(_iter_doubt_statuses(root, dataset_doubts)) if dataset_doubts else []
+        for root, dataset_doubts in zip(roots, doubts, strict=True)
+    ]
+    asked_lanes = sorted(
+        (status.asked, status.is_answered, status.doubt.lane.name)
+        for statuses in statuses_by_dataset
+        for status in statuses
+        if status.asked is not None
     )
-    answers = {} if is_new else {name: is_answered for _, is_answered, name in asked}  # the last question counts
+    # The latest drop counts.
+    is_answered_by_lane = {} if is_new else {lane_name: is_answered for _, is_answered, lane_name in asked_lanes}
     now = datetime.now(UTC).isoformat(timespec="seconds")
 
-    def ask(question: _Question) -> DoubtfulTrack:
-        is_partly_answered = question.asked is not None and not question.is_answered and not is_new
-        if question.is_out or is_partly_answered or not question.places:
-            return question.doubt
-        drop = ReviewDecision(time=now, action="drop", of="shot", rule=TAKEDOWN_DOUBT_RULE, places=question.places)
-        return replace(question.doubt, drop=drop)
+    def add_drop_if_needed(doubt_status: _DoubtStatus) -> DoubtfulTrack:
+        is_partly_answered = doubt_status.asked is not None and not doubt_status.is_answered and not is_new
+        if doubt_status.is_out or is_partly_answered or not doubt_status.places:
+            return doubt_status.doubt
+        drop = ReviewDecision(time=now, action="drop", of="shot", rule=TAKEDOWN_DOUBT_RULE, places=doubt_status.places)
+        return replace(doubt_status.doubt, drop=drop)
 
-    return [tuple(ask(each) for each in some if not answers.get(each.doubt.lane.name)) for some in questions]
+    return [
+        tuple(add_drop_if_needed(status) for status in statuses if not is_answered_by_lane.get(status.doubt.lane.name))
+        for statuses in statuses_by_dataset
+    ]
 
 
-def _recall(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterator[_Question]:
-    # A repack spreads the samples of a track over its parts.
+def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterator[_DoubtStatus]:
+    """Yield the status of each doubtful track of the dataset ``root``, according to its samples and decisions."""
+    # Read all blocks of a repacked dataset, because it spreads the samples of a track over them.
     samples = read_sample_spans(
-        root, None if DatasetRecord.load(root).repacked else sorted({d.lane.part for d in doubts})
+        root, None if DatasetRecord.load(root).repacked else sorted({doubt.lane.part for doubt in doubts})
     )
-    samples = samples.filter(pc.is_in(samples["track"], pa.array([each.lane.track for each in doubts], pa.string())))
+    samples = samples.filter(pc.is_in(samples["track"], pa.array([doubt.lane.track for doubt in doubts], pa.string())))
+
     decisions = read_decisions(root)
     replaced = read_replaced(root)
     index = FaceSpanIndex(samples)
-    out = DecisionResolver(samples, None, restored=replaced.restored).resolve(list_active_decisions(decisions)).withheld
-    earlier = ((each.time, place) for each in decisions if each.rule == TAKEDOWN_DOUBT_RULE for place in each.places)
-    asked = {row: time for time, place in earlier for row in index.find_overlapping(place).tolist()}
+    withheld_rows = (
+        DecisionResolver(samples, None, restored=replaced.restored).resolve(list_active_decisions(decisions)).withheld
+    )
+    earlier_drops = (
+        (decision.time, place)
+        for decision in decisions
+        if decision.rule == TAKEDOWN_DOUBT_RULE
+        for place in decision.places
+    )
+    drop_time_by_row = {
+        row: drop_time for drop_time, place in earlier_drops for row in index.find_overlapping(place).tolist()
+    }
     is_replaced = replaced.is_replaced(samples)
+
     for doubt in doubts:
         rows = pc.indices_nonzero(pc.equal(samples["track"], doubt.lane.track)).to_pylist()
-        lane = get_face_span(vars(doubt.lane))
+        lane_span = get_face_span(vars(doubt.lane))
         places = dict[FaceSpan, None]()
-        # A replaced sample is out already, and its place may show somebody else by now.
+        # Skip the samples that were replaced by newer ones. They are left out already, and their place may show
+        # somebody else by now.
         for row in (row for row in rows if not is_replaced[row]):
             (sample,) = samples.slice(row, 1).to_pylist()
             if sample["t0_s"] is None or sample["clip_id"] in replaced.restored:
@@ -85,6 +126,14 @@ def _recall(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterator[_Question]:
                     None
                 )
             else:
-                places[lane if row in index.find_overlapping(lane) else get_face_span(sample, sample["clip_id"])] = None
-        time = max((asked[row] for row in rows if row in asked), default=None)
-        yield _Question(doubt, tuple(places), time, out.issuperset(rows), time is not None and out.isdisjoint(rows))
+                places[
+                    lane_span if row in index.find_overlapping(lane_span) else get_face_span(sample, sample["clip_id"])
+                ] = None
+        drop_time = max((drop_time_by_row[row] for row in rows if row in drop_time_by_row), default=None)
+        yield _DoubtStatus(
+            doubt,
+            tuple(places),
+            drop_time,
+            withheld_rows.issuperset(rows),
+            drop_time is not None and withheld_rows.isdisjoint(rows),
+        )
