@@ -1,1 +1,3 @@
-"""Extends a takedown to what was made from its datasets."""
+"""Extend a takedown (a removal of footage or of a person) to the exports, datasets and training runs made from its
+datasets.
+"""

@@ -1,4 +1,4 @@
-"""The last look of a takedown at the files of a dataset."""
+"""Check at the end of a takedown (a removal of footage or of a person) that no tar holds more than the dataset lists."""
 
 from pathlib import Path
 
@@ -8,9 +8,12 @@ from faceloom.storage._whole_files import file_sizes
 
 
 def find_oversized_tars(root: Path) -> list[str]:
-    """The tars that are larger than their records say, as when an older backup has brought them back."""
+    """Return the recorded paths of the tars, in any layer (group of fields), that are larger than their record says.
+
+    This happens when an older backup has brought back a tar from before a takedown.
+    """
     base = DatasetRecord.load(root)
     sizes = file_sizes(root / SHARD_FOLDER)
     layers = (LayerRecord.load(root, name, base, may_lag=True) for name in layer_names(root))
-    listed = (*base.shards, *(tar for layer in layers for tar in layer.shards))
-    return [tar.file for tar in listed if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes]
+    listed_tars = (*base.shards, *(tar for layer in layers for tar in layer.shards))
+    return [tar.file for tar in listed_tars if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes]

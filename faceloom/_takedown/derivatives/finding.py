@@ -1,4 +1,15 @@
-"""Finds what was made from a dataset, and checks that it is still what the dataset has recorded."""
+"""Find what was made from a dataset, and check that each folder still holds what the dataset has recorded.
+
+A *takedown* removes footage or a person from a dataset and from its *derivatives*. The dataset has an *entry* in
+``derivatives/`` for each of them. These are the kinds:
+
+- An *export* holds clips for another trainer. A *run* is a training run, and an *evaluation* holds copies of samples.
+- A *repack* is a dataset made of another's samples, and records that one as its *original*.
+- A *second cut* is a build that reuses another, and records that one as its *origin*.
+
+A second cut also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
+if the origin can no longer be found. A *block* is a group of clips that were committed together.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
@@ -28,12 +39,19 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, resolve
 from faceloom.storage.location import location
 
-_ORPHAN = "its dataset is gone, so no takedown can clean it; delete it"
+_ORPHAN_PROBLEM = "its dataset is gone, so no takedown can clean it; delete it"
 
 
 @dataclass(frozen=True)
 class LocatedDerivative:
-    """The ``entry`` of the dataset ``origin``, which is at ``path`` today unless there is a ``problem``."""
+    """A recorded derivative of a dataset, and the result of looking for it.
+
+    Attributes:
+        origin: The dataset that has the entry.
+        path: Where the derivative is today, unless there is a problem.
+        problem: A message that says why a takedown cannot clean it, or an empty string.
+        is_gone: Whether it was found at none of its possible paths.
+    """
 
     origin: Path
     entry: Derivative
@@ -41,84 +59,111 @@ class LocatedDerivative:
     problem: str = ""
     is_gone: bool = False
     is_ahead: bool = False
-    """Whether this export has blocks that ``origin``, an older backup, lacks. A takedown would remove all their clips."""
+    """Whether this export has blocks that its dataset lacks, as when that is an older backup. A takedown would remove
+    all clips of these blocks from the export.
+    """
 
     @property
     def is_dataset(self) -> bool:
-        """Whether it has a ledger and derivatives of its own."""
+        """Whether this is a dataset, which has clips and derivatives of its own."""
         return self.entry.kind in ("repack", "second cut", "origin")
 
     @property
     def is_upstream(self) -> bool:
-        """Whether it is a build that the dataset has reused, or was made from one. ``--everywhere`` leaves these alone."""
+        """Whether this is a build that the dataset has reused, or was made from such a build. ``--everywhere`` leaves
+        these alone.
+        """
         return self.entry.kind == "origin" or self.entry.through is not None
 
     def find_owner(self) -> Path | None:
-        """The dataset that this export follows, if ``origin`` is only a copy of that."""
-        if (way := self.entry.owner) is None:
+        """Return the dataset that this export really belongs to, if ``origin`` is only a copy of that. Otherwise return
+        None.
+        """
+        if (owner_path := self.entry.owner) is None:
             return None
         with suppress(UserError, OSError):
-            owner = resolve(location(way) if self.entry.relative is None else resolve(self.path) / way)
+            owner = resolve(location(owner_path) if self.entry.relative is None else resolve(self.path) / owner_path)
             if owner != resolve(self.origin) and read_record(self.path)._is_from_dataset(DatasetRecord.load(owner)):
                 return owner
         return None
 
 
 def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[LocatedDerivative]:
-    """What the dataset ``root`` has recorded. A repack or second cut that has moved may be one of the ``named`` datasets."""
-    found = []
+    """Locate and yield the derivatives that the dataset ``root`` has recorded.
+
+    An entry that cannot be read is yielded with a problem. Originals are skipped, and so is what was made from an
+    origin that can still be found.
+
+    Args:
+        named: The datasets that the user has named. A repack or second cut that has moved may be one of them.
+    """
+    derivatives = []
     for file in list_derivative_files(root):
         try:
             entry = read_derivative(file)
-        except (UserError, OSError) as error:  # which must not keep somebody in the dataset
+        except (UserError, OSError) as error:  # A bad entry must not keep somebody in the dataset.
             yield LocatedDerivative(root, Derivative(kind="export", path=str(file)), file, str(error))
             continue
-        if entry.kind == "original":  # what is taken down from a repack need not go from its build
+        if entry.kind == "original":  # What is taken down from a repack need not leave its build.
             continue
-        # A second cut with the same settings has the id of ``root``, and so of its backups.
-        found.append(locate_derivative(root, record, entry, () if entry.dataset_id in (None, record._id) else named))
-    there = {made.entry.name for made in found if not made.problem}
-    for made in (each for each in found if each.entry.through not in there):
-        is_orphan = made.entry.through and not (made.is_dataset or made.problem)
-        yield replace(made, problem=_ORPHAN) if is_orphan else made
+        # Look among the named datasets only if the id is distinctive. A second cut with the same settings has the id of
+        # `root`, and so that of its backups.
+        derivatives.append(
+            locate_derivative(root, record, entry, () if entry.dataset_id in (None, record._id) else named)
+        )
+
+    located_names = {derivative.entry.name for derivative in derivatives if not derivative.problem}
+    for derivative in (derivative for derivative in derivatives if derivative.entry.through not in located_names):
+        is_orphan = derivative.entry.through and not (derivative.is_dataset or derivative.problem)
+        yield replace(derivative, problem=_ORPHAN_PROBLEM) if is_orphan else derivative
 
 
 def record_origin(root: Path, origin: Path) -> None:
-    """Tell the second cut ``root`` of ``origin``, and of what was made from that. The user may delete ``origin`` alone."""
+    """Record in the second cut ``root`` that it reuses ``origin``, and also what was made from ``origin``.
+
+    The user may delete the origin alone, and a takedown should then still know of its derivatives.
+    """
     record = DatasetRecord.load(origin)
     register_derivative(
-        root, own := Derivative.from_output(root, "origin", origin, record._id if record.complete else None)
+        root, origin_entry := Derivative.from_output(root, "origin", origin, record._id if record.complete else None)
     )
-    for made in (*find_own_export(origin, record), *find_derivatives(origin, record, ())):
-        entry = made.entry
-        # A run keeps its checkpoints in any case.
+    for derivative in (*find_own_export(origin, record), *find_derivatives(origin, record, ())):
+        entry = derivative.entry
+        # A run keeps its checkpoints in any case, so only its validation videos are recorded.
         kind = entry.kind
-        place = made.path
+        path = derivative.path
         if kind == "run":
             kind = "evaluation"
-            place = place / "validation"
-        if made.problem in ("", _ORPHAN) and resolve(place) != resolve(root) and file_names(place):
-            other = Derivative.from_output(root, kind, place, entry.dataset_id)
-            register_derivative(root, other.model_copy(update={"through": own.name, "owner": None}))
+            path = path / "validation"
+        if derivative.problem in ("", _ORPHAN_PROBLEM) and resolve(path) != resolve(root) and file_names(path):
+            inherited_entry = Derivative.from_output(root, kind, path, entry.dataset_id)
+            register_derivative(root, inherited_entry.model_copy(update={"through": origin_entry.name, "owner": None}))
 
 
 def locate_derivative(
-    root: Path, record: DatasetRecord, entry: Derivative, others: Sequence[Path] = ()
+    root: Path, record: DatasetRecord, entry: Derivative, extra_paths: Sequence[Path] = ()
 ) -> LocatedDerivative:
-    """Look for ``entry`` in its places, and then in ``others``."""
-    place = root / DERIVATIVES_FOLDER / entry.name
+    """Look for a derivative at the paths in its entry, and then at ``extra_paths``.
+
+    If it cannot be found or read, the result has a ``problem``, and no error is raised.
+
+    Args:
+        root: The dataset that has the entry.
+        record: That dataset's record.
+    """
+    path = root / DERIVATIVES_FOLDER / entry.name
     try:
-        for place in (*entry.list_candidate_paths(root), *others):
+        for path in (*entry.list_candidate_paths(root), *extra_paths):
             with suppress(FileNotFoundError, NotADirectoryError):
-                if _is_at(place, entry, root, record):
+                if _is_derivative_at(path, entry, root, record):
                     is_ahead = (
                         entry.kind == "export"
                         and not entry.through
-                        and bool(read_record(place)._find_stale_parts(record))
+                        and bool(read_record(path)._find_stale_parts(record))
                     )
-                    return LocatedDerivative(root, entry, place, is_ahead=is_ahead)
+                    return LocatedDerivative(root, entry, path, is_ahead=is_ahead)
     except (UserError, OSError, ValueError) as error:
-        return LocatedDerivative(root, entry, place, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
+        return LocatedDerivative(root, entry, path, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
     command = format_command("verify", root, "--forget", DERIVATIVES_FOLDER)
     remedy = f"name it if it has moved; to give it up, run: {command}"
     return LocatedDerivative(
@@ -131,65 +176,89 @@ def locate_derivative(
 
 
 def find_own_export(root: Path, record: DatasetRecord) -> Iterator[LocatedDerivative]:
-    """The export beside the dataset of a build, which needs no entry."""
+    """Yield the export that a build has written beside the dataset ``root``, if there is one. It needs no entry.
+
+    If the export in that folder does not match the dataset, it is yielded with a ``problem``.
+    """
     export = root.parent / EXPORT_FOLDER
     if root.name == DATASET_FOLDER and find_folder_kind(export) == "export":
-        made = locate_derivative(root, record, Derivative.from_output(root, "export", export))
+        derivative = locate_derivative(root, record, Derivative.from_output(root, "export", export))
         problem = (
             "it was made from another dataset, or from a state that this one has lost; name that dataset, or delete it"
         )
-        yield LocatedDerivative(root, made.entry, export, problem) if made.is_gone else made
+        yield LocatedDerivative(root, derivative.entry, export, problem) if derivative.is_gone else derivative
 
 
 def find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:
-    """The held-out half of the repack ``root``."""
-    origin = record.config.get("repacked_from", {})
-    if origin.get("hold_out_people") is not None:
-        half = resolve(root).with_name(resolve(root).name + HELD_OUT_SUFFIX)
-        if RECORD_NAME in file_names(half) and DatasetRecord.load(half).config.get("repacked_from") == origin:
-            yield half
+    """Yield the path of the held-out (validation) half that was split off when the repack ``root`` was made, if it is
+    still there.
+    """
+    repack_settings = record.config.get("repacked_from", {})
+    if repack_settings.get("hold_out_people") is not None:
+        held_out_path = resolve(root).with_name(resolve(root).name + HELD_OUT_SUFFIX)
+        if (
+            RECORD_NAME in file_names(held_out_path)
+            and DatasetRecord.load(held_out_path).config.get("repacked_from") == repack_settings
+        ):
+            yield held_out_path
 
 
 def find_folder_kind(folder: Path) -> Kind | None:
-    """Whether ``folder`` is an export or a run; None for a dataset, and for anything else."""
-    with suppress(OSError):  # whoever opens it says what is wrong
+    """Return ``export`` or ``run`` if ``folder`` is one of these. Return None for a dataset, and for anything else."""
+    with suppress(OSError):  # Whoever opens the folder later reports the error.
         if RECORD_NAME not in (names := file_names(folder)):
             return "export" if RECORD in names else "run" if RUN_RECORD_FILE in names else None
     return None
 
 
 def prune_derivative_entries(root: Path) -> list[str]:
-    """Delete the entries that are damaged, or whose derivative is no longer there. Returns what they were of."""
-    gone = _forget_own(root)
-    for repack in find_repacks(root):  # they have recorded the same runs
+    """Delete the entries that are damaged, or whose derivative is no longer there, from a dataset and from its repacks.
+
+    Returns:
+        The recorded path of each derivative that ``root`` has forgotten, or the entry's own path if it was damaged.
+    """
+    pruned_paths = _prune_entries(root)
+    for repack in find_repacks(root):  # They have recorded the same runs.
         with suppress(UserError, OSError):
-            _forget_own(repack, gone)
-    return gone
+            _prune_entries(repack, pruned_paths)
+    return pruned_paths
 
 
-def _forget_own(root: Path, among: Collection[str] | None = None) -> list[str]:
-    gone = {}
+def _prune_entries(root: Path, only_paths: Collection[str] | None = None) -> list[str]:
+    """Delete one dataset's entries that are damaged, or whose derivative is gone.
+
+    Args:
+        only_paths: If passed, only the entries for these recorded paths are deleted.
+
+    Returns:
+        The recorded paths of all such entries, deleted or not. A damaged entry is represented by its own path.
+    """
+    path_by_stale_file = {}
     record = DatasetRecord.load(root)
     for file in list_derivative_files(root):
         try:
             entry = read_derivative(file)
         except UserError:
-            gone[file] = str(file)
+            path_by_stale_file[file] = str(file)
             continue
         if locate_derivative(root, record, entry).is_gone:
-            gone[file] = entry.path
-    remove_files([file for file, path in gone.items() if among is None or path in among])
-    return list(dict.fromkeys(gone.values()))
+            path_by_stale_file[file] = entry.path
+    remove_files([file for file, path in path_by_stale_file.items() if only_paths is None or path in only_paths])
+    return list(dict.fromkeys(path_by_stale_file.values()))
 
 
-def _is_at(place: Path, entry: Derivative, root: Path, record: DatasetRecord) -> bool:
-    if resolve(place) == resolve(root):  # a second cut has taken the place of its origin
+def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: DatasetRecord) -> bool:
+    """Return whether the folder ``path`` holds the derivative that ``entry`` of the dataset ``root`` describes.
+
+    Errors from reading the folder, including ``FileNotFoundError``, are passed on.
+    """
+    if resolve(path) == resolve(root):  # A second cut has taken the place of its origin.
         return False
     if entry.kind == "export":
-        return read_record(place)._is_from_dataset(record) or entry.through is not None
+        return read_record(path)._is_from_dataset(record) or entry.through is not None
     if entry.kind == "evaluation":
-        return bool(file_names(place))
+        return bool(file_names(path))
     if entry.kind == "run":
-        return find_run_samples(place, root, record) is not None
-    read_bytes(place / RECORD_NAME)  # tells a missing dataset from one that cannot be read
-    return entry.dataset_id in (None, DatasetRecord.load(place)._id)
+        return find_run_samples(path, root, record) is not None
+    read_bytes(path / RECORD_NAME)  # Its error tells a missing dataset from one that cannot be read.
+    return entry.dataset_id in (None, DatasetRecord.load(path)._id)

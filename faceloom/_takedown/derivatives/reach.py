@@ -1,4 +1,12 @@
-"""Which datasets, exports and runs a takedown reaches, and which it leaves."""
+"""Decide which datasets, exports and training runs a takedown cleans, and which it leaves alone.
+
+A *takedown* removes footage or a person, and leaves a *receipt* in each dataset. A dataset has an *entry* for each of
+its *derivatives*, such as exports (clips for another trainer), training runs and *repacks* (datasets made of its
+samples). Starting from the folders that the user has named, these entries are followed recursively.
+
+A backup of a dataset has the same id and entries as the dataset itself, so several datasets may claim one export. The
+export must follow only one of them, or it could lose clips that an older backup lacks.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -20,102 +28,176 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out, read_receip
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import remove_files, resolve
 
-_AHEAD = "it has clips that {} does not know; name the newer dataset, or this export, which then loses them all"
-_OF_ORIGINAL = "it follows {}, which has not had all takedowns of its copy {}; name that dataset, too"
+_AHEAD_PROBLEM = "it has clips that {} does not know; name the newer dataset, or this export, which then loses them all"
+_OTHER_OWNER_PROBLEM = "it follows {}, which has not had all takedowns of its copy {}; name that dataset, too"
 
 
 class TakedownReach:
-    """The ``named`` folders with their held-out halves and own exports; ``everywhere`` adds all that was made from them.
+    """The datasets and derivatives that a takedown reaches.
 
-    Raises :class:`UserError` if a named dataset cannot be read, or if an export or run is named without its dataset.
+    Args:
+        named: The datasets, exports and runs that the user has named. A repack includes its held-out half, and a
+            build's dataset includes the export beside it.
+        everywhere: Also reach everything that was made from these datasets.
+
+    Raises:
+        UserError: If a named dataset cannot be read, or if an export or run is named without its dataset.
     """
 
     def __init__(self, named: Sequence[Path], *, everywhere: bool) -> None:
         kinds = {folder: find_folder_kind(folder) for folder in named}
         self.datasets = [folder for folder in named if kinds[folder] is None]
-        """The datasets to search, the named ones first."""
+        """The datasets to search, starting with the named ones."""
         self.made: list[LocatedDerivative] = []
-        """All derivatives, and theirs in turn, reached or not."""
+        """All derivatives, and their derivatives in turn, whether the takedown reaches them or not."""
         self._everywhere = everywhere
-        self._places = set(map(resolve, named))
-        self._news: list[tuple[LocatedDerivative, LocatedDerivative | None]] = []
-        self._load = cache(DatasetRecord.load)  # a record lists every block
-        self._walk()
+        self._named_paths = set(map(resolve, named))
+        """The resolved paths of the named folders, their held-out halves, and the exports beside the searched datasets."""
+        self._new_locations: list[tuple[LocatedDerivative, LocatedDerivative | None]] = []
+        """Each derivative whose path must be recorded, with the derivative as it was recorded before, or None if it was
+        not.
+        """
+        self._load_record = cache(DatasetRecord.load)  # A record lists every block, so load each only once.
+        self._collect_derivatives()
         for folder, kind in kinds.items():
             if kind is not None:
-                self._add_named(
+                self._add_named_folder(
                     folder,
                     [
-                        locate_derivative(root, self._load(root), Derivative.from_output(root, kind, folder))
+                        locate_derivative(root, self._load_record(root), Derivative.from_output(root, kind, folder))
                         for root in self.datasets
                     ],
                 )
 
-    def covers(self, made: LocatedDerivative) -> bool:
-        """Whether the takedown cleans ``made``."""
-        if made.is_dataset:
-            return not made.problem and resolve(made.path) in map(resolve, self.datasets)
-        is_searched = made.origin in self.datasets and made.entry.kind != "evaluation"
-        return not made.problem and is_searched and (self._everywhere or resolve(made.path) in self._places)
+    def covers(self, derivative: LocatedDerivative) -> bool:
+        """Return whether the takedown cleans ``derivative``."""
+        if derivative.is_dataset:
+            return not derivative.problem and resolve(derivative.path) in map(resolve, self.datasets)
+        is_searched = derivative.origin in self.datasets and derivative.entry.kind != "evaluation"
+        return (
+            not derivative.problem
+            and is_searched
+            and (self._everywhere or resolve(derivative.path) in self._named_paths)
+        )
 
     def spare_exports(self, digest: str) -> None:
-        """Leave out the unnamed exports that would lose more to a copy than the request with this ``digest``."""
-        for at, made in enumerate(self.made):
-            if self.covers(made) and resolve(made.path) not in self._places and (owner := made.find_owner()):
-                earlier = KeptOut.of(each for each in read_receipts(made.origin) if each.request != digest)
-                if kept_out(owner).find_lacking(earlier.keys):
-                    self.made[at] = replace(made, problem=_OF_ORIGINAL.format(owner, made.origin))
+        """Exclude the unnamed exports that would lose more than was requested, by giving them a ``problem``.
 
-    def rank(self, made: LocatedDerivative) -> tuple[int, ...]:
-        """Of the copies of a dataset that know an export, the one with the lowest rank is the one that it follows."""
-        lags = read_record(made.path).dataset != self._load(made.origin).checksum
-        return made.is_ahead, made.find_owner() is not None, lags, len(read_receipts(made.origin))
+        That applies if an export is reached through a copy of its dataset, and the copy has had other takedowns that
+        the export's own dataset has not.
+
+        Args:
+            digest: The hash of the present request.
+        """
+        for index, derivative in enumerate(self.made):
+            if (
+                self.covers(derivative)
+                and resolve(derivative.path) not in self._named_paths
+                and (owner := derivative.find_owner())
+            ):
+                other_keys = KeptOut.of(
+                    receipt for receipt in read_receipts(derivative.origin) if receipt.request != digest
+                )
+                if kept_out(owner).find_lacking(other_keys.keys):
+                    self.made[index] = replace(
+                        derivative, problem=_OTHER_OWNER_PROBLEM.format(owner, derivative.origin)
+                    )
+
+    def rank(self, derivative: LocatedDerivative) -> tuple[int, ...]:
+        """Return a sort key by which an export chooses among the copies of its dataset that know it. It follows the
+        lowest.
+
+        In this order, it prefers a dataset that has all its blocks, its own dataset to a copy, one with the checksum
+        that it has recorded, and one with fewer receipts.
+        """
+        has_other_checksum = read_record(derivative.path).dataset != self._load_record(derivative.origin).checksum
+        return (
+            derivative.is_ahead,
+            derivative.find_owner() is not None,
+            has_other_checksum,
+            len(read_receipts(derivative.origin)),
+        )
 
     def record_new_locations(self) -> None:
-        """Record the new places of what the user has named."""
-        for made, before in self._news:
-            register_derivative(made.origin, made.entry)
-            if before is not None and before.entry.name != made.entry.name:
-                remove_files([made.origin / DERIVATIVES_FOLDER / before.entry.name])
+        """Record the paths of the named derivatives that have moved or were unknown, and delete the entries of their
+        old paths.
+        """
+        for derivative, previous in self._new_locations:
+            register_derivative(derivative.origin, derivative.entry)
+            if previous is not None and previous.entry.name != derivative.entry.name:
+                remove_files([derivative.origin / DERIVATIVES_FOLDER / previous.entry.name])
 
-    def _walk(self) -> None:
-        halves = [
-            half for root in self.datasets for half in find_held_out(root, self._load(root)) if half not in self._places
+    def _collect_derivatives(self) -> None:
+        """Follow the entries of the named datasets recursively, and fill in ``made`` and ``datasets``."""
+        held_out_paths = [
+            held_out_path
+            for root in self.datasets
+            for held_out_path in find_held_out(root, self._load_record(root))
+            if held_out_path not in self._named_paths
         ]
-        self.datasets += halves
-        self._places.update(halves)
-        named = list(self.datasets)
-        waiting = list(self.datasets)
-        seen = set()
-        while waiting:
-            waiting.remove(root := min(waiting, key=lambda each: each not in self.datasets))
-            if resolve(root) in seen:
-                continue
-            seen.add(resolve(root))
-            own = list(find_own_export(root, self._load(root)))
-            self._places.update(resolve(made.path) for made in own if root in self.datasets)
-            for made in (*own, *find_derivatives(root, self._load(root), named)):
-                is_spared = made.is_ahead and resolve(made.path) not in self._places
-                self.made.append(replace(made, problem=_AHEAD.format(root)) if is_spared else made)
-                if not made.is_dataset or made.problem:
-                    continue
-                if resolve(made.path) not in made.entry.list_candidate_paths(root):
-                    moved = Derivative.from_output(root, made.entry.kind, made.path, made.entry.dataset_id)
-                    self._news.append(
-                        (replace(made, entry=moved.model_copy(update={"through": made.entry.through})), made)
-                    )
-                waiting.append(made.path)
-                if self._everywhere and root in self.datasets and not made.is_upstream and not self.covers(made):
-                    self.datasets.append(made.path)
+        self.datasets += held_out_paths
+        self._named_paths.update(held_out_paths)
 
-    def _add_named(self, folder: Path, tried: Sequence[LocatedDerivative]) -> None:
-        if not (found := [made for made in tried if not made.problem]):
-            problems = (made.problem for made in tried if not made.is_gone)
+        named_datasets = list(self.datasets)
+        pending_datasets = list(self.datasets)
+        visited_paths = set()
+        while pending_datasets:
+            # Visit the datasets that are searched before those that are not.
+            pending_datasets.remove(root := min(pending_datasets, key=lambda dataset: dataset not in self.datasets))
+            if resolve(root) in visited_paths:
+                continue
+            visited_paths.add(resolve(root))
+            own_exports = list(find_own_export(root, self._load_record(root)))
+            self._named_paths.update(resolve(derivative.path) for derivative in own_exports if root in self.datasets)
+            for derivative in (*own_exports, *find_derivatives(root, self._load_record(root), named_datasets)):
+                is_spared = derivative.is_ahead and resolve(derivative.path) not in self._named_paths
+                self.made.append(replace(derivative, problem=_AHEAD_PROBLEM.format(root)) if is_spared else derivative)
+                if not derivative.is_dataset or derivative.problem:
+                    continue
+
+                # A derived dataset that is not at a recorded path has moved, and was found among the named ones.
+                if resolve(derivative.path) not in derivative.entry.list_candidate_paths(root):
+                    moved_entry = Derivative.from_output(
+                        root, derivative.entry.kind, derivative.path, derivative.entry.dataset_id
+                    )
+                    self._new_locations.append(
+                        (
+                            replace(
+                                derivative, entry=moved_entry.model_copy(update={"through": derivative.entry.through})
+                            ),
+                            derivative,
+                        )
+                    )
+                pending_datasets.append(derivative.path)
+                if (
+                    self._everywhere
+                    and root in self.datasets
+                    and not derivative.is_upstream
+                    and not self.covers(derivative)
+                ):
+                    self.datasets.append(derivative.path)
+
+    def _add_named_folder(self, folder: Path, candidates: Sequence[LocatedDerivative]) -> None:
+        """Add an export or run that the user has named as a derivative of the datasets that it was made from, unless it
+        is known.
+
+        Args:
+            candidates: The result of locating the folder as a derivative of each searched dataset.
+
+        Raises:
+            UserError: If it cannot be read, or was made from none of these datasets.
+        """
+        if not (matches := [derivative for derivative in candidates if not derivative.problem]):
+            problems = (derivative.problem for derivative in candidates if not derivative.is_gone)
             raise UserError(f"{folder}: {next(problems, 'name the dataset that it was made from, too')}")
-        known = {made.origin for made in self.made if not made.problem and resolve(made.path) == resolve(folder)}
-        if found[0].entry.kind == "export":  # it follows one dataset, though a backup has the same id
-            found = [] if known.intersection(self.datasets) else [min(found, key=self.rank)]
-        for made in found:
-            if made.origin not in known:
-                self.made.append(made)
-                self._news.append((made, None))
+        known_origins = {
+            derivative.origin
+            for derivative in self.made
+            if not derivative.problem and resolve(derivative.path) == resolve(folder)
+        }
+        if matches[0].entry.kind == "export":  # An export follows one dataset, although a backup has the same id.
+            matches = [] if known_origins.intersection(self.datasets) else [min(matches, key=self.rank)]
+        for derivative in matches:
+            if derivative.origin not in known_origins:
+                self.made.append(derivative)
+                self._new_locations.append((derivative, None))

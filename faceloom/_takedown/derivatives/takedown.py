@@ -1,4 +1,16 @@
-"""A whole takedown: from the datasets, from what was made of them, and the verdict in the receipts."""
+"""Plan and carry out a whole takedown: clean the datasets and their derivatives, and record whether anything is left.
+
+A *takedown* removes footage or a person. It leaves a *receipt* in each dataset, whose *keys* are hashes that keep the
+footage out. *Derivatives* are what was made from a dataset: exports for other trainers, training runs, evaluations, and
+further datasets. An *origin* is an earlier build that a dataset has reused.
+
+A receipt is marked as complete if none of the following is left:
+
+- Derivatives that were not reached, and may hold the footage.
+- Folders with *unexplained* files, which no row accounts for.
+- *Gaps*: footage that could not be searched for the person, and that the user has not checked by hand.
+- *Doubtful* tracks: samples of one face in one shot that stay, but may show the person.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack
@@ -22,233 +34,367 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._archives.index import remove_indexes
 from faceloom.storage._whole_files import remove_files, resolve
 
-_COPIES = "an evaluation has copied some of the samples here; delete these, their results and its page"
-_NAMES = "its record keeps the name in its --where; delete it, and make it again without that name"
+_EVALUATION_PROBLEM = "an evaluation has copied some of the samples here; delete these, their results and its page"
+_WHERE_PROBLEM = "its record keeps the name in its --where; delete it, and make it again without that name"
 
 
 class TakedownPlan:
-    """The plan for ``request``. Only :meth:`carry_out` writes. Everything here raises :class:`UserError`.
+    """The plan of a takedown across datasets and their derivatives. Only :meth:`carry_out` writes.
 
-    With ``checked``, the user has looked through all that could not be searched.
+    Both planning and carrying out raise :class:`UserError` for problems that the user can fix.
+
+    Args:
+        named: The folders that the user has named.
+        checked: Whether the user has looked through all footage that could not be searched, and through the unexplained
+            files of exports.
+
+    Attributes:
+        findings: What is to be removed from each dataset, without the gaps that the user has checked.
     """
 
     def __init__(self, reach: TakedownReach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
         self._reach = reach
         self._request = request
-        self._load = cache(DatasetRecord.load)  # only for the plan; the reach was found before any lease
-        self._shares = {made: self._find_run_samples(made) for made in reach.made if made.entry.kind == "run"}
+        # This cache is only for the plan. The reach's cache is not shared, as it was filled before any lease was held.
+        self._load_record = cache(DatasetRecord.load)
+        self._samples_by_run = {
+            derivative: self._find_run_samples(derivative)
+            for derivative in reach.made
+            if derivative.entry.kind == "run"
+        }
         if request:
             reach.spare_exports(request.digest)
-        self._accepts = checked
+        self._is_checked = checked
         self.unexplained: dict[Path, str] = {}
-        """After :meth:`carry_out`: the reached folders whose files do not agree with their rows, each with the remedy."""
+        """The reached folders whose files do not agree with their rows, each with the remedy. It is filled by
+        :meth:`carry_out`.
+        """
         self.outputs = self._list_outputs()
-        """What follows each dataset: the files of its build, and its other exports."""
+        """The files to clean after the datasets: the outputs of each dataset's build, and its other reached exports."""
         self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
-        self._checked = {
-            each.root: {key for gap in each._gaps for key in gap.keys if checked} for each in self.findings.found
+        self._checked_keys = {
+            dataset_findings.root: {key for gap in dataset_findings._gaps for key in gap.keys if checked}
+            for dataset_findings in self.findings.found
         }
-        self._found = {each.root: self._without_checked(each) for each in self.findings.found}
-        self.findings = replace(self.findings, found=tuple(self._found.values()))
-        self.runs = [made for made in reach.made if made.entry.kind == "run" and self._had_samples(made)]
-        """The training runs that had any of the samples."""
+        self._found_by_dataset = {
+            dataset_findings.root: self._drop_checked_gaps(dataset_findings) for dataset_findings in self.findings.found
+        }
+        self.findings = replace(self.findings, found=tuple(self._found_by_dataset.values()))
+
+        self.runs = [
+            derivative
+            for derivative in reach.made
+            if derivative.entry.kind == "run" and self._has_used_samples(derivative)
+        ]
+        """The training runs that have used any of the removed samples, or may have."""
         self.videos = [
-            *dict.fromkeys(file for made in filter(reach.covers, self.runs) for file in self._list_videos(made))
+            *dict.fromkeys(
+                file for derivative in filter(reach.covers, self.runs) for file in self._list_removed_videos(derivative)
+            )
         ]
-        """Their validation videos that go."""
-        reached = {resolve(made.path) for made in filter(reach.covers, reach.made) if made.entry.kind == "export"}
-        left = (made for made in reach.made if not reach.covers(made) and resolve(made.path) not in reached)
-        left_once: dict[Path, LocatedDerivative] = {}
-        for made in filter(self._may_hold, left):
-            # The build comes first, and its command to forget a run also serves its repacks.
-            if not (made.is_gone and resolve(made.path) in left_once):
-                left_once[resolve(made.path)] = made
+        """The validation videos to delete from the reached runs."""
+        reached_exports = {
+            resolve(derivative.path)
+            for derivative in filter(reach.covers, reach.made)
+            if derivative.entry.kind == "export"
+        }
+        unreached = (
+            derivative
+            for derivative in reach.made
+            if not reach.covers(derivative) and resolve(derivative.path) not in reached_exports
+        )
+        unreached_by_path: dict[Path, LocatedDerivative] = {}
+        for derivative in filter(self._may_hold_footage, unreached):
+            # Of several entries for a folder that is gone, keep the first. That is the build's, whose command to forget
+            # a run also serves its repacks.
+            if not (derivative.is_gone and resolve(derivative.path) in unreached_by_path):
+                unreached_by_path[resolve(derivative.path)] = derivative
         self.left = [
-            replace(made, problem=made.problem or _COPIES) if made.entry.kind == "evaluation" else made
-            for made in left_once.values()
+            replace(derivative, problem=derivative.problem or _EVALUATION_PROBLEM)
+            if derivative.entry.kind == "evaluation"
+            else derivative
+            for derivative in unreached_by_path.values()
         ]
-        """The derivatives that are not reached, and may hold the footage."""
+        """The derivatives that the user must deal with: unreached ones that may hold the footage, and reached ones
+        whose ``--where`` names the person.
+        """
         self.left += [
-            replace(made, problem=_NAMES) for made in filter(reach.covers, reach.made) if self._is_naming(made)
+            replace(derivative, problem=_WHERE_PROBLEM)
+            for derivative in filter(reach.covers, reach.made)
+            if self._names_removed_person(derivative)
         ]
 
     def count_unresolved(self) -> dict[str, int]:
-        """What keeps the takedown from being complete, as in the receipt."""
+        """Count what keeps the takedown from being complete, as in ``Receipt.left``. The result is empty if nothing does."""
         counts = {
             "derivatives": len(self.left),
             "unexplained": len(self.unexplained),
-            "unsearched": sum(len(gap.sources) or 1 for each in self.findings.found for gap in each._gaps),
-            "doubtful": len({doubt.track.name for each in self.findings.found for doubt in each.doubts}),
+            "unsearched": sum(
+                len(gap.sources) or 1 for dataset_findings in self.findings.found for gap in dataset_findings._gaps
+            ),
+            "doubtful": len(
+                {doubt.track.name for dataset_findings in self.findings.found for doubt in dataset_findings.doubts}
+            ),
         }
         return {name: count for name, count in counts.items() if count}
 
     def carry_out(self, reason: str) -> tuple[dict[Path, str], list[str]]:
-        """Returns the new or changed receipt of each dataset, and a line for each other change. The datasets are reserved."""
-        found = tuple(
-            replace(each, _runs=tuple(made.entry.name for made in self.runs if made.origin == each.root))
-            for each in self.findings.found
+        """Remove the footage from the datasets and the reached derivatives, and record in the receipts what is left.
+
+        The caller must hold the datasets with ``reserved``.
+
+        Args:
+            reason: The user's reason, which is stored in the receipts.
+
+        Returns:
+            The relative path of the new or changed receipt of each dataset that has one, and lines for the user about
+            the other changes.
+        """
+        found_with_runs = tuple(
+            replace(
+                dataset_findings,
+                _runs=tuple(run.entry.name for run in self.runs if run.origin == dataset_findings.root),
+            )
+            for dataset_findings in self.findings.found
         )
-        with ExitStack() as held:
+
+        with ExitStack() as leases:
             for outputs in self.outputs:
-                held.enter_context(outputs.lease_export())
+                leases.enter_context(outputs.lease_export())
             self._reach.record_new_locations()
-            for root in self._found:
+            for root in self._found_by_dataset:
                 adopt_derivatives(root)
             try:
-                receipts = take_down(replace(self.findings, found=found), reason)
-            except UserError as error:  # one damaged dataset must not keep the footage in the exports of the others
-                if not (done := [root for root in self._found if not kept_out(root).find_lacking(self.findings.keys)]):
+                receipts = take_down(replace(self.findings, found=found_with_runs), reason)
+            except UserError as error:
+                # One damaged dataset must not keep the footage in the exports of the others.
+                if not (
+                    cleaned_datasets := [
+                        root for root in self._found_by_dataset if not kept_out(root).find_lacking(self.findings.keys)
+                    ]
+                ):
                     raise
-                self._clear_outputs(done)
+                self._clear_outputs(cleaned_datasets)
                 raise UserError(
-                    f"{error}\nthe takedown is incomplete: only {', '.join(map(str, done))} has its receipt"
+                    f"{error}\nthe takedown is incomplete: only {', '.join(map(str, cleaned_datasets))} has its receipt"
                 ) from None
-            lines = self._clear_outputs(self._found)
+            lines = self._clear_outputs(self._found_by_dataset)
         try:
             for file in self.videos:
                 remove_files([file])
         except OSError as error:
             raise UserError(f"cannot delete a validation video ({error}); fix that, then run this again") from None
         lines += [f"deleted {pluralize(len(self.videos), 'validation video')}"] if self.videos else []
-        _remove_indexes()
+
+        _remove_archive_indexes()
         self.unexplained = dict(self._find_unexplained())
-        return dict(self._settle_receipts()) | receipts, lines
+        return dict(self._finalise_receipts()) | receipts, lines
 
     def _list_outputs(self) -> list[BuildOutputs]:
+        """Return the outputs of each dataset's build, followed by each other reached export with the dataset that it
+        follows.
+        """
         outputs = [BuildOutputs.from_dataset(root) for root in self._reach.datasets]
-        exports = (made for made in filter(self._reach.covers, self._reach.made) if made.entry.kind == "export")
-        for made in sorted(exports, key=self._reach.rank):
-            taken = (resolve(each.export) for each in outputs if each.export is not None)
-            if resolve(made.path) not in taken:
-                outputs.append(BuildOutputs(made.origin, export=made.path))
+        exports = (export for export in filter(self._reach.covers, self._reach.made) if export.entry.kind == "export")
+        for export in sorted(exports, key=self._reach.rank):
+            listed_exports = (resolve(output.export) for output in outputs if output.export is not None)
+            if resolve(export.path) not in listed_exports:
+                outputs.append(BuildOutputs(export.origin, export=export.path))
         return outputs
 
     def _clear_outputs(self, roots: Collection[Path]) -> list[str]:
-        outputs = (each for each in self.outputs if each.dataset in roots)
-        return [line for each in outputs for line in each.remove_taken_down(changed=self._found[each.dataset].changes)]
+        """Remove what was taken down from the outputs of the datasets ``roots``, and return lines that report the
+        changes.
+        """
+        outputs = (output for output in self.outputs if output.dataset in roots)
+        return [
+            line
+            for output in outputs
+            for line in output.remove_taken_down(changed=self._found_by_dataset[output.dataset].changes)
+        ]
 
     def _find_unexplained(self) -> Iterator[tuple[Path, str]]:
-        for root in self._found:
+        """Yield each dataset with an oversized tar and each export with unexplained files, together with a message.
+
+        Exports are skipped if the user has passed ``--checked``.
+        """
+        for root in self._found_by_dataset:
             if tars := find_oversized_tars(root):
                 yield root, f"{tars[0]} holds more than its rows; see: faceloom verify {quote_path(root)}"
-        for each in self.outputs:
-            if each.export and each.unexplained and not self._accepts:
+        for output in self.outputs:
+            if output.export and output.unexplained and not self._is_checked:
                 files = (
-                    f"files of {pluralize(len(each.unexplained), 'clip')} without a row, such as {each.unexplained[0]}"
+                    f"files of {pluralize(len(output.unexplained), 'clip')} without a row, "
+                    f"such as {output.unexplained[0]}"
                 )
-                yield each.export, f"it has {files}; delete them, or look at them and add --checked"
+                yield output.export, f"it has {files}; delete them, or look at them and add --checked"
 
-    def _settle_receipts(self) -> Iterator[tuple[Path, str]]:
-        left = self.count_unresolved()
-        unreached = {resolve(made.path) for made in self.left}
+    def _finalise_receipts(self) -> Iterator[tuple[Path, str]]:
+        """Record in the takedown's receipts what was checked and what is left. Yield the dataset and path of each
+        changed one.
+
+        The receipts of released versions, which have no such fields, do not change.
+        """
+        unresolved_counts = self.count_unresolved()
+        unreached_paths = {resolve(derivative.path) for derivative in self.left}
         origins = tuple(
             sorted(
-                {str(made.path) for made in self._reach.made if made.is_upstream and resolve(made.path) in unreached}
+                {
+                    str(derivative.path)
+                    for derivative in self._reach.made
+                    if derivative.is_upstream and resolve(derivative.path) in unreached_paths
+                }
             )
         )
-        for root in self._found:
+        for root in self._found_by_dataset:
             for receipt in self._list_receipts(root):
-                update: dict[str, object] = {"checked": tuple(sorted(self._checked[root].union(receipt.checked)))}
-                # What is left of a wider request may not concern this receipt.
-                if receipt.request == self._request.digest or not left:
-                    update |= {"complete": not left, "left": left, "origins": origins}
-                if receipt.complete is not None and (settled := receipt.model_copy(update=update)) != receipt:
-                    settled.write(root / RECEIPTS_FOLDER / receipt.name)
+                update: dict[str, object] = {"checked": tuple(sorted(self._checked_keys[root].union(receipt.checked)))}
+                # Record leftovers only in a receipt of this very request, because those of a wider request may not
+                # concern it.
+                if receipt.request == self._request.digest or not unresolved_counts:
+                    update |= {"complete": not unresolved_counts, "left": unresolved_counts, "origins": origins}
+                if receipt.complete is not None and (updated_receipt := receipt.model_copy(update=update)) != receipt:
+                    updated_receipt.write(root / RECEIPTS_FOLDER / receipt.name)
                     yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"
 
     def _list_receipts(self, root: Path) -> list[Receipt]:
-        """The receipts that this takedown continues. Users add tracks and sources to the request for a person."""
+        """Return the receipts of the dataset ``root`` that this takedown continues.
+
+        These are the receipts of the same request, or of a request for its persons alone, since users add tracks and
+        sources to such a request. An empty request continues the receipts whose keys it all includes.
+        """
         request = self._request
-        covered = KeptOut(self.findings.keys)
+        takedown_keys = KeptOut(self.findings.keys)
         if not request:
-            return [each for each in read_receipts(root) if not covered.find_lacking(each.keys)]
+            return [receipt for receipt in read_receipts(root) if not takedown_keys.find_lacking(receipt.keys)]
         digests = {request.digest, (Request(persons=request.persons) or request).digest}
-        return [each for each in read_receipts(root) if each.request in digests]
+        return [receipt for receipt in read_receipts(root) if receipt.request in digests]
 
-    def _without_checked(self, found: Found) -> Found:
-        receipts = self._list_receipts(found.root) if found._gaps else []
-        unchecked = {key for each in receipts for key in set(each.unsearched).difference(each.checked)}
-        checked = {key for each in receipts for key in each.checked} - unchecked | self._checked[found.root]
-        return found._with_gaps([gap for gap in found._gaps if not gap.keys <= checked])
+    def _drop_checked_gaps(self, dataset_findings: Found) -> Found:
+        """Return a dataset's findings without the gaps that the user has checked, now or according to the continued
+        receipts.
+        """
+        receipts = self._list_receipts(dataset_findings.root) if dataset_findings._gaps else []
+        unchecked_keys = {key for receipt in receipts for key in set(receipt.unsearched).difference(receipt.checked)}
+        checked_keys = {key for receipt in receipts for key in receipt.checked} - unchecked_keys | self._checked_keys[
+            dataset_findings.root
+        ]
+        return dataset_findings._with_gaps([gap for gap in dataset_findings._gaps if not gap.keys <= checked_keys])
 
-    def _is_naming(self, made: LocatedDerivative) -> bool:
-        """Whether the condition that chose the samples of ``made`` names a person who is taken down."""
-        where = read_record(made.path).where if made.entry.kind == "export" else None
-        if made.is_dataset:
-            where = self._load(made.path).config.get("repacked_from", {}).get("where")
+    def _names_removed_person(self, derivative: LocatedDerivative) -> bool:
+        """Return whether the ``--where`` condition that chose the samples of a derivative names a person who is taken
+        down.
+        """
+        where = read_record(derivative.path).where if derivative.entry.kind == "export" else None
+        if derivative.is_dataset:
+            where = self._load_record(derivative.path).config.get("repacked_from", {}).get("where")
+
+        # Every second piece between single quotes is an SQL string literal.
         return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
 
-    def _may_hold(self, made: LocatedDerivative) -> bool:
-        found = self._found.get(made.origin)
-        if made.entry.kind == "run":
-            if found is None:
-                return not self._is_clean(made.origin)
-            return made in self.runs and bool(made.problem or self._list_videos(made))
-        if made.problem:
+    def _may_hold_footage(self, derivative: LocatedDerivative) -> bool:
+        """Return whether a derivative that the takedown does not reach may still hold the removed footage."""
+        dataset_findings = self._found_by_dataset.get(derivative.origin)
+        if derivative.entry.kind == "run":
+            if dataset_findings is None:
+                return not self._is_clean(derivative.origin)
+            return derivative in self.runs and bool(derivative.problem or self._list_removed_videos(derivative))
+        if derivative.problem:
             return True
-        if made.entry.kind == "evaluation":
-            base = self._load(made.origin)
+        if derivative.entry.kind == "evaluation":
+            base = self._load_record(derivative.origin)
             return (
-                bool(list_removed_sample_files(made.path, base, found.rows))
-                if found
-                else not self._is_clean(made.origin)
+                bool(list_removed_sample_files(derivative.path, base, dataset_findings.rows))
+                if dataset_findings
+                else not self._is_clean(derivative.origin)
             )
-        if made.is_dataset:
-            return not self._is_clean(made.path)
-        if not self._is_clean(made.origin) if found is None else found.changes:
+        if derivative.is_dataset:
+            return not self._is_clean(derivative.path)
+
+        # This is an export. It may hold the footage if its dataset does or did until now, or if it has missed a
+        # takedown.
+        if not self._is_clean(derivative.origin) if dataset_findings is None else dataset_findings.changes:
             return True
-        record = read_record(made.path)
-        is_current = record.dataset == self._load(made.origin).checksum
-        return not is_current and record.takedowns < len(read_receipts(made.origin))
+        record = read_record(derivative.path)
+        is_current = record.dataset == self._load_record(derivative.origin).checksum
+        return not is_current and record.takedowns < len(read_receipts(derivative.origin))
 
     def _is_clean(self, root: Path) -> bool:
-        """Whether a dataset that is not searched has had this takedown, with no question open."""
+        """Return whether a dataset that is not searched now needs nothing from this takedown.
+
+        It must have had the takedown with nothing left but derivatives, or be an origin that lacks the requested
+        sources. Return False if it cannot be read.
+        """
         try:
             receipts = self._list_receipts(root)
-            if any(each.left.keys() - {"derivatives"} for each in receipts):
+            if any(receipt.left.keys() - {"derivatives"} for receipt in receipts):
                 return False
-            has_same = bool(self._request) and any(each.request == self._request.digest for each in receipts)
-            is_new = any(each.changes for each in self.findings.found)
-            has_had = (has_same and not is_new) or not kept_out(root).find_lacking(self.findings.keys)
-            return has_had or self._is_unconcerned(root)
+            has_same_request = bool(self._request) and any(
+                receipt.request == self._request.digest for receipt in receipts
+            )
+            removes_more = any(dataset_findings.changes for dataset_findings in self.findings.found)
+            has_had_takedown = (has_same_request and not removes_more) or not kept_out(root).find_lacking(
+                self.findings.keys
+            )
+            return has_had_takedown or self._is_unaffected_origin(root)
         except UserError:
             return False
 
-    def _is_unconcerned(self, root: Path) -> bool:
-        """Whether ``root`` is an origin that lacks the requested sources. Only a search could tell that of a person."""
+    def _is_unaffected_origin(self, root: Path) -> bool:
+        """Return whether the request names only sources, and ``root`` is an origin that certainly lacks them.
+
+        For a person, only a search could tell that.
+        """
         request = self._request
         is_origin = any(
-            made.entry.kind == "origin" and resolve(made.path) == resolve(root) for made in self._reach.made
+            derivative.entry.kind == "origin" and resolve(derivative.path) == resolve(root)
+            for derivative in self._reach.made
         )
         if not (is_origin and request.sources and request == Request(request.sources)):
             return False
         return surely_lacks(root, KeptOut(self.findings.keys))
 
-    def _had_samples(self, run: LocatedDerivative) -> bool:
+    def _has_used_samples(self, run: LocatedDerivative) -> bool:
+        """Return whether a training run has used, or may have used, samples that this request removes now or has
+        removed before.
+        """
         if any(run.entry.name in receipt.runs for receipt in self.findings.done):
             return True
-        if run.origin not in self._found:
+        if run.origin not in self._found_by_dataset:
             return False
-        share = self._shares[run]
-        done = self.findings.done
-        if share.has_any(self._found[run.origin].rows, run.entry.blocks):
+        run_samples = self._samples_by_run[run]
+        earlier_receipts = self.findings.done
+        if run_samples.has_any(self._found_by_dataset[run.origin].rows, run.entry.blocks):
             return True
-        # It may not have been known at the time, or be a later branch.
-        return bool(done and (share.had_removed(self._load(run.origin), done) or self._list_videos(run)))
+        # An earlier receipt may not list the run, because the run was unknown at the time or has branched off later.
+        return bool(
+            earlier_receipts
+            and (
+                run_samples.had_removed(self._load_record(run.origin), earlier_receipts)
+                or self._list_removed_videos(run)
+            )
+        )
 
-    def _list_videos(self, run: LocatedDerivative) -> list[Path]:
-        if run.problem or not self._shares[run].validates:
+    def _list_removed_videos(self, run: LocatedDerivative) -> list[Path]:
+        """Return the run's validation videos that show a removed sample. The list is empty if the run has a ``problem``."""
+        if run.problem or not self._samples_by_run[run].validates:
             return []
-        return list_removed_sample_files(run.path / "validation", self._load(run.origin), self._found[run.origin].rows)
+        return list_removed_sample_files(
+            run.path / "validation", self._load_record(run.origin), self._found_by_dataset[run.origin].rows
+        )
 
     def _find_run_samples(self, run: LocatedDerivative) -> TrainingRunSamples:
+        """Return the samples of its dataset that a run has used, or an object that marks them as unknown."""
         return (
-            None if run.problem else find_run_samples(run.path, run.origin, self._load(run.origin))
+            None if run.problem else find_run_samples(run.path, run.origin, self._load_record(run.origin))
         ) or TrainingRunSamples()
 
 
-def _remove_indexes() -> None:
-    """All of them: they hold names and content, also of an archive's earlier versions and of archives with captions."""
+def _remove_archive_indexes() -> None:
+    """Delete all indexes of footage archives on this machine. Raise :class:`UserError` if that fails.
+
+    None can be spared: they hold names and content, also of an archive's earlier versions and of archives with captions.
+    """
     try:
         remove_indexes()
     except OSError as error:
