@@ -1,4 +1,8 @@
-"""What ``faceloom add`` says before it begins."""
+"""Format what ``faceloom add`` prints before it begins.
+
+That command adds a *layer* (a group of fields with its own tars) to a finished dataset, one *part* (block of clips) at
+a time.
+"""
 
 from collections.abc import Mapping
 
@@ -13,17 +17,28 @@ from faceloom.shards.schema import FLOW_LAYER
 
 
 def model_words(plan: AddPlan) -> str:
-    """What the layer is computed with, in a few words."""
+    """Describe the model that computes the layer, in a few words."""
     return flow_words(plan.config.flow) if plan.record.layer == FLOW_LAYER else plan.config.face.siglip_model
 
 
 def advice(plan: AddPlan, resources: Mapping[str, float]) -> str | None:
-    """A note if the run could be much faster on this cluster; else None."""
+    """Return a note if the cluster has GPUs that the run would leave idle.
+
+    Return None otherwise, or if ``run.flow.gpus`` was set explicitly.
+
+    Args:
+        resources: The cluster's totals, as Ray reports them.
+    """
     return None if "gpus" in plan.config.run.flow.model_fields_set else idle_gpus(plan.config, resources)
 
 
 def plan_table(plan: AddPlan, resources: Mapping[str, float], workers: int) -> Table:
-    """The plan, as ``--plan`` prints it. ``resources`` are those of the cluster."""
+    """Return the plan as the table that ``--plan`` prints.
+
+    Args:
+        resources: The cluster's totals, as Ray reports them.
+        workers: The number of workers.
+    """
     table = Table(title="plan", show_header=False, title_justify="left")
     for name, value in {
         "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",

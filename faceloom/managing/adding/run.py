@@ -1,4 +1,7 @@
-"""The run of ``faceloom add``: a pool like curation's flow pool makes one layer."""
+"""Run ``faceloom add``: a pool of Ray workers, like curation's flow pool, computes one layer of a finished dataset.
+
+A *layer* is a group of fields with its own tars, here optical flow or face tokens.
+"""
 
 from functools import partial
 
@@ -12,35 +15,43 @@ from faceloom.shards._deriving.layer_run import AGAIN, LayerRunner
 from faceloom.shards._deriving.layer_work import BaseSample, Encoded
 
 _SAMPLE_MIB = 2
-"""The tokens of a sample have 1.6 MiB, and its flow has less."""
+"""An upper estimate of one sample's result, in MiB. Its face tokens take 1.6 MiB, and its flow takes less."""
 _REMEDIES = {
     "": AGAIN,
     "DeadlineExceeded": "raise run.flow.deadline_s",
     "MemoryLimitError": "raise run.flow.memory_mib",
 }
+"""The advice for failed samples, by the name of the error. The empty name stands for all other errors."""
 
 
 class AddRunner(LayerRunner[AddPlan]):
-    """Carries out an :class:`AddPlan`."""
+    """Carries out an :class:`AddPlan` on a Ray cluster."""
 
     _command = "add"
     _remedies = _REMEDIES
 
     def _engine(self) -> Engine[BaseSample, Encoded]:
+        """Create the engine that sends the samples of the remaining blocks to the workers."""
         plan = self._plan
-        run = self._plan.config.run
-        arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.record.config.get("encoder_fingerprint")
+        run_config = self._plan.config.run
+
+        # These are computed outside the lambda, so that the configuration goes into Ray's object store only once.
+        worker_arguments = (
+            str(plan.dataset.absolute()),
+            ray.put(plan.config),
+            plan.record.config.get("encoder_fingerprint"),
+        )
         return self._make_single_pool_engine(
             plan.record.layer,
             plan.blocks_left(),
-            lambda: start_worker(AddWorker, run.flow, *arguments),
+            lambda: start_worker(AddWorker, run_config.flow, *worker_arguments),
             "add",
-            run.flow,
+            run_config.flow,
             partial(pool_size, plan.config),
-            wait_s=run.wait_s,
+            wait_s=run_config.wait_s,
             workers=self._workers,
-            recycle_after=run.flow.recycle_clips,
+            recycle_after=run_config.flow.recycle_clips,
             item_mib=_SAMPLE_MIB,
-            held_mib=run.held_mib,
+            held_mib=run_config.held_mib,
             deputy=self._make_deputy,
         )

@@ -1,4 +1,8 @@
-"""Computes flow or face tokens of a stored sample, with the functions that curation uses for a draft."""
+"""Compute the optical flow or the face tokens of a stored sample, with the functions that curation uses for new samples.
+
+*Face tokens* are SigLIP's encoding of the sample's aligned face. The results are stored as a *layer*, a group of fields
+with its own tars.
+"""
 
 from typing import Any
 
@@ -13,9 +17,13 @@ from faceloom.storage.transfers import attempts
 
 
 class AddWork:
-    """Computes what ``config`` asks for, for samples of the dataset at ``root``.
+    """Computes the fields that ``config`` asks for, for samples of the dataset at ``root``.
 
-    Raises :class:`UserError` if a model is missing, or if SigLIP on this node does not have the fingerprint ``encoder``.
+    Args:
+        encoder: The fingerprint that SigLIP must have, or None for a layer of flow.
+
+    Raises:
+        UserError: If a model is missing, or if SigLIP on this node has another fingerprint.
     """
 
     def __init__(self, root: str, config: CurationConfig, encoder: str | None) -> None:
@@ -24,24 +32,33 @@ class AddWork:
         self._tools = FlowTools.for_worker(config, encoder)
 
     def add(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
-        """The outcome, and the encoded fields of the layer unless the sample failed."""
+        """Compute the layer's fields for one sample.
+
+        Returns:
+            The sample's outcome, and its encoded fields by name. If the sample fails, the outcome holds the error, and
+            the fields are None.
+        """
         stage = "read"
         tools = self._tools
         fields: dict[str, bytes] = {}
         try:
             with attempts(self._config.storage):
-                source = read_source(self._root, sample)
+                source_fields = read_source(self._root, sample)
             stage = "video"
-            frames = whole_video(source["video.mp4"])
-            meta = source["meta.json"]
+            frames = whole_video(source_fields["video.mp4"])
+            meta = source_fields["meta.json"]
             if tools.estimator is not None:
                 stage = "flow"
-                fields, entry, statistics = sample_flow(frames, meta, tools.estimator, source["landmarks.u16.npy"])
-                fields["flow.json"] = encode_field("flow.json", {"flow": entry, "statistics": as_stored(statistics)})
+                fields, flow_entry, statistics = sample_flow(
+                    frames, meta, tools.estimator, source_fields["landmarks.u16.npy"]
+                )
+                fields["flow.json"] = encode_field(
+                    "flow.json", {"flow": flow_entry, "statistics": as_stored(statistics)}
+                )
             if tools.encoder is not None:
                 stage = "identity"
-                # Not from face.jpg, whose compression changes the tokens.
-                face = sample_face(frames, meta, source["landmarks.u16.npy"])
+                # Align the face again instead of reading face.jpg, whose compression would change the tokens.
+                face = sample_face(frames, meta, source_fields["landmarks.u16.npy"])
                 fields["face_tokens.npy"] = encode_field("face_tokens.npy", tools.encoder(face))
         except Exception as error:
             return failed(self._root, sample, stage, error), None
@@ -49,4 +66,4 @@ class AddWork:
 
 
 AddWorker: Any = make_gpu_actor(AddWork)
-"""The same as a Ray actor. Call ``add`` with ``num_returns=2``, so that the fields are a separate object."""
+""":class:`AddWork` as a Ray actor. Call its ``add`` with ``num_returns=2``, so that the fields are a separate object."""
