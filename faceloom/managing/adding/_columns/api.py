@@ -1,4 +1,8 @@
-"""``faceloom.measure``, and the steps that the command shares with it."""
+"""Define ``faceloom.measure``, and the steps that the command ``faceloom measure`` shares with it.
+
+A *measure* is a plug-in that scores samples. Its values become columns of the *ledger*, the dataset's table of per-clip
+results, and its *limits* are thresholds on these values.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -35,19 +39,35 @@ def measure(
     address: str | None = None,
     quiet: bool = False,
 ) -> dict[str, Measured]:
-    """Measure the samples of a finished build or ``dataset``, and add the values to its ledger. Returns the results by name.
+    """Run measures on the samples of a finished dataset, and add their values to its ledger (the table of per-clip
+    results).
 
-    The same call resumes, and measures samples that were added. A measure that has changed needs ``replace``. The other
-    arguments are those of :func:`faceloom.build`. Raises :class:`faceloom.errors.UserError` with the cause and the remedy.
+    Repeating the call resumes an interrupted run, and measures the samples that were added since. The arguments
+    ``config``, ``settings``, ``address`` and ``quiet`` are those of :func:`faceloom.build`.
+
+    Args:
+        dataset: A finished dataset, or the build that holds it.
+        measures: The measures to run, each as a name, an instance or a class.
+        replace: Discard the stored values and measure again. A measure that has changed needs this.
+
+    Returns:
+        The result of each measure, by its name.
+
+    Raises:
+        UserError: With the cause of the problem and its remedy.
     """
-    given = [measures] if isinstance(measures, str | Measure | type) else list(measures)
-    if not given:
+    measure_list = [measures] if isinstance(measures, str | Measure | type) else list(measures)
+    if not measure_list:
         raise UserError("measures is empty; give at least one")
-    source = None if config is None else str(expand_path(config))
+    config_path = None if config is None else str(expand_path(config))
     with api_call_context(quiet) as console:
         return run_measure_plans(
             prepare_measure_plans(
-                find_dataset(expand_path(dataset)), given, source, format_overrides(settings), replace=replace
+                find_dataset(expand_path(dataset)),
+                measure_list,
+                config_path,
+                format_overrides(settings),
+                replace=replace,
             ),
             console,
             address,
@@ -62,29 +82,38 @@ def run_measure_plans(
     *,
     plan_only: bool = False,
 ) -> dict[str, Measured]:
-    """Run one measure after the other, and print what they found. Ray is used only if samples are left to measure."""
-    say = partial(console.print, highlight=False, soft_wrap=True)
+    """Run one measure after the other, print what each has found, and return the results by name.
+
+    This connects to Ray only if samples are left to measure.
+
+    Args:
+        plans: At least one plan. All must be for the same dataset.
+        address: The address of the Ray cluster.
+        plan_only: Only print what would be done. The result is then empty.
+    """
+    print_line = partial(console.print, highlight=False, soft_wrap=True)
     results = {}
     root = plans[0].dataset
     require_on_nodes("folder", root)
-    # Before Ray, so that a model that cannot be downloaded is reported at once.
+    # Fetch the models before starting Ray, so that one that cannot be downloaded is reported at once.
     for plan in plans:
         if plan.left and not plan_only:
             refuse_external_driver(address)
             bring_to_node(dict.fromkeys(plan.own.models, f"measures.{plan.record.name}"))
             plan.own.fetch()
+
     for plan in plans:
         name = plan.record.name
-        workers = 0
+        num_workers = 0
         if plan.left:
             resources = foreseen.predict_total_resources(address) if plan_only else connect(address)
-            workers = plan.pool_size(resources)
+            num_workers = plan.pool_size(resources)
             if plan.own.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
-                say(f"note: {note}")
+                print_line(f"note: {note}")
         if plan_only:
-            added = ["vectors"] * plan.record.has_vectors + [column.name for column in plan.record.columns]
-            say(f"{name}: would add {', '.join(added)}")
-            say(f"  samples to measure: {plan.samples_left:,} of {plan.samples:,}; workers: {workers}")
+            added_names = ["vectors"] * plan.record.has_vectors + [column.name for column in plan.record.columns]
+            print_line(f"{name}: would add {', '.join(added_names)}")
+            print_line(f"  samples to measure: {plan.samples_left:,} of {plan.samples:,}; workers: {num_workers}")
             continue
         with (
             attempts(plan.config.storage),
@@ -93,9 +122,9 @@ def run_measure_plans(
         ):
             record = MeasureRunner(plan, report).run()
         results[name] = Measured.of(root, record)
-        say("\n".join(results[name].lines(root)))
-        if plan.skips_other_voices and (skipped := describe_other_voices(root)):
-            say(f"  not transcribed: {skipped}")
-    if line := format_repack_command(root, list(results.values())):
-        say(f"to drop the samples that failed or break a limit: {line}")
+        print_line("\n".join(results[name].lines(root)))
+        if plan.skips_other_voices and (skipped_phrase := describe_other_voices(root)):
+            print_line(f"  not transcribed: {skipped_phrase}")
+    if repack_command := format_repack_command(root, list(results.values())):
+        print_line(f"to drop the samples that failed or break a limit: {repack_command}")
     return results

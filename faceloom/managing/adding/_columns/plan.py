@@ -1,4 +1,12 @@
-"""Plans the measuring of a finished dataset: what will be recorded, and which parts are left."""
+"""Plan running measures on a finished dataset: which columns they add, and which parts are left to measure.
+
+A *measure* is a plug-in that scores samples, and its *limits* are thresholds on its values. The values are stored in
+``measures/NAME``, in one file per *part* (block of clips). The measure's *record* declares its columns, and holds a
+fingerprint of everything that determines the values. Stored parts are reused only if that fingerprint is unchanged.
+
+The *ledger* is the dataset's table of per-clip results. The measure ``search`` stores a vector per sample, and its
+columns are saved search *phrases*. A *pool* is a group of Ray workers.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -41,13 +49,23 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import file_names
 
 _SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s", "storage")
-"""The settings of curation that apply."""
-_DECIDING = ("revision", "code", "weights", "statistics", "text_columns")
+"""The sections and settings of curation's configuration that have an effect on measuring."""
+_FINGERPRINTED_FIELDS = ("revision", "code", "weights", "statistics", "text_columns")
+"""The fields of a measure's declaration that determine its values, apart from its settings."""
 
 
 @dataclass(frozen=True)
 class MeasurePlan:
-    """One measure on one dataset. ``left`` are the parts that are still to be measured."""
+    """The plan for running one measure on one dataset.
+
+    Attributes:
+        base: The dataset's record.
+        own: The measure to run, with its declaration.
+        replace: Whether the user has asked to discard earlier values.
+        record: The record that will be stored with the values.
+        left: The numbers of the parts that are still to be measured.
+        changed_phrases: The changes that were passed to :meth:`with_phrases`.
+    """
 
     dataset: Path
     base: DatasetRecord
@@ -59,27 +77,37 @@ class MeasurePlan:
     changed_phrases: Mapping[str, SearchPhrase | None] = field(default_factory=dict)
 
     def with_phrases(self, changes: Mapping[str, SearchPhrase | None]) -> "MeasurePlan":
-        """The plan that also changes these columns; see :meth:`MeasureRecord.with_phrases`."""
+        """Return a plan that also adds, replaces or removes the columns of some search phrases.
+
+        Args:
+            changes: Maps the name of a column to its new phrase, or to None to remove it.
+        """
         return with_fields(self, record=self.record.with_phrases(changes), changed_phrases=changes)
 
     @property
     def samples(self) -> int:
-        """Number of samples in the dataset."""
+        """The number of samples in the dataset."""
         return sum(file.samples for file in self.base.shards)
 
     @property
     def samples_left(self) -> int:
-        """Number of samples that are still to be measured."""
-        left = set(self.left)
-        return sum(file.samples for file in self.base.shards if file.part in left)
+        """The number of samples that are still to be measured."""
+        remaining_parts = set(self.left)
+        return sum(file.samples for file in self.base.shards if file.part in remaining_parts)
 
     @property
     def skips_other_voices(self) -> bool:
-        """Whether samples with another voice get no values: their words would be taken for the person's."""
+        """Whether samples with somebody else's voice get no values. This applies to transcripts, in which those words
+        would be mistaken for the person's.
+        """
         return self.record.name == TRANSCRIPT_MEASURE
 
     def pool_size(self, resources: Mapping[str, float]) -> int:
-        """How many workers fit into a cluster with ``resources``. Raises :class:`UserError` if none does."""
+        """Return ``run.face.workers`` if it is set, and otherwise how many workers fit into a cluster with these
+        ``resources``.
+
+        Raise :class:`UserError` if none fits.
+        """
         return _compute_pool_size(
             size_face_pool(self.config), "run.face", resources, 1, estimate_worker_gib(self.config, False)[0]
         )
@@ -93,18 +121,41 @@ def prepare_measure_plans(
     *,
     replace: bool = False,
 ) -> list[MeasurePlan]:
-    """A plan for each measure, with the settings of ``--config`` and ``--set``. Raises like :func:`plan_measure`."""
-    before = find_measure(dataset, "transcript") if "transcript" in measures else None
-    if before and before.declaration and before.declaration["settings"].get("keep_signs"):  # a build has chosen it
+    """Load the settings, and return a plan for each of ``measures`` and for each measure that the settings name.
+
+    Args:
+        source: The value of ``--config``.
+        overrides: The values of ``--set``.
+        replace: Discard earlier values.
+
+    Raises:
+        UserError: If a setting is invalid, or if :func:`plan_measure` refuses a measure.
+    """
+    stored_transcript = find_measure(dataset, "transcript") if "transcript" in measures else None
+    if (
+        stored_transcript
+        and stored_transcript.declaration
+        and stored_transcript.declaration["settings"].get("keep_signs")
+    ):
+        # A build has chosen this setting for the stored transcripts, so keep it unless the user overrides it.
         overrides = ["measures.transcript.keep_signs=true", *overrides]
     config = load_settings(dataset, source, overrides, "measure")
     return plan_measures(dataset, make_measuring_config(config, measures), replace=replace)
 
 
 def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], command: str) -> CurationConfig:
-    """Read ``--config`` and ``--set``. Raises :class:`UserError` for a setting that measuring would ignore."""
-    begun = _read_weight_versions(DatasetRecord.load_complete(dataset).config)
-    config = _keep_weight_versions(load(CurationConfig, source, overrides), begun)
+    """Load the settings of ``--config`` and ``--set``, keeping the versions of model weights that the dataset was built
+    with.
+
+    Args:
+        source: The value of ``--config``.
+        command: The name of the command, for the error message.
+
+    Raises:
+        UserError: If the dataset is unfinished, or an override names a setting that measuring would ignore.
+    """
+    weight_versions = _read_weight_versions(DatasetRecord.load_complete(dataset).config)
+    config = _keep_weight_versions(load(CurationConfig, source, overrides), weight_versions)
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
@@ -116,75 +167,118 @@ def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], c
 def make_measuring_config(
     config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()
 ) -> CurationConfig:
-    """The settings of ``config`` that apply, with its measures and these. Raises :class:`UserError` if one is not valid."""
-    # Here, the face pool does nothing but measure, so it takes the place of the measure pool.
-    face = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
-    run = config.run.model_copy(update={"face": face, "measure": MeasurePoolConfig()})
-    # Only these, so that no network of curation counts towards a worker's memory.
-    applying = CurationConfig(measures=config.measures, weights=config.weights, run=run, storage=config.storage)
-    return with_measures(applying, measures)
+    """Return a configuration with only those settings of ``config`` that measuring uses, and with ``measures`` added to
+    its own.
+
+    Raise :class:`UserError` if a measure is not valid.
+    """
+    # Here the face pool does nothing but measure, so it takes the place of the measure pool, and its GPUs if it has
+    # none.
+    face_pool = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
+    run_config = config.run.model_copy(update={"face": face_pool, "measure": MeasurePoolConfig()})
+    # Copy only these sections, so that none of curation's models counts towards a worker's memory.
+    reduced_config = CurationConfig(
+        measures=config.measures, weights=config.weights, run=run_config, storage=config.storage
+    )
+    return with_measures(reduced_config, measures)
 
 
 def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:
-    """A plan for each measure of a :func:`make_measuring_config`. Raises like :func:`plan_measure`."""
-    return [plan_measure(dataset, config, own, replace=replace) for own in own_measures(config)]
+    """Return a plan for each measure in ``config``, which comes from :func:`make_measuring_config`.
+
+    Raise :class:`UserError` if :func:`plan_measure` refuses one.
+    """
+    return [
+        plan_measure(dataset, config, declared_measure, replace=replace) for declared_measure in own_measures(config)
+    ]
 
 
-def plan_measure(dataset: Path, config: CurationConfig, own: DeclaredMeasure, *, replace: bool) -> MeasurePlan:
-    """Plan one measure. With ``replace``, earlier values are dropped, unless they are of an unfinished run of the same.
+def plan_measure(
+    dataset: Path, config: CurationConfig, declared_measure: DeclaredMeasure, *, replace: bool
+) -> MeasurePlan:
+    """Plan one measure, reusing the parts that an earlier run of it has stored.
 
-    Raises :class:`UserError` if the dataset is unfinished, if a column's name is taken, or if the stored values were made
-    differently.
+    Args:
+        replace: Discard the earlier values, unless they come from an unfinished run of the same measure, which is
+            resumed.
+
+    Raises:
+        UserError: If the dataset is unfinished, has rows that were taken down, or already has a column of the same
+            name. Also if stored values that are not to be replaced were made differently, or cannot be read.
     """
     base = DatasetRecord.load_complete(dataset)
     if kept_out(dataset):
         table = SampleTable(dataset, base)
         refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
-    record = _record(own, config.measures[own.declaration.name], base)
-    taken = find_taken_columns(dataset, base, record.name)
+
+    record = _make_record(declared_measure, config.measures[declared_measure.declaration.name], base)
+    owner_by_column = find_taken_columns(dataset, base, record.name)
     for column in record.columns:
-        if column.name in taken:
+        if column.name in owner_by_column:
             raise UserError(
-                f"the measure {record.name} would add {column.name}, which {taken[column.name]} has already; if the dataset "
-                'was curated with this measure, see `faceloom what-if`; else give the class another name: name = "…"'
+                f"the measure {record.name} would add {column.name}, which {owner_by_column[column.name]} has already; "
+                "if the dataset was curated with this measure, see `faceloom what-if`; "
+                'else give the class another name: name = "…"'
             )
-        taken[column.name] = "the measure itself"
-    before = find_measure(dataset, record.name)
+        owner_by_column[column.name] = "the measure itself"
+
+    # Find the stored parts that can be reused.
+    stored_record = find_measure(dataset, record.name)
     parts = range(base.manifest.blocks)
-    there = file_names(dataset / MEASURES_FOLDER / record.name)
-    done = set() if before is None else {part for part in parts if record.path(dataset, part).name in there}
-    if before is not None and record.has_vectors and before.fingerprint == record.fingerprint:
-        record = record.with_phrases(before.phrases)
-        done = done if before.matches_dataset(base) else set()
-    if before is not None and done:
-        change = _change(before, record, base)
-        if replace and (change or before.complete):
-            done = set()
+    stored_files = file_names(dataset / MEASURES_FOLDER / record.name)
+    done_parts = (
+        set() if stored_record is None else {part for part in parts if record.path(dataset, part).name in stored_files}
+    )
+
+    # The same vectors keep their saved phrases. If they were made for another state of the dataset, they are computed
+    # again without asking.
+    if stored_record is not None and record.has_vectors and stored_record.fingerprint == record.fingerprint:
+        record = record.with_phrases(stored_record.phrases)
+        done_parts = done_parts if stored_record.matches_dataset(base) else set()
+    if stored_record is not None and done_parts:
+        change = _describe_difference(stored_record, record, base)
+        if replace and (change or stored_record.complete):
+            done_parts = set()
         elif change:
-            how = _format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
-            raise UserError(f"{dataset} has {change}; to measure all samples again, {how}")
-        done = _find_whole_parts(dataset, base, before, sorted(done))
-    return MeasurePlan(dataset, base, config, own, replace, record, tuple(part for part in parts if part not in done))
+            advice = _format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
+            raise UserError(f"{dataset} has {change}; to measure all samples again, {advice}")
+        done_parts = _find_complete_parts(dataset, base, stored_record, sorted(done_parts))
+    return MeasurePlan(
+        dataset,
+        base,
+        config,
+        declared_measure,
+        replace,
+        record,
+        tuple(part for part in parts if part not in done_parts),
+    )
 
 
-def _find_whole_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord, parts: Sequence[int]) -> set[int]:
-    """Those of ``parts`` to which no repair has added samples. Raises :class:`UserError` unless all can be read."""
+def _find_complete_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord, parts: Sequence[int]) -> set[int]:
+    """Return those of ``parts`` that have a stored row for each sample. A repair may have added samples to the others.
+
+    Raise :class:`UserError` if one of the files cannot be read.
+    """
     starts = range(0, len(parts), VOLUME_BLOCKS)
-    whole = set[int]()
+    complete_parts = set[int]()
     for start in iter_with_progress(starts, len(starts), "volume"):
-        some = parts[start : start + VOLUME_BLOCKS]
-        tables = zip(some, read_blocks(dataset, record, some), strict=True)
-        whole.update(part for part, rows in tables if len(rows) >= base.shards[part].samples)
-    return whole
+        batch_parts = parts[start : start + VOLUME_BLOCKS]
+        tables = zip(batch_parts, read_blocks(dataset, record, batch_parts), strict=True)
+        complete_parts.update(part for part, rows in tables if len(rows) >= base.shards[part].samples)
+    return complete_parts
 
 
-def _record(own: DeclaredMeasure, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:
-    declared = own.declaration
-    values = leaves(settings)
+def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:
+    """Create the record of a measure, with its columns, its fingerprint, and the limits for which ``settings`` has a
+    value.
+    """
+    declared = declared_measure.declaration
+    setting_values = leaves(settings)
     declaration = declared.model_dump(mode="json") | {"settings": settings}
+
     columns = [
         MeasureColumn(name=declared.column_name(name), kind="number", unit=unit, meaning=meaning)
-        for name, (unit, meaning) in sorted(declared.statistics.items())  # the fingerprint has no order either
+        for name, (unit, meaning) in sorted(declared.statistics.items())  # Sort, as the fingerprint ignores order.
     ]
     columns += [
         MeasureColumn(name=name, kind="text", meaning=meaning)
@@ -193,43 +287,54 @@ def _record(own: DeclaredMeasure, settings: Mapping[str, Any], base: DatasetReco
     columns.append(
         MeasureColumn(name=declared.column_name("failure"), kind="text", meaning="why the sample could not be measured")
     )
+
     limits = [
         MeasureBound(
             rule=declared.column_name(limit.rule),
             column=declared.column_name(limit.statistic),
             at_most=limit.at_most is not None,
-            value=float(values[limit.setting]),
+            value=float(setting_values[limit.setting]),
             absolute=limit.absolute,
         )
         for limit in declared.limits
-        if values.get(limit.setting) is not None
+        if setting_values.get(limit.setting) is not None
     ]
     return MeasureRecord(
         name=declared.name,
         columns=tuple(columns),
         base=base.checksum,
         declaration=declaration,
-        fingerprint=fingerprint(**_deciding(declaration)),
+        fingerprint=fingerprint(**_select_fingerprinted_fields(declaration)),
         limits=tuple(limits),
     )
 
 
-def _deciding(declaration: Mapping[str, Any]) -> dict[str, Any]:
-    """What the values depend on: not the limits, and not the settings that these read."""
+def _select_fingerprinted_fields(declaration: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a measure's declaration on which its values depend. That excludes its limits and their
+    thresholds.
+    """
     settings = {
         key: value for key, value in leaves(declaration["settings"]).items() if key not in declaration["thresholds"]
     }
-    return {name: declaration[name] for name in _DECIDING if name in declaration} | {"settings": settings}
+    return {name: declaration[name] for name in _FINGERPRINTED_FIELDS if name in declaration} | {"settings": settings}
 
 
-def _change(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> str | None:
-    """Why the values of ``before`` are not those that ``now`` would give."""
+def _describe_difference(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> str | None:
+    """Return a phrase that says why stored values differ from those that a new run would give, or None if they do not.
+
+    Args:
+        before: The stored record of the measure.
+        now: The record that a new run would store.
+        base: The dataset's record.
+    """
     if before.declaration is None or now.declaration is None:
         return f"a table under the name {now.name}"
     if before.fingerprint != now.fingerprint:
-        was = _deciding(before.declaration)
-        given = _deciding(now.declaration)
-        changes = [f"its {name} changed" for name in _DECIDING if was.get(name) != given.get(name)]
-        changes += differences(was["settings"], given["settings"], f"measures.{now.name}")
+        stored_fields = _select_fingerprinted_fields(before.declaration)
+        new_fields = _select_fingerprinted_fields(now.declaration)
+        changes = [
+            f"its {name} changed" for name in _FINGERPRINTED_FIELDS if stored_fields.get(name) != new_fields.get(name)
+        ]
+        changes += differences(stored_fields["settings"], new_fields["settings"], f"measures.{now.name}")
         return f"values of another version of the measure {now.name} ({'; '.join(changes)})"
     return None if before.matches_dataset(base) else f"values of {now.name} from before it was curated again"

@@ -1,4 +1,10 @@
-"""Measures the samples of a finished dataset on Ray. The driver writes a part's values when it has them all."""
+"""Run a measure on the stored samples of a finished dataset, on a Ray cluster.
+
+A *measure* is a plug-in that scores samples. Each worker loads it once, and measures one sample per call. The *driver*
+(the process that runs the command) writes the values of a *part* (a block of clips) as soon as it has them all, so an
+interrupted run can resume. It holds a *lease*, a lock file that keeps a second driver out. At the end, it *seals* the
+measure's record with the hashes of all parts.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -47,11 +53,17 @@ _REMEDIES = {
     "MemoryLimitError": "raise run.face.memory_mib",
     "": "fix the measure or the machine",
 }
+"""The advice for failed samples, by the name of the error. The empty name stands for all other errors."""
 
 
 @dataclass(frozen=True)
-class _Values:
-    """The statistics, texts or vector of a sample by column, unless it failed."""
+class _SampleResult:
+    """The result of measuring one sample.
+
+    Attributes:
+        statistics: The numbers, texts or packed vector, by column. It is empty if the sample failed.
+        worn: Whether the worker uses so much memory that it should be replaced.
+    """
 
     clip_id: str
     statistics: Mapping[str, float | str | bytes] = field(default_factory=dict)
@@ -60,15 +72,25 @@ class _Values:
 
 
 class _Measurer:
-    def __init__(self, root: str, own: DeclaredMeasure, storage: StorageConfig, recycle_mib: int) -> None:
-        cv2.setNumThreads(1)  # the workers already run in parallel
-        bring_to_node(dict.fromkeys(own.models, f"measures.{own.declaration.name}"))
-        self._measure = own.open(worker_device())
+    """Loads one measure in a worker, and applies it to stored samples of the dataset at ``root``.
+
+    Args:
+        recycle_mib: The worker asks to be replaced once its resident memory exceeds this many MiB.
+    """
+
+    def __init__(self, root: str, declared_measure: DeclaredMeasure, storage: StorageConfig, recycle_mib: int) -> None:
+        cv2.setNumThreads(1)  # The workers already run in parallel.
+        bring_to_node(dict.fromkeys(declared_measure.models, f"measures.{declared_measure.declaration.name}"))
+        self._measure = declared_measure.open(worker_device())
         self._root = location(root)
         self._storage = storage
         self._recycle_mib = recycle_mib
 
-    def measure(self, sample: StoredSample) -> tuple[_Values, None]:
+    def measure(self, sample: StoredSample) -> tuple[_SampleResult, None]:
+        """Measure one sample, and return its result, which holds the error if one was raised.
+
+        The second value is the payload that the engine expects, and is always None.
+        """
         try:
             with attempts(self._storage):
                 window = StoredWindow(self._root, sample)
@@ -77,20 +99,26 @@ class _Measurer:
                     (measure(window), {}) if measure._gives_vector else self._measure.compute_results(window)
                 )
         except Exception as error:
-            # Without the path of the dataset, which changes when the dataset is copied.
+            # The message is stored, so remove the dataset's path, which changes when the dataset is copied.
             message = message_of(error).replace(f"{self._root}/", "")
-            of_item = isinstance(error, DamageError | av.FFmpegError)
-            return _Values(
-                sample.clip_id, failure=Failure.of(error, self._measure.name, message, of_item=of_item)
+            is_sample_fault = isinstance(error, DamageError | av.FFmpegError)
+            return _SampleResult(
+                sample.clip_id, failure=Failure.of(error, self._measure.name, message, of_item=is_sample_fault)
             ), None
-        return _Values(sample.clip_id, {**statistics, **texts}, worn=resident_mib() > self._recycle_mib), None
+        return _SampleResult(sample.clip_id, {**statistics, **texts}, worn=resident_mib() > self._recycle_mib), None
 
 
 _MeasureWorker: Any = make_gpu_actor(_Measurer)
+""":class:`_Measurer` as a Ray actor."""
 
 
-class MeasureRunner(SinglePoolRunner[StoredSample, _Values]):
-    """Carries out a :class:`MeasurePlan`. If any part is left, this process must be connected to a Ray cluster."""
+class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
+    """Carries out a :class:`MeasurePlan`. If any part is left to measure, this process must be connected to a Ray
+    cluster.
+
+    Args:
+        report: Is called with the run's progress.
+    """
 
     _label = "measured"
     _remedies = _REMEDIES
@@ -101,62 +129,85 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _Values]):
             "measure", lease, plan.dataset, report, Progress(plan.samples, plan.samples - plan.samples_left)
         )
         self._plan = plan
-        if not plan.record.has_vectors:  # only the driver writes
+        if not plan.record.has_vectors:  # Only the driver writes, so nodes need only read the dataset.
             self._watch._needs = [NodeRequirement.from_path("folder", plan.dataset)]
 
     def run(self) -> MeasureRecord:
-        """Measure what is left, and return the sealed record.
+        """Measure the remaining parts, and return the measure's complete record.
 
-        Raises :class:`UserError` if another driver is at work, if workers cannot start, or if the dataset cannot be read or
-        written. What was committed stays, and the same command resumes from there.
+        If this fails, the committed parts stay, and the same command resumes from there.
+
+        Raises:
+            UserError: If another driver is at work, the dataset has changed since planning, workers cannot start, or
+                the dataset cannot be read or written.
         """
         plan = self._plan
         root = self._plan.dataset
         with self._watch:
-            # Between plan and lease, there may have been a takedown or another run.
-            now = plan_measure(root, plan.config, plan.own, replace=plan.replace).with_phrases(plan.changed_phrases)
-            if (now.record, now.left) != (plan.record, plan.left):
+            # Plan again, because a takedown or another run may have changed the dataset before the lease was taken.
+            current_plan = plan_measure(root, plan.config, plan.own, replace=plan.replace).with_phrases(
+                plan.changed_phrases
+            )
+            if (current_plan.record, current_plan.left) != (plan.record, plan.left):
                 raise UserError(f"{root} has changed since this run was planned; run the same command again")
-            before = find_measure(root, plan.record.name)
-            left = set(plan.left)
-            known = {part: sha256 for part, sha256 in enumerate(before.parts if before else ()) if part not in left}
+
+            stored_record = find_measure(root, plan.record.name)
+            remaining_parts = set(plan.left)
+            reused_hashes = {
+                part: sha256
+                for part, sha256 in enumerate(stored_record.parts if stored_record else ())
+                if part not in remaining_parts
+            }
             if plan.left:
                 try:
                     begin_measure(root, plan.record, keep=len(plan.left) < plan.base.manifest.blocks)
                 except OSError as error:
                     raise make_write_error(root, error) from None
                 self._engine().run()
+
             self._watch.check()
-            record = plan.record.seal(root, plan.base, known)
+            record = plan.record.seal(root, plan.base, reused_hashes)
             if record.has_vectors:
                 catalogue_measures(root, map_tasks, record)
             return record
 
     def identity(self, sample: StoredSample) -> str:
-        """The sample's clip id."""
+        """Return the sample's clip id, by which logs name it."""
         return sample.clip_id
 
-    def _make_failed_result(self, sample: StoredSample, failure: Failure) -> _Values:
-        return _Values(sample.clip_id, failure=failure)
+    def _make_failed_result(self, sample: StoredSample, failure: Failure) -> _SampleResult:
+        """Create the result of a sample that has failed."""
+        return _SampleResult(sample.clip_id, failure=failure)
 
-    def _commit(self, part: int, results: list[_Values], _payloads: list[ray.ObjectRef]) -> None:
+    def _commit(self, part: int, results: list[_SampleResult], _payloads: list[ray.ObjectRef]) -> None:
+        """Write the values and errors of all samples of ``part`` to the part's file."""
         record = self._plan.record
         rows = [
-            {"clip_id": one.clip_id, **one.statistics, record.failure_column: _told(one.failure)} for one in results
+            {"clip_id": result.clip_id, **result.statistics, record.failure_column: _format_failure(result.failure)}
+            for result in results
         ]
         write_part(self._plan.dataset, record, part, pa.Table.from_pylist(rows, record.file_schema))
 
-    def _engine(self) -> Engine[StoredSample, _Values]:
+    def _engine(self) -> Engine[StoredSample, _SampleResult]:
+        """Create the engine that sends the samples of the remaining parts to the workers."""
         plan = self._plan
         pool = size_face_pool(self._plan.config)
-        arguments = str(plan.dataset.absolute()), ray.put(plan.own), plan.config.storage, pool.recycle_mib
+
         parts = iter_stored_samples(plan.dataset, plan.base, plan.left)
         if plan.skips_other_voices:
             parts = ((part, add_speaker_statistics(plan.dataset, part, samples)) for part, samples in parts)
         return self._make_single_pool_engine(
             plan.record.name,
             parts,
-            partial(start_worker, _MeasureWorker, pool, *arguments),
+            partial(
+                start_worker,
+                _MeasureWorker,
+                pool,
+                str(plan.dataset.absolute()),
+                ray.put(plan.own),
+                plan.config.storage,
+                pool.recycle_mib,
+            ),
             "measure",
             pool.model_copy(update={"deadline_s": pool.deadline_s + plan.own.window_s}),
             plan.pool_size,
@@ -165,7 +216,8 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _Values]):
         )
 
 
-def _told(failure: Failure | None) -> str | None:
+def _format_failure(failure: Failure | None) -> str | None:
+    """Return a failure as one line of valid Unicode for the column of errors, or None if there is no failure."""
     if failure is None:
         return None
     return " ".join(f"{failure.error}: {failure.message}".split()).encode(errors="replace").decode()

@@ -1,4 +1,11 @@
-"""Adds the columns of a user's table to the ledger of a dataset."""
+"""Add the columns of a user's table to a dataset, for ``faceloom measure --table``.
+
+Each row of the table names a sample, a clip or a video, and is matched with the rows of the *ledger*, the dataset's
+table of per-clip results. The values are stored in ``measures/NAME``, like those of a *measure* (a plug-in that scores
+samples), and queries see them as columns of the ledger. A *bare list* has only names, and adds one boolean column.
+
+In this module, an *entry* is a row of the user's table, and a *heading* is the name of one of its columns.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -40,29 +47,36 @@ from faceloom.shards._side_tables.measures import (
 from faceloom.shards._side_tables.receipts import COLUMNS, kept_out
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
-_MOST_CATEGORIES = 100
-"""A column with more different texts holds names or sentences."""
+_MAX_CATEGORIES = 100
+"""A column with more different texts than this holds names or sentences, so its spellings are not compared."""
 
 
 @dataclass(frozen=True)
 class TableJoinResult:
-    """What a table added. It reaches ``samples`` of the dataset's ``of_samples`` kept clips."""
+    """What a user's table has added to a dataset, or would add.
+
+    Attributes:
+        record: The record that declares the added columns.
+        samples: The number of samples that have a row in the table.
+        of_samples: The number of samples in the dataset.
+        notes: Further messages for the user.
+    """
 
     record: MeasureRecord
     samples: int
     of_samples: int
     not_kept: int
-    """Rows that reach only clips without a sample."""
+    """The number of the table's rows that match only clips without a sample."""
     notes: tuple[str, ...]
     has_changed: bool
-    """Whether it replaces other values."""
+    """Whether the table replaces different or damaged values that were stored under its name."""
 
     def format_lines(self, verb: str) -> Iterator[str]:
-        """What the command prints."""
+        """Yield the lines that the command prints. ``verb`` says what happened, such as ``added`` or ``would add``."""
         columns = ", ".join(f"{column.name} ({column.kind})" for column in self.record.columns)
         yield f"{MEASURES_FOLDER}/{self.record.name}: {verb} {columns}"
-        others = "; the others get null" * (self.samples < self.of_samples)
-        yield f"samples with a row in the table: {self.samples:,} of {self.of_samples:,}{others}"
+        null_remark = "; the others get null" * (self.samples < self.of_samples)
+        yield f"samples with a row in the table: {self.samples:,} of {self.of_samples:,}{null_remark}"
         if self.not_kept:
             yield f"rows about clips that were not kept: {self.not_kept:,}"
         yield from self.notes
@@ -79,60 +93,97 @@ def join_table(
     replace: bool = False,
     plan: bool = False,
 ) -> TableJoinResult:
-    """Store the columns of the table ``path`` as ``measures/name`` of ``root``; with ``plan``, only check them.
+    """Store the columns of the user's table ``path`` in ``measures/NAME`` of the dataset ``root``.
 
-    A list of names without values gives one column, ``name``, which is true for them.
-    ``columns`` chooses some, each as ``HEADING`` or ``HEADING=NAME``. ``texts`` are the headings of those that stay text,
-    whatever they look like. Raises :class:`UserError` that names the cell or column at fault, and if ``name`` holds other
-    values already, unless they are to be replaced.
+    A list of names without values gives one column with the table's name, which is true for the listed clips.
+
+    Args:
+        name: The name under which the table is stored. The default is the stem of its file name.
+        columns: The columns to add, each as ``HEADING`` or ``HEADING=NAME``. The default is all that do not name the
+            rows.
+        texts: The headings of the columns that stay text, whatever they look like.
+        skip_unknown: Ignore the rows whose names match nothing in the dataset.
+        replace: Overwrite other values that are stored under this name.
+        plan: Only check the table, and store nothing.
+
+    Raises:
+        UserError: If a cell or column is invalid, in which case the message names it, or if other values are stored
+            under this name and are not to be replaced.
     """
     name = to_column_name(path.stem if name is None else name)
     if not 0 < len(name.encode()) <= 100:
         raise UserError("the table needs a short name with letters or digits; give one with --name")
-    DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
+
+    # Check this first, so that no lease (lock file) is written into a folder that is not a dataset.
+    DatasetRecord.load_complete(root)
     with measure_lease(root, name) as lease:
         base = DatasetRecord.load_complete(root)
-        table, entries = _read(path)
+        table, entries = _read_entries(path)
         fragments = read_fragments(
             [ledger_path(root, part) for part in range(base.manifest.blocks)], sorted({*COLUMNS, *_matching.COLUMNS})
         )
-        ledgers = list(map(kept_out(root).without, fragments))
-        ledger = concat_ledger_rows(ledgers or [pa.schema(dict.fromkeys(_matching.COLUMNS, pa.string())).empty_table()])
-        # Which columns hold names shows only by matching, and rows are compared by the others.
-        matches = match_rows(path, [each._replace(value=()) for each in entries], ledger)
-        if table is None and (matches.entry_of < 0).all() and not any(each.doubt for each in matches.missed):
+        remaining_fragments = list(map(kept_out(root).without, fragments))
+        ledger = concat_ledger_rows(
+            remaining_fragments or [pa.schema(dict.fromkeys(_matching.COLUMNS, pa.string())).empty_table()]
+        )
+
+        # Match twice. The first pass ignores the values, because only matching shows which columns hold names. The
+        # second pass compares rows by the values of the other columns.
+        matches = match_rows(path, [entry._replace(value=()) for entry in entries], ledger)
+        if table is None and (matches.entry_of < 0).all() and not any(miss.doubt for miss in matches.missed):
             raise make_no_header_error(path)
-        _refuse_missed(root, path, matches, ledger["clip_id"], skip=skip_unknown)
-        taken = find_taken_columns(root, base, name)
-        if table and (names := _names(table, columns, taken, matches.headings)):
-            added, cells = _type(table, entries, names, {_heading(table, "--text", text) for text in texts})
-            rows = zip(entries, zip(*cells, strict=True), strict=True)
-            matches = match_rows(path, [each._replace(value=value) for each, value in rows], ledger)
-            _refuse_missed(root, path, matches, ledger["clip_id"], skip=skip_unknown)
-        elif name in taken or columns or texts:
-            cause = f"{name!r} is a column of {taken[name]}" if name in taken else "it has no columns to choose"
+        _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+
+        owner_by_column = find_taken_columns(root, base, name)
+        if table and (heading_by_name := _choose_columns(table, columns, owner_by_column, matches.headings)):
+            added_columns, column_values = _parse_columns(
+                table, entries, heading_by_name, {_find_heading(table, "--text", text) for text in texts}
+            )
+            rows = zip(entries, zip(*column_values, strict=True), strict=True)
+            matches = match_rows(path, [entry._replace(value=value) for entry, value in rows], ledger)
+            _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+        elif name in owner_by_column or columns or texts:
+            cause = (
+                f"{name!r} is a column of {owner_by_column[name]}"
+                if name in owner_by_column
+                else "it has no columns to choose"
+            )
             raise UserError(f"{path} has only names, and {cause}; name the one column that it adds with --name")
         else:
-            added, cells = (MeasureColumn(name=name, kind="boolean"),), [[True] * len(entries)]
-        record, has_row = MeasureRecord(name=name, columns=added, base=base.checksum), matches.entry_of >= 0
-        of_rows = pa.table(cells, schema=record.arrow_schema.remove(0)).take(matches.entry_of[has_row])
-        values = pa.table([ledger["clip_id"].filter(pa.array(has_row)), *of_rows.columns], schema=record.arrow_schema)
-        has_changed = _differs(root, record, values, replace=replace)
+            added_columns = (MeasureColumn(name=name, kind="boolean"),)
+            column_values = [[True] * len(entries)]
+
+        # Give each matched ledger row the values of its entry.
+        record = MeasureRecord(name=name, columns=added_columns, base=base.checksum)
+        has_row = matches.entry_of >= 0
+        matched_values = pa.table(column_values, schema=record.arrow_schema.remove(0)).take(matches.entry_of[has_row])
+        values = pa.table(
+            [ledger["clip_id"].filter(pa.array(has_row)), *matched_values.columns], schema=record.arrow_schema
+        )
+        has_changed = _has_other_values(root, record, values, replace=replace)
         if not plan:
             lease.check()
             try:
                 begin_measure(root, record, keep=False)
-                record = write_parts(root, base, record, values, [rows["clip_id"].combine_chunks() for rows in ledgers])
+                record = write_parts(
+                    root, base, record, values, [rows["clip_id"].combine_chunks() for rows in remaining_fragments]
+                )
             except OSError as error:
                 raise make_write_error(root, error) from None
+
     is_kept = np.asarray(pc.equal(ledger["outcome"], "kept"))
-    not_kept = len(np.setdiff1d(matches.entry_of[has_row], matches.entry_of[is_kept]))
+    num_not_kept = len(np.setdiff1d(matches.entry_of[has_row], matches.entry_of[is_kept]))
     notes = (*describe_unmatched_rows(matches.missed), *matches.notes, *_describe_spellings(values))
-    return TableJoinResult(record, int((has_row & is_kept).sum()), int(is_kept.sum()), not_kept, notes, has_changed)
+    return TableJoinResult(record, int((has_row & is_kept).sum()), int(is_kept.sum()), num_not_kept, notes, has_changed)
 
 
-def _read(path: Path) -> tuple[Table | None, list[UserTableRow]]:
-    """The table, unless it is a bare list, and its rows. The value of each has its cells."""
+def _read_entries(path: Path) -> tuple[Table | None, list[UserTableRow]]:
+    """Read a user's table. Raise :class:`UserError` if it has no column of names, no rows, or a row without a name.
+
+    Returns:
+        The table, or None for a bare list, and its entries. The ``value`` of an entry is the tuple of its cells, in the
+        order of ``table.others``.
+    """
     if isinstance(table := open_table(path), list):
         return None, table
     if not (headings := choose_name_headings(table.others)):
@@ -149,52 +200,82 @@ def _read(path: Path) -> tuple[Table | None, list[UserTableRow]]:
     return table, entries
 
 
-def _heading(table: Table, option: str, given: str) -> str:
-    found = [heading for heading in table.others if heading == given]
-    found = found or [heading for heading in table.others if to_column_name(heading) == to_column_name(given)]
-    if not found:
-        raise UserError(f"{option} {given}: {table.path} has no such column; it has: {', '.join(table.others)}")
-    return found[0]
+def _find_heading(table: Table, option: str, requested: str) -> str:
+    """Return the table's heading that equals ``requested``, or else the first that gives the same column name.
+
+    Raise :class:`UserError`, which names the command-line ``option``, if there is none.
+    """
+    matching_headings = [heading for heading in table.others if heading == requested]
+    matching_headings = matching_headings or [
+        heading for heading in table.others if to_column_name(heading) == to_column_name(requested)
+    ]
+    if not matching_headings:
+        raise UserError(f"{option} {requested}: {table.path} has no such column; it has: {', '.join(table.others)}")
+    return matching_headings[0]
 
 
-def _names(table: Table, chosen: Sequence[str], taken: Mapping[str, str], used: Collection[str]) -> dict[str, str]:
-    """The heading of each column to add, by its name in the ledger. The headings ``used`` have named the rows."""
-    naming = {
-        *used,
-        *(each for each in choose_name_headings(table.others) if taken.get(to_column_name(each)) == "the ledger"),
+def _choose_columns(
+    table: Table, choices: Sequence[str], owner_by_column: Mapping[str, str], matched_headings: Collection[str]
+) -> dict[str, str]:
+    """Return the heading of each column to add, by the name that it gets in the ledger.
+
+    Args:
+        choices: The values of ``--column``. If there are none, all columns are added except those that name the rows.
+        owner_by_column: The column names that are taken, each with its owner.
+        matched_headings: The headings of the columns by which rows were matched.
+
+    Raises:
+        UserError: If a chosen column does not exist, or a name is empty, repeated or taken.
+    """
+    name_headings = {
+        *matched_headings,
+        *(
+            heading
+            for heading in choose_name_headings(table.others)
+            if owner_by_column.get(to_column_name(heading)) == "the ledger"
+        ),
     }
-    pairs = [(heading, heading) for heading in table.others if not chosen and heading not in naming]
-    for choice in chosen:
+    pairs = [(heading, heading) for heading in table.others if not choices and heading not in name_headings]
+    for choice in choices:
         heading, _, name = (
             choice.rpartition("=") if "=" in choice and choice not in table.others else (choice, "", choice)
         )
-        pairs.append((_heading(table, "--column", heading), name))
-    names: dict[str, str] = {}
-    for heading, given in pairs:
-        name = to_column_name(given)
-        if name in names or table.others.count(heading) > 1 or not name:
+        pairs.append((_find_heading(table, "--column", heading), name))
+
+    heading_by_name: dict[str, str] = {}
+    for heading, requested_name in pairs:
+        name = to_column_name(requested_name)
+        if name in heading_by_name or table.others.count(heading) > 1 or not name:
             raise UserError(f"{table.path}: the column {heading!r} needs a name of its own; rename it")
-        names[name] = heading
-    if clashes := [f"{heading!r} is a column of {taken[name]}" for name, heading in names.items() if name in taken]:
+        heading_by_name[name] = heading
+    if clashes := [
+        f"{heading!r} is a column of {owner_by_column[name]}"
+        for name, heading in heading_by_name.items()
+        if name in owner_by_column
+    ]:
         raise UserError(
             f"{table.path}: {', '.join(clashes)}; choose the columns to add with --column HEADING, or rename one with "
             "--column HEADING=NAME"
         )
-    return names
+    return heading_by_name
 
 
-def _type(
-    table: Table, entries: Sequence[UserTableRow], names: Mapping[str, str], as_text: Collection[str]
+def _parse_columns(
+    table: Table, entries: Sequence[UserTableRow], heading_by_name: Mapping[str, str], text_headings: Collection[str]
 ) -> tuple[tuple[MeasureColumn, ...], list[list[Any]]]:
-    """The columns, and the values of each."""
+    """Parse the columns to add, and return their declarations and a list of values for each.
+
+    Args:
+        text_headings: The headings of the columns that stay text.
+    """
     columns = []
     values = []
-    lines = [each.line for each in entries]
-    for name, heading in names.items():
-        at = table.others.index(heading)
-        rows = (Row(table, each.line, {heading: cast(tuple[Any, ...], each.value)[at]}) for each in entries)
+    lines = [entry.line for entry in entries]
+    for name, heading in heading_by_name.items():
+        cell_index = table.others.index(heading)
+        rows = (Row(table, entry.line, {heading: cast(tuple[Any, ...], entry.value)[cell_index]}) for entry in entries)
         kind, cells = parse_column(
-            table, heading, [read_cell_text(row, heading) for row in rows], lines, as_text=heading in as_text
+            table, heading, [read_cell_text(row, heading) for row in rows], lines, as_text=heading in text_headings
         )
         columns.append(MeasureColumn(name=name, kind=kind))
         values.append(cells)
@@ -202,59 +283,81 @@ def _type(
 
 
 def _describe_spellings(values: pa.Table) -> Iterator[str]:
-    """A condition on ``test`` would let ``Test`` through."""
+    """Yield a note for each column of categories with two spellings that differ only in letter case or in final full
+    stops.
+
+    Such spellings are a trap, since a condition that excludes ``test`` would let ``Test`` through.
+    """
     for name in values.column_names[1:]:
-        if (
-            pa.types.is_string(values[name].type)
-            and len(words := values[name].drop_null().unique()) <= _MOST_CATEGORIES
-        ):
-            first: dict[str, str] = {}
+        if pa.types.is_string(values[name].type) and len(words := values[name].drop_null().unique()) <= _MAX_CATEGORIES:
+            first_spellings: dict[str, str] = {}
             for word in words.to_pylist():
-                if (other := first.setdefault(word.casefold().rstrip("."), word)) != word:
-                    yield f"note: {name} has both {other!r} and {word!r}, which differ in --where"
+                if (other_spelling := first_spellings.setdefault(word.casefold().rstrip("."), word)) != word:
+                    yield f"note: {name} has both {other_spelling!r} and {word!r}, which differ in --where"
                     break
 
 
-def _refuse_missed(root: Path, path: Path, matches: RowMatches, clips: pa.ChunkedArray, *, skip: bool) -> None:
-    """An ambiguous or mangled name is never skipped, because it may mean something that the dataset has."""
+def _refuse_unmatched_rows(
+    root: Path, path: Path, matches: RowMatches, clip_ids: pa.ChunkedArray, *, skip: bool
+) -> None:
+    """Raise :class:`BadCell` for a row of the user's table that matches nothing or is ambiguous, unless it may be
+    skipped.
 
-    def refuse(miss: UnmatchedRow, reason: str) -> BadCell:
+    Args:
+        clip_ids: The ids of all rows of the ledger.
+        skip: Allow rows with unknown names, provided that some row matches. An ambiguous name, or an id that a
+            spreadsheet has mangled, is never skipped, because it may mean something that the dataset has.
+    """
+
+    def make_error(miss: UnmatchedRow, reason: str) -> BadCell:
         return BadCell(path, miss.line, miss.heading, miss.name, reason)
 
-    if not (missed := matches.missed):
+    if not (unmatched_rows := matches.missed):
         return
-    # Spreadsheets keep 15 digits of a number.
-    numbers = clips.filter(pc.utf8_is_digit(clips)).to_pylist()
-    rounded = {f"{digits}0" for clip in numbers for digits in (clip[:15], int(clip[:15]) + 1)}
-    for miss in missed:
+
+    # Spreadsheets keep 15 digits of a number, so an id of 16 decimal digits may come back rounded down or up.
+    numeric_ids = clip_ids.filter(pc.utf8_is_digit(clip_ids)).to_pylist()
+    rounded_ids = {f"{digits}0" for clip in numeric_ids for digits in (clip[:15], int(clip[:15]) + 1)}
+    for miss in unmatched_rows:
         if miss.is_ambiguous:
-            count = sum(each.is_ambiguous for each in missed)
-            raise refuse(miss, miss.doubt + f" (rows with ambiguous names: {count:,})" * (count > 1))
-        if parse_clip_id(miss.name) in rounded or is_mangled_id(miss.name, is_id=plain(miss.heading) == "clipid"):
-            raise refuse(miss, MANGLED_ID_MESSAGE)
+            num_ambiguous = sum(unmatched.is_ambiguous for unmatched in unmatched_rows)
+            raise make_error(
+                miss, miss.doubt + f" (rows with ambiguous names: {num_ambiguous:,})" * (num_ambiguous > 1)
+            )
+        if parse_clip_id(miss.name) in rounded_ids or is_mangled_id(miss.name, is_id=plain(miss.heading) == "clipid"):
+            raise make_error(miss, MANGLED_ID_MESSAGE)
+
     if not skip or (matches.entry_of < 0).all():
-        miss = next((each for each in missed if each.doubt), missed[0])
-        more = f" (rows with such names: {len(missed):,})" if len(missed) > 1 else ""
-        since = ", or was taken down" if kept_out(root) else ""
-        way = f"it {miss.doubt}; " * bool(miss.doubt)
-        way += "no row fits this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
-        raise refuse(miss, f"is not a clip or video of {root}{since}{more}; {way}")
+        miss = next((unmatched for unmatched in unmatched_rows if unmatched.doubt), unmatched_rows[0])
+        count_remark = f" (rows with such names: {len(unmatched_rows):,})" if len(unmatched_rows) > 1 else ""
+        takedown_remark = ", or was taken down" if kept_out(root) else ""
+        remedy = f"it {miss.doubt}; " * bool(miss.doubt)
+        remedy += (
+            "no row fits this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
+        )
+        raise make_error(miss, f"is not a clip or video of {root}{takedown_remark}{count_remark}; {remedy}")
 
 
-def _differs(root: Path, record: MeasureRecord, values: pa.Table, *, replace: bool) -> bool:
-    """Whether other values are stored under this name. Raises :class:`UserError` if so, unless they are to ``replace``."""
+def _has_other_values(root: Path, record: MeasureRecord, values: pa.Table, *, replace: bool) -> bool:
+    """Return whether different or unreadable values are stored under the record's name. An unfinished import does not
+    count.
+
+    Without ``replace``, raise :class:`UserError` instead of returning True.
+    """
     try:
-        before = find_measure(root, record.name)
-        if before is None or (before.declaration is None and not before.complete):
+        stored_record = find_measure(root, record.name)
+        if stored_record is None or (stored_record.declaration is None and not stored_record.complete):
             return False
-        same = before.declaration is None and before.columns == record.columns
-        if same and read_measure_values(root, before).sort_by("clip_id").equals(values.sort_by("clip_id")):
+        has_same_columns = stored_record.declaration is None and stored_record.columns == record.columns
+        if has_same_columns and read_measure_values(root, stored_record).sort_by("clip_id").equals(
+            values.sort_by("clip_id")
+        ):
             return False
         raise UserError(
             f"{root} has other values in {MEASURES_FOLDER}/{record.name} "
-            f"({', '.join(column.name for column in before.columns)}); add --replace, or choose another --name"
+            f"({', '.join(column.name for column in stored_record.columns)}); add --replace, or choose another --name"
         )
     except UserError:
-        if replace:  # it also repairs damage
+        if replace:  # Replacing also repairs damaged files.
             return True
         raise
