@@ -1,1 +1,1 @@
-"""Search by words and by example: a vector for each sample, and the questions to them."""
+"""Store an embedding vector for each sample and embed phrases, so that a dataset can be searched by words and by example."""

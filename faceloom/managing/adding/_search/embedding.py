@@ -1,4 +1,8 @@
-"""Turns samples and phrases into vectors."""
+"""Embed samples and search phrases with SigLIP, so that a dot product says how well a sample fits a phrase.
+
+The samples are embedded by :class:`Search`, which is a *measure* (a plug-in that scores samples). Its stored *record*
+names the model and holds the hashes of its weights, so that phrases are later embedded with the same one.
+"""
 
 from collections.abc import Callable
 from functools import lru_cache
@@ -15,14 +19,18 @@ from faceloom.shards._side_tables.measures import MeasureRecord
 from faceloom.shards._side_tables.vectors import VECTOR_FIELD, pack_vector
 from faceloom.weights import hub
 
-_KEY = "measures.search.model"
-_CAPTIONS = ("a photo of {}", "a photo of a person, {}")
-_NEUTRAL = ("a photo", "a photo of a person")
-"""Every sample fits these, some better than others, which would blur the order."""
+_MODEL_SETTING = "measures.search.model"
+"""The name of the setting that chooses the model, for error messages."""
+_CAPTION_TEMPLATES = ("a photo of {}", "a photo of a person, {}")
+"""The captions into which a phrase is inserted. Their results are averaged."""
+_NEUTRAL_CAPTIONS = ("a photo", "a photo of a person")
+"""The caption whose embedding is subtracted from that of each template. Every sample fits these, but some do so better
+than others, which would blur the ranking.
+"""
 
 
 class Search(Measure):
-    """Embeds the middle frame of each stored sample."""
+    """The measure that embeds the middle frame of each stored sample."""
 
     model: str = "google/siglip2-base-patch16-224"
     """SigLIP with its text tower and `tokenizer.json`: a folder, or an id on the Hugging Face hub."""
@@ -33,19 +41,19 @@ class Search(Measure):
     _gives_vector = True
 
     def fetch(self) -> None:
-        """By default 1.5 GB."""
-        fetch_model(self.model, _KEY)
+        """Download the model if it is not on this machine. The default model takes 1.5 GB."""
+        fetch_model(self.model, _MODEL_SETTING)
 
     def weight_hashes(self) -> list[str]:
-        """See :func:`hash_model`."""
-        return hash_model(self.model, _KEY)
+        """Return the hashes that identify the model, as :func:`hash_model` computes them."""
+        return hash_model(self.model, _MODEL_SETTING)
 
     def load(self, device: str) -> VisionTower:
-        """Keeps only the vision tower."""
-        return VisionTower(load_model(fetch_model(self.model, _KEY), _KEY), device)
+        """Load the model, and return only its vision tower, on ``device``."""
+        return VisionTower(load_model(fetch_model(self.model, _MODEL_SETTING), _MODEL_SETTING), device)
 
     def __call__(self, window: Window) -> dict[str, bytes]:
-        """The packed vector."""
+        """Return the packed embedding of the window's middle frame, under the name of the column of vectors."""
         assert isinstance(window, StoredWindow)
         return {
             VECTOR_FIELD.name: pack_vector(self.loaded.pool_tokens(self.loaded.encode_image(window.decode_middle())))
@@ -53,7 +61,12 @@ class Search(Measure):
 
 
 def get_recorded_model(record: MeasureRecord) -> str:
-    """Name the model that made these vectors. A dataset from elsewhere must not choose what is downloaded."""
+    """Return the name or path of the model that made the vectors of ``record``.
+
+    Raises:
+        UserError: If that model is neither known to Faceloom nor on this machine. A dataset from elsewhere must not
+            choose what is downloaded.
+    """
     model = str((record.declaration or {}).get("settings", {}).get("model"))
     if not (hub.recorded(model) or Path(model).is_dir() or hub.cached(model)):
         raise UserError(
@@ -64,21 +77,35 @@ def get_recorded_model(record: MeasureRecord) -> str:
 
 
 def embed_phrase(record: MeasureRecord, phrase: str) -> np.ndarray:
-    """The direction whose product with a vector of ``record`` is the log-odds of ``phrase`` against any person.
+    """Return the direction in embedding space that stands for ``phrase``.
 
-    The model stays loaded. Raises :class:`UserError` for an empty or long phrase, and for a missing or changed model.
+    Its dot product with a sample's vector is the log-odds of the phrase against a neutral caption that fits any person.
+    The model's text tower stays loaded for later calls.
+
+    Args:
+        record: The record of the stored vectors, which names the model.
+
+    Raises:
+        UserError: If the phrase is empty or too long, or the model is missing or has changed.
     """
-    if not (words := " ".join(phrase.encode(errors="replace").decode().lower().split())):
+    if not (normalised_phrase := " ".join(phrase.encode(errors="replace").decode().lower().split())):
         raise UserError("the phrase is empty; say what to look for, such as: a microphone")
     embed = _load_text_tower(get_recorded_model(record), tuple((record.declaration or {}).get("weights", ())))
-    pairs = zip(_CAPTIONS, _NEUTRAL, strict=True)
-    return np.asarray(np.mean([embed(caption.format(words)) - embed(neutral) for caption, neutral in pairs], axis=0))
+    pairs = zip(_CAPTION_TEMPLATES, _NEUTRAL_CAPTIONS, strict=True)
+    return np.asarray(
+        np.mean([embed(template.format(normalised_phrase)) - embed(neutral) for template, neutral in pairs], axis=0)
+    )
 
 
 @lru_cache(1)
 def _load_text_tower(model: str, hashes: tuple[str, ...]) -> Callable[[str], np.ndarray]:
-    if tuple(hash_model(model, _KEY)) != hashes:
+    """Load the model's text tower, and return a cached function that embeds a text, multiplied by the model's logit
+    scale.
+
+    Raise :class:`UserError` if the model no longer has these ``hashes``.
+    """
+    if tuple(hash_model(model, _MODEL_SETTING)) != hashes:
         raise UserError(f"the model {model!r} has changed since it made the vectors; restore it")
-    folder = fetch_model(model, _KEY)
-    tower = TextTower(load_model(folder, _KEY), folder)
+    folder = fetch_model(model, _MODEL_SETTING)
+    tower = TextTower(load_model(folder, _MODEL_SETTING), folder)
     return lru_cache(256)(lambda text: tower.scale * tower.embed(text))

@@ -1,4 +1,9 @@
-"""Stores and extends the vectors, which are the measure ``search``, and keeps phrases as its columns."""
+"""Implement ``faceloom add DATASET search``, which stores an embedding vector for each sample, and saves search phrases.
+
+The vectors are computed and stored as the *measure* (a plug-in that scores samples) named ``search``, so a repeated run
+embeds only the new samples. Each saved *phrase* becomes a column of that measure, which says how well each sample fits
+the phrase.
+"""
 
 import re
 from collections.abc import Sequence
@@ -27,7 +32,18 @@ def add_search(
     *,
     plan_only: bool,
 ) -> None:
-    """Embed the samples that lack a vector, and keep each ``NAME=TEXT`` as a column. Raises :class:`UserError`."""
+    """Embed the samples that lack a vector, and save or remove the columns of search phrases.
+
+    Args:
+        phrases: Each is ``NAME=TEXT``, and becomes the column ``search_NAME``. An empty text removes that column.
+        source: The value of ``--config``.
+        overrides: The values of ``--set``.
+        address: The address of the Ray cluster.
+        plan_only: Only print what would be done.
+
+    Raises:
+        UserError: With the cause of the problem and its remedy.
+    """
     config = load_settings(dataset, source, overrides, "add DATASET search")
     plan = plan_search(dataset, config, config.measures.get(SEARCH_MEASURE, {}))
     changes: dict[str, SearchPhrase | None] = {}
@@ -41,24 +57,34 @@ def add_search(
 
 
 def plan_search(dataset: Path, config: CurationConfig, settings: dict[str, object]) -> MeasurePlan:
-    """Plan it for the workers of ``config``. Unless its ``settings`` name a model, that of the stored vectors goes on."""
-    if "model" not in settings and (before := find_vectors_record(dataset)):
-        settings = settings | {"model": get_recorded_model(before)}
+    """Plan embedding the samples of ``dataset``, with the workers that ``config`` describes.
+
+    Args:
+        settings: The settings of the measure ``search``. Unless they name a model, the model of any stored vectors is
+            used.
+    """
+    if "model" not in settings and (stored_record := find_vectors_record(dataset)):
+        settings = settings | {"model": get_recorded_model(stored_record)}
     if isinstance(model := settings.get("model"), str) and Path(model).is_dir():
-        settings = settings | {"model": str(Path(model).absolute())}  # queries come from any folder
-    only = make_measuring_config(config.model_copy(update={"measures": {SEARCH_MEASURE: settings}}), [Search])
-    return plan_measures(dataset, only)[0]
+        # Store an absolute path, because later queries may run in any working directory.
+        settings = settings | {"model": str(Path(model).absolute())}
+    search_config = make_measuring_config(config.model_copy(update={"measures": {SEARCH_MEASURE: settings}}), [Search])
+    return plan_measures(dataset, search_config)[0]
 
 
 def _parse_phrases(plan: MeasurePlan, phrases: Sequence[str]) -> dict[str, str]:
-    """The text of each column; empty for one that is to go."""
-    texts: dict[str, str] = {}
-    taken = {*find_taken_columns(plan.dataset, plan.base, SEARCH_MEASURE), plan.record.failure_column}
-    for given in phrases:
-        name, equals, text = given.encode(errors="replace").decode().partition("=")
+    """Parse ``NAME=TEXT`` arguments, and return the text for each column's name. An empty text means that it is to be
+    removed.
+
+    Raise :class:`UserError` if a name is invalid, repeated or taken by another column.
+    """
+    text_by_column: dict[str, str] = {}
+    taken_columns = {*find_taken_columns(plan.dataset, plan.base, SEARCH_MEASURE), plan.record.failure_column}
+    for phrase in phrases:
+        name, equals, text = phrase.encode(errors="replace").decode().partition("=")
         if not equals or not re.fullmatch(r"[a-z0-9_]{1,64}", name):
-            raise UserError(f'--phrase {given!r} needs a name of a-z, 0-9 and _; write it like: mic="a microphone"')
-        if (column := f"{SEARCH_MEASURE}_{name}") in taken or column in texts:
-            raise UserError(f"--phrase {given!r}: there is a column {column} already; choose another name")
-        texts[column] = text.strip()
-    return texts
+            raise UserError(f'--phrase {phrase!r} needs a name of a-z, 0-9 and _; write it like: mic="a microphone"')
+        if (column := f"{SEARCH_MEASURE}_{name}") in taken_columns or column in text_by_column:
+            raise UserError(f"--phrase {phrase!r}: there is a column {column} already; choose another name")
+        text_by_column[column] = text.strip()
+    return text_by_column
