@@ -160,7 +160,9 @@ def _make_parser() -> TypeAdapter[Holder]:
 
 
 def parse(data: bytes | None) -> Holder | None:
-    """Return the holder from the bytes of a lease file. None if they are missing, incomplete, or from another version."""
+    """Return the holder from the bytes of a lease file, or None if they are missing, incomplete, or do not fit
+    :class:`Holder`.
+    """
     try:
         return _make_parser().validate_json(data) if data else None
     except ValidationError:
