@@ -168,7 +168,7 @@ def work_here(patch):
     patch.setattr(ExportRunner, "_engine", lambda runner, _: SimpleNamespace(run=lambda: _export(runner)))
     measure_here(patch)
     axes = np.eye(len(TAKES))
-    tower = SimpleNamespace(tokens=lambda frame: _read_patch(frame[::5, ::5]), pooled=axes.__getitem__)
+    tower = SimpleNamespace(encode_image=lambda frame: _read_patch(frame[::5, ::5]), pool_tokens=axes.__getitem__)
     patch.setattr(embedding.Search, "fetch", lambda _: None)
     patch.setattr(embedding.Search, "load", lambda *_: tower)
     patch.setattr(
