@@ -1,8 +1,11 @@
-"""The command ``faceloom``: the arguments of all commands. The work itself is done elsewhere.
+"""The ``faceloom`` command line: assemble the Typer application, run it, and turn errors into messages and exit codes.
 
-Each module here holds related commands. Heavy packages (torch, ray, mediapipe) are imported inside the commands that need
-them, so that ``--help`` answers at once. Exit codes: 0 for success, 1 if a check did not pass, 2 for wrong use or bad input,
-130 after Ctrl-C, 143 after SIGTERM.
+Each module of this package declares related commands. It parses their options, calls the other packages to do the work,
+and prints the results. The docstrings of the commands are their help texts. Heavy packages (torch, ray, mediapipe) are
+imported inside the commands that need them, so that ``--help`` answers at once.
+
+The exit code is 0 for success, 1 if a check did not pass, 2 for wrong use or bad input, 130 after Ctrl-C, and 143 after
+SIGTERM.
 """
 
 import logging
@@ -53,11 +56,12 @@ from faceloom.runtime import _termination, logs
 from faceloom.runtime._nodes.needs import requirement_scope
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
-_INTERRUPTED = 128 + signal.SIGINT
+_SIGINT_EXIT_CODE = 128 + signal.SIGINT
+"""The exit code after Ctrl-C. By the shell's convention, it is 128 plus the number of the signal."""
 
 logger = logging.getLogger("faceloom.command")
 
-_TASKS = {
+_COMMANDS_BY_PANEL = {
     "Start here": ("build", "ingest", "review", "demo", "doctor"),
     "Check and extend a dataset": ("add", "measure", "captions", "status", "verify"),
     "See why clips were kept or dropped": ("audit", "explain", "what-if", "calibrate", "inspect", "landmarks"),
@@ -66,21 +70,29 @@ _TASKS = {
     "Models and settings": ("models", "settings"),
     "Low-level commands": ("curate", "apply", "copies", "pairs", "card"),
 }
-"""The panels of ``faceloom --help``, with their commands in order."""
+"""The title of each panel of ``faceloom --help``, with the panel's commands in order."""
 
 
-class _ByTask(TyperGroup):
-    """Lists the commands by task."""
+class _TaskPanelGroup(TyperGroup):
+    """The top-level command group, whose help arranges the commands in the panels of :data:`_COMMANDS_BY_PANEL`."""
 
     def __init__(self, **attributes: Any) -> None:
         super().__init__(**attributes)
-        given: dict[str, Any] = dict(self.commands)
-        tasks = {name: task for task, names in _TASKS.items() for name in names if name in given}
-        for name, task in tasks.items():
-            given[name].rich_help_panel = task
-        self.commands = {name: given[name] for name in tasks} | given
+        commands_by_name: dict[str, Any] = dict(self.commands)
+        panel_by_command = {
+            name: panel for panel, names in _COMMANDS_BY_PANEL.items() for name in names if name in commands_by_name
+        }
+        for name, panel in panel_by_command.items():
+            commands_by_name[name].rich_help_panel = panel
+        self.commands = {name: commands_by_name[name] for name in panel_by_command} | commands_by_name
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        """Look up a command by name, and return None if there is none.
+
+        Raises:
+            UserError: For ``search``, except during shell completion. It is not a command, so the message explains how
+                to search.
+        """
         if cmd_name == "search" and not ctx.resilient_parsing:
             raise UserError(
                 "to search by words, run `faceloom add DIR search` once, and press F in `faceloom review DIR`"
@@ -89,7 +101,7 @@ class _ByTask(TyperGroup):
 
 
 app = typer.Typer(
-    cls=_ByTask,
+    cls=_TaskPanelGroup,
     help="Turn raw footage of people into training data for portrait-animation video models.",
     epilog="Example: faceloom build ~/footage --out talks",
     no_args_is_help=True,
@@ -106,7 +118,12 @@ for _commands in (
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Run the command line and exit. ``None`` means the process's own arguments."""
+    """Run the command line, and exit the process with the command's exit code.
+
+    Args:
+        arguments: The words after the program's name. If None, the process's own arguments are used, and an interrupted
+            command that can be resumed prints how to do so.
+    """
     if arguments is None:
         restart_in_utf8()
     escape_unprintable()
@@ -115,81 +132,102 @@ def main(arguments: Sequence[str] | None = None) -> None:
     with _termination.SigtermHandler() as termination:
         try:
             _run(arguments)
-        except BaseException as end:
-            code = end.code if isinstance(end, SystemExit) else 1
-            # Libraries turn the interruption into errors of their own.
-            if not code or not (code == _INTERRUPTED or interrupting.was_interrupted() or termination.received):
+        except BaseException as exception:
+            exit_code = exception.code if isinstance(exception, SystemExit) else 1
+            # Libraries may turn an interruption into an error of their own, so any failure after Ctrl-C or SIGTERM
+            # counts as an interruption.
+            if not exit_code or not (
+                exit_code == _SIGINT_EXIT_CODE or interrupting.was_interrupted() or termination.received
+            ):
                 raise
-            if arguments is None and (command := interrupting.format_resume_command()):
-                _complain("stopped", f"to continue, run: {command}")
-            sys.exit(_termination.SIGTERM_EXIT_CODE if termination.received else _INTERRUPTED)
+            if arguments is None and (resume_command := interrupting.format_resume_command()):
+                _report_problem("stopped", f"to continue, run: {resume_command}")
+            sys.exit(_termination.SIGTERM_EXIT_CODE if termination.received else _SIGINT_EXIT_CODE)
 
 
 def _run(arguments: Sequence[str] | None) -> None:
+    """Run a command, and turn the errors that the user can act on into a message and an exit code.
+
+    A failed check exits with 1. Bad input, a missing library or package, a missing temporary folder and storage errors
+    exit with 2. Other exceptions are raised again.
+    """
     try:
         with requirement_scope():
             _build_command()(arguments, prog_name="faceloom")
     except UserError as error:
-        _complain("error", str(error))
+        _report_problem("error", str(error))
         sys.exit(2)
     except CheckFailed as error:
-        _complain("failed", str(error))
+        _report_problem("failed", str(error))
         sys.exit(1)
     except Exception as error:
         if isinstance(error, ImportError) and (
-            lacking := missing_library(str(error)) or describe_missing_package(error)
+            missing_dependency_message := missing_library(str(error)) or describe_missing_package(error)
         ):
-            _complain("error", lacking)
+            _report_problem("error", missing_dependency_message)
             sys.exit(2)
         if "No usable temporary directory" in str(error):
-            _complain("error", "no folder for temporary files can be written; set TMPDIR to one that can")
+            _report_problem("error", "no folder for temporary files can be written; set TMPDIR to one that can")
             sys.exit(2)
         if not is_of_storage(error):
             logger.exception("%s: %s", type(error).__name__, error, extra=logs._JSON_ONLY)
             raise
-        told = reason(error)
-        _complain("error", told if remedy(error) in told else f"{told}; {remedy(error)}")
+        storage_message = reason(error)
+        _report_problem(
+            "error", storage_message if remedy(error) in storage_message else f"{storage_message}; {remedy(error)}"
+        )
         sys.exit(2)
 
 
 @cache
 def _build_command() -> Any:
+    """Return the cached root command of :data:`app`, with Faceloom's changes to help texts and argument parsing."""
     command = typer.main.get_command(app)
     _show_plain_flags(command)
     warn_on_repeated_options(command)
     if WINDOWS:
-        _leave_only_help(command)
+        _refuse_all_but_help(command)
     return command
 
 
-def _leave_only_help(command: Any) -> None:
-    """Make each command point to WSL before it checks its arguments, so that nobody corrects these in vain."""
+def _refuse_all_but_help(command: Any) -> None:
+    """Make a command, or every command in a group, refuse to run on Windows, while ``--help`` keeps working.
+
+    The refusal points to WSL. It comes before the arguments are checked, so that nobody corrects them in vain.
+    """
     if hasattr(command, "commands"):
-        for inner in command.commands.values():
-            _leave_only_help(inner)
+        for subcommand in command.commands.values():
+            _refuse_all_but_help(subcommand)
         return
-    parse = command.parse_args
+    original_parse_args = command.parse_args
 
     def parse_help(context: typer.Context, arguments: list[str]) -> Any:
-        if context.resilient_parsing:  # a shell is completing the line
-            return parse(context, arguments)
+        if context.resilient_parsing:  # The shell is asking for completions.
+            return original_parse_args(context, arguments)
         if "--help" not in arguments:
             refuse_windows(f"`{context.command_path}`")
-        return parse(context, ["--help"])
+        return original_parse_args(context, ["--help"])
 
     command.parse_args = parse_help
 
 
 def _show_plain_flags(command: Any) -> None:
-    """Show flags as ``--plan`` in every help text. Typer's ``--plan <bool>`` looks as if the flag took a value."""
+    """Make the help of a command and its subcommands show flags without a type, as in ``--plan``.
+
+    Typer's own ``--plan <bool>`` looks as if the flag took a value.
+    """
     for parameter in command.get_params(typer.Context(command)):
         if getattr(parameter, "is_flag", False):
             parameter.metavar = ""
-    for inner in getattr(command, "commands", {}).values():
-        _show_plain_flags(inner)
+    for subcommand in getattr(command, "commands", {}).values():
+        _show_plain_flags(subcommand)
 
 
-def _complain(label: str, message: str) -> None:
+def _report_problem(label: str, message: str) -> None:
+    """Print ``label: message`` on standard error, or log it if JSON logs are enabled.
+
+    The label ``stopped`` is logged as a warning, and any other as an error.
+    """
     if logs._wants_json():
         logger.log(logging.WARNING if label == "stopped" else logging.ERROR, "%s: %s", label, message)
         return
@@ -198,8 +236,9 @@ def _complain(label: str, message: str) -> None:
     console.print(message)
 
 
-def _print_version(wanted: bool) -> None:
-    if wanted:
+def _print_version(is_requested: bool) -> None:
+    """Print the version and exit, if ``--version`` was passed."""
+    if is_requested:
         typer.echo(f"faceloom {faceloom.__version__}")
         raise typer.Exit
 
@@ -210,4 +249,4 @@ def _root(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
-    pass
+    pass  # This callback exists only to declare `--version`.

@@ -1,4 +1,7 @@
-"""Says so if an option of one value, or a key of ``--set``, is given twice. The last one wins, as scripts may expect."""
+"""Print a note when a single-valued option, or one key of ``--set``, is passed more than once.
+
+This is not an error, because scripts may rely on the last value overriding the earlier ones.
+"""
 
 from collections import Counter
 from typing import Any
@@ -7,21 +10,35 @@ import typer
 
 
 def warn_on_repeated_options(command: Any) -> None:
-    """Make ``command``, and all commands in it, print these notes on standard error."""
-    for inner in getattr(command, "commands", {}).values():
-        warn_on_repeated_options(inner)
-    parse = command.parse_args
+    """Patch the parser of a command and of its subcommands to report repeated options on standard error.
+
+    Flags and repeatable options are not reported. A key of ``--set`` is reported if it is passed with different values.
+    """
+    for subcommand in getattr(command, "commands", {}).values():
+        warn_on_repeated_options(subcommand)
+    original_parse_args = command.parse_args
 
     def parse_and_note(context: typer.Context, arguments: list[str]) -> Any:
-        given = list(arguments)  # the parser empties its list
-        rest = parse(context, arguments)
-        values, _, order = command.make_parser(context).parse_args(given)
-        names = [each.opts[0] for each in order if not (each.multiple or getattr(each, "is_flag", False))]
-        settings = (text for each in command.params if "--set" in each.opts for text in values.get(each.name, ()))
-        names += [f"--set {text.partition('=')[0]}" for text in dict.fromkeys(settings)]
-        for name, count in Counter(names).items():
+        original_arguments = list(arguments)  # Parsing empties the list, so keep a copy.
+        remaining_arguments = original_parse_args(context, arguments)
+
+        # Parse again with the low-level parser, which lists an option once for each time that it occurs.
+        values, _, parameters_in_order = command.make_parser(context).parse_args(original_arguments)
+        option_names = [
+            parameter.opts[0]
+            for parameter in parameters_in_order
+            if not (parameter.multiple or getattr(parameter, "is_flag", False))
+        ]
+        overrides = (
+            override
+            for parameter in command.params
+            if "--set" in parameter.opts
+            for override in values.get(parameter.name, ())
+        )
+        option_names += [f"--set {override.partition('=')[0]}" for override in dict.fromkeys(overrides)]
+        for name, count in Counter(option_names).items():
             if count > 1 and not context.resilient_parsing:
                 typer.echo(f"note: {name} is given {count} times; only the last one counts", err=True)
-        return rest
+        return remaining_arguments
 
     command.parse_args = parse_and_note

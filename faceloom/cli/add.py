@@ -1,4 +1,9 @@
-"""``faceloom add``: optical flow, face tokens and vectors for search, for a finished dataset."""
+"""``faceloom add``: add optical flow, face tokens or search vectors to a finished dataset.
+
+Flow and face tokens are stored as *layers*: groups of sample fields that have their own tar files. Search vectors are
+stored as a *measure*, which holds per-sample results. A *job* is a lock file that records the state of a command, and
+stays unless the command finishes.
+"""
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
@@ -49,17 +54,20 @@ def add(
     from faceloom.shards.layers import layer_record_path
     from faceloom.shards.schema import ADDED_LAYERS
 
-    with ExitStack() as jobs:
-        ends = {}
+    with ExitStack() as job_stack:
+        # Each layer has its own stack, so that its job can end as soon as that layer is finished.
+        finish_job_by_layer = {}
         for layer in () if plan else sorted({*layers} & {*ADDED_LAYERS, "search"}):
-            record = layer_record_path(dataset, layer) if layer in ADDED_LAYERS else dataset / MEASURES_FOLDER / layer
-            job = jobs.enter_context(ExitStack())
-            job.enter_context(make_layer_job(dataset, "add", layer, record))
-            ends[layer] = job.close
-        _add(dataset, layers, source, overrides, plan, address, log_file, phrases, ends)
+            record_path = (
+                layer_record_path(dataset, layer) if layer in ADDED_LAYERS else dataset / MEASURES_FOLDER / layer
+            )
+            layer_job = job_stack.enter_context(ExitStack())
+            layer_job.enter_context(make_layer_job(dataset, "add", layer, record_path))
+            finish_job_by_layer[layer] = layer_job.close
+        _add_layers(dataset, layers, source, overrides, plan, address, log_file, phrases, finish_job_by_layer)
 
 
-def _add(
+def _add_layers(
     dataset: Path,
     layers: list[str],
     source: str | None,
@@ -68,9 +76,18 @@ def _add(
     address: str | None,
     log_file: Path | None,
     phrases: list[str] | None,
-    ends: Mapping[str, Callable[[], None]],
+    finish_job_by_layer: Mapping[str, Callable[[], None]],
 ) -> None:
-    """``ends`` has what records that a layer is finished."""
+    """Add layers or search vectors to a dataset. The arguments are those of :func:`add`, except for the last.
+
+    Args:
+        source: The value of ``--config``.
+        plan: Only print what would be done.
+        finish_job_by_layer: For each layer that has a job, the function that records that the layer is finished.
+
+    Raises:
+        UserError: If ``search`` or a search phrase is combined with another layer.
+    """
     if set(layers) == {"search"}:
         from faceloom.managing.adding._search.run import add_search
 
@@ -100,48 +117,51 @@ def _add(
         return ClusterHardware.from_cluster(address)
 
     console = text_console()
-    say = partial(console.print, highlight=False, soft_wrap=True)
-    # All are checked before the first one takes hours.
-    plans = {
+    print_line = partial(console.print, highlight=False, soft_wrap=True)
+    # Plan all layers first, so that a mistake in a later one is reported before the first one has run for hours.
+    plans_by_layer = {
         layer: prepare(
             dataset,
             layer,
             source,
             overrides or (),
-            _fit_flow=lambda asked: choose_flow_defaults(asked, find_hardware()),
-            _fit_pools=lambda asked: choose_pool_defaults(asked, find_hardware()),
+            _fit_flow=lambda requested_config: choose_flow_defaults(requested_config, find_hardware()),
+            _fit_pools=lambda requested_config: choose_pool_defaults(requested_config, find_hardware()),
         )
         for layer in layers
     }
-    for prepared in plans.values():
-        if not plan and not prepared.finished:
+    for layer_plan in plans_by_layer.values():
+        if not plan and not layer_plan.finished:
             refuse_external_driver(address)
-            bring_to_node(flow_weights(prepared.config))
-            fetch_encoder(prepared.config.face)
-    for layer, prepared in plans.items():
-        settings = prepared.config
-        if prepared.finished:
-            say(f"nothing to do: {dataset} already has {layer} ({model_words(prepared)})")
+            bring_to_node(flow_weights(layer_plan.config))
+            fetch_encoder(layer_plan.config.face)
+
+    for layer, layer_plan in plans_by_layer.items():
+        settings = layer_plan.config
+        if layer_plan.finished:
+            print_line(f"nothing to do: {dataset} already has {layer} ({model_words(layer_plan)})")
         else:
             resources = foreseen.predict_total_resources(address) if plan else connect(address)
-            workers = pool_size(settings, resources)
-            if note := advice(prepared, resources):
-                say(f"note: {note}")
+            num_workers = pool_size(settings, resources)
+            if note := advice(layer_plan, resources):
+                print_line(f"note: {note}")
             if plan:
-                console.print(plan_table(prepared, resources, workers))
+                console.print(plan_table(layer_plan, resources, num_workers))
                 continue
-            say(f"{layer}: {model_words(prepared)}")
+            print_line(f"{layer}: {model_words(layer_plan)}")
             with (
                 attempts(settings.storage),
                 logs.log_file(log_file or logs.default_file(dataset, f"add.{layer}"), command="add", layer=layer),
-                progress_display(console, f"adding {layer}") as report,
+                progress_display(console, f"adding {layer}") as report_progress,
             ):
-                AddRunner(prepared, workers, report).run()
-        if not prepared.in_base:
-            for line in summary_lines(dataset, layer, read_outcomes(dataset, layer, len(prepared.parts))):
-                say(line)
-        if layer in ends:
-            ends[layer]()
-    if plans and not plan:
-        has_gpus = any(each.config.run.flow.gpus for each in plans.values())
+                AddRunner(layer_plan, num_workers, report_progress).run()
+
+        # If curation has already stored the same fields, there is no separate layer to summarise.
+        if not layer_plan.in_base:
+            for line in summary_lines(dataset, layer, read_outcomes(dataset, layer, len(layer_plan.parts))):
+                print_line(line)
+        if layer in finish_job_by_layer:
+            finish_job_by_layer[layer]()
+    if plans_by_layer and not plan:
+        has_gpus = any(add_plan.config.run.flow.gpus for add_plan in plans_by_layer.values())
         typer.echo(f"next: {suggest_preparing(dataset, source, has_gpus, address)}")

@@ -1,4 +1,8 @@
-"""``faceloom animate`` and ``faceloom app``."""
+"""``faceloom animate`` and ``faceloom app``: animate portraits from the command line or from a web page.
+
+A *pair* is a portrait and the *driving video* whose motion it gets. Here, a *checkpoint* is an exported model or the
+published SkyReels-A1 weights, not a training checkpoint. A *toy model* is too small to draw faces, like the demo's.
+"""
 
 import json
 from dataclasses import replace
@@ -122,19 +126,31 @@ def animate(
     """Animate a portrait with the motion of a driving video. With --batch, animate many pairs; exit 1 if one fails."""
     from faceloom.animation.animate_config import AnimateConfig
 
-    given: dict[str, Any] = {"steps": steps, "guidance": guidance, "seed": seed, "fps": fps, "portrait.stitch": stitch}
-    given |= {"load.device": device, "load.offload": offload, "load.tiling": tiling}
-    flags = [f"{key}={value}" for key, value in given.items() if value is not None]
-    settings = config.load(AnimateConfig, source, [*(overrides or ()), *flags, *_adapter_setting(adapter)])
+    option_values: dict[str, Any] = {
+        "steps": steps,
+        "guidance": guidance,
+        "seed": seed,
+        "fps": fps,
+        "portrait.stitch": stitch,
+    }
+    option_values |= {"load.device": device, "load.offload": offload, "load.tiling": tiling}
+    option_overrides = [f"{key}={value}" for key, value in option_values.items() if value is not None]
+    settings = config.load(AnimateConfig, source, [*(overrides or ()), *option_overrides, *_adapter_setting(adapter)])
+
     if batch is not None:
         from faceloom.evaluation._held_out.inputs import FOLDER, TABLE
 
         if portrait or driving or side_by_side:
             raise UserError("--batch takes its pairs from a table; leave out --portrait, --driving and --side-by-side")
         _animate_batch(checkpoint, batch, out, settings, address, log_file, as_json)
+        # A table at this path comes from `faceloom evaluate --held-out`, so the next step is to score the results.
         if not as_json and batch.parts[-2:] == (FOLDER, TABLE):
-            inputs = (word for option in ("--references", "--driving", "--truth") for word in (option, batch.parent))
-            typer.echo(f"next: {format_command('evaluate', '--results', out, *inputs, '--out', batch.parent.parent)}")
+            input_options = (
+                word for option in ("--references", "--driving", "--truth") for word in (option, batch.parent)
+            )
+            typer.echo(
+                f"next: {format_command('evaluate', '--results', out, *input_options, '--out', batch.parent.parent)}"
+            )
         return
     warn_ignored_options({"--address": address, "--log-file": log_file}, "--batch")
     if portrait is None or driving is None:
@@ -146,36 +162,42 @@ def animate(
     from faceloom.animation.loading import check_device, load_pipeline, plan_loading
     from faceloom.landmarks.face_reader import FaceReader
 
-    found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
-    check_steps(settings.steps, found.scheduler)
+    model_info = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
+    check_steps(settings.steps, model_info.scheduler)
     check_device(settings.load)
-    # With --json, standard output has only the answer.
+    # With --json, standard output must hold only the JSON, so text goes to standard error.
     console = text_console(stderr=as_json)
-    _tell_of_idle_tiling(console, found, settings)
+    _warn_if_tiling_unused(console, model_info, settings)
     with (
-        FaceReader(settings.landmarks or found.trained_on.backend, "faceloom animate", found.extra_models) as reader,
-        step_display(console) as report,
+        FaceReader(
+            settings.landmarks or model_info.trained_on.backend, "faceloom animate", model_info.extra_models
+        ) as reader,
+        step_display(console) as report_progress,
     ):
         # The model takes long to load, so a missing or wrong file is reported first.
-        prepared = prepare(Pair(portrait, driving, out, side_by_side), found.trained_on, reader, settings, report)
-        for note in prepared.notes:
+        prepared_pair = prepare(
+            Pair(portrait, driving, out, side_by_side), model_info.trained_on, reader, settings, report_progress
+        )
+        for note in prepared_pair.notes:
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         console.print("loading the model")
-        if told := plan_loading(found, settings.load).told:
-            console.print(told, highlight=False, soft_wrap=True)
-        made = animate_pair(prepared, load_pipeline(checkpoint, settings.load), settings, report)
+        if loading_message := plan_loading(model_info, settings.load).told:
+            console.print(loading_message, highlight=False, soft_wrap=True)
+        animation = animate_pair(prepared_pair, load_pipeline(checkpoint, settings.load), settings, report_progress)
     if as_json:
-        answer = as_dict(made, checkpoint, checkpoint_digest(found.folder)) | _label(found)
-        if found.adapter is not None:
-            answer |= {"adapter": settings.load.adapter, "adapter_digest": checkpoint_digest(found.adapter)}
+        answer = as_dict(animation, checkpoint, checkpoint_digest(model_info.folder)) | _get_toy_model_fields(
+            model_info
+        )
+        if model_info.adapter is not None:
+            answer |= {"adapter": settings.load.adapter, "adapter_digest": checkpoint_digest(model_info.adapter)}
         print_json(answer)
     else:
-        console.print(as_line(made), highlight=False, soft_wrap=True)
-        if found.is_toy:
-            console.print(f"note: {found.described}", highlight=False, soft_wrap=True)
-        files = ("--results", out, "--references", portrait, "--driving", driving)
-        scores = find_free_name(f"{out.with_suffix('')}-scores")
-        typer.echo(f"next: {format_command('evaluate', *files, '--out', scores)}")
+        console.print(as_line(animation), highlight=False, soft_wrap=True)
+        if model_info.is_toy:
+            console.print(f"note: {model_info.described}", highlight=False, soft_wrap=True)
+        file_options = ("--results", out, "--references", portrait, "--driving", driving)
+        scores_folder = find_free_name(f"{out.with_suffix('')}-scores")
+        typer.echo(f"next: {format_command('evaluate', *file_options, '--out', scores_folder)}")
 
 
 def _animate_batch(
@@ -187,6 +209,16 @@ def _animate_batch(
     log_file: Path | None,
     as_json: bool,
 ) -> None:
+    """Animate the pairs of a table on Ray, and print the outcomes. Pairs that an earlier run has finished are skipped.
+
+    Args:
+        checkpoint: The folder or URL of the model.
+        out: The folder for the videos.
+        address: The Ray cluster to join, or None for the default.
+
+    Raises:
+        typer.Exit: With code 1, if a pair has failed.
+    """
     from faceloom.animation.batch import BatchRunner, batch_pool_size, plan_batch
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.display import outcome_lines
@@ -198,51 +230,55 @@ def _animate_batch(
     from faceloom.runtime.workers import idle_gpus_note
 
     console = text_console(stderr=as_json)
-    rows = read_pairs(
+    pairs = read_pairs(
         table, settings.seed, lambda note: console.print(f"note: {note}", highlight=False, soft_wrap=True)
     )
-    refuse_absent(rows, table)
+    refuse_absent(pairs, table)
     refuse_external_driver(address)
-    found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
-    _tell_of_idle_tiling(console, found, settings)
-    plan = plan_batch(found.folder, settings, rows, out)
+    model_info = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
+    _warn_if_tiling_unused(console, model_info, settings)
+    plan = plan_batch(model_info.folder, settings, pairs, out)
     if "://" in checkpoint:
-        plan = replace(plan, checkpoint=checkpoint)  # each node makes a copy of its own
+        plan = replace(plan, checkpoint=checkpoint)  # Keep the URL, so that each node makes its own copy.
+
     results = list(plan.done.values())
     if plan.left:
-        landmarker_file("faceloom animate")  # a missing model is fetched or reported here, not by workers
+        landmarker_file("faceloom animate")  # Fetch or report a missing model here, not in the workers.
         resources = connect(address)
-        workers = batch_pool_size(settings, resources)
-        if idle := idle_gpus_note(settings.load.device, settings.batch.gpus, resources, "batch.gpus"):
-            console.print(f"note: {idle}", highlight=False, soft_wrap=True)
-        log = log_file or logs.default_file(out, "animate")
-        with logs.log_file(log, command="animate"), progress_display(console, "animating") as report:
-            results = BatchRunner(plan, workers, report).run()
+        num_workers = batch_pool_size(settings, resources)
+        if idle_note := idle_gpus_note(settings.load.device, settings.batch.gpus, resources, "batch.gpus"):
+            console.print(f"note: {idle_note}", highlight=False, soft_wrap=True)
+        log_path = log_file or logs.default_file(out, "animate")
+        with logs.log_file(log_path, command="animate"), progress_display(console, "animating") as report_progress:
+            results = BatchRunner(plan, num_workers, report_progress).run()
     else:
-        done = f"the pair of {table} has" if len(rows) == 1 else f"all {len(rows)} pairs of {table} have"
-        console.print(f"nothing to do: {done} been animated in {out}", soft_wrap=True)
+        subject_text = f"the pair of {table} has" if len(pairs) == 1 else f"all {len(pairs)} pairs of {table} have"
+        console.print(f"nothing to do: {subject_text} been animated in {out}", soft_wrap=True)
     if as_json:
-        print_json([{**row, **_label(found)} for row in results])
+        print_json([{**row, **_get_toy_model_fields(model_info)} for row in results])
     else:
         for line in outcome_lines(results, out):
             console.print(line, highlight=False, soft_wrap=True)
-        if found.is_toy:
-            console.print(f"note: {found.described}", highlight=False, soft_wrap=True)
+        if model_info.is_toy:
+            console.print(f"note: {model_info.described}", highlight=False, soft_wrap=True)
     if any(row["outcome"] == "failed" for row in results):
         raise typer.Exit(1)
 
 
-def _label(found: "Found") -> dict[str, object]:
-    return {"toy_model": found.is_toy, "model_note": found._note}
+def _get_toy_model_fields(model_info: "Found") -> dict[str, object]:
+    """Return the JSON fields that say whether a model is too small to draw faces, with the warning for users if it is."""
+    return {"toy_model": model_info.is_toy, "model_note": model_info._note}
 
 
 def _adapter_setting(adapter: str | None) -> list[str]:
-    # Quoted, because YAML would read a folder named 500 as a number.
+    """Return the value of ``--adapter`` as a list of one config override, or an empty list if it is None."""
+    # The value is quoted, because YAML would read a folder named 500 as a number.
     return [] if adapter is None else [f"load.adapter={json.dumps(adapter, ensure_ascii=False)}"]
 
 
-def _tell_of_idle_tiling(console: "Console", found: "Found", settings: "AnimateConfig") -> None:
-    if settings.load.tiling is True and found.vae is None:
+def _warn_if_tiling_unused(console: "Console", model_info: "Found", settings: "AnimateConfig") -> None:
+    """Print a note if VAE tiling was explicitly requested for a model that has no VAE."""
+    if settings.load.tiling is True and model_info.vae is None:
         console.print("note: --tiling has no effect: this model has no VAE", soft_wrap=True)
 
 
@@ -267,9 +303,9 @@ def serve_app(
     from faceloom.landmarks.landmarker import landmarker_file
 
     settings = config.load(AnimateConfig, source, [*(overrides or ()), *_adapter_setting(adapter)])
-    found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
-    check_steps(settings.steps, found.scheduler)
-    landmarker_file("faceloom app")  # a missing model is fetched or reported before the first upload
+    model_info = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
+    check_steps(settings.steps, model_info.scheduler)
+    landmarker_file("faceloom app")  # Fetch or report a missing model before the first upload.
     with serving(checkpoint, settings, host, port) as address, suppress(KeyboardInterrupt):
         text_console().print(f"serving at {address} (stop with Ctrl-C)", highlight=False)
         while True:

@@ -1,4 +1,4 @@
-"""How commands answer: with text for people, or JSON for programs."""
+"""Output helpers that the commands share: plain text for people, JSON for programs, and notes on ignored options."""
 
 import json
 from collections.abc import Mapping
@@ -14,18 +14,24 @@ def text_console(*, stderr: bool = False) -> Console:
     return PlainConsole(markup=False, emoji=False, stderr=stderr)
 
 
-def warn_ignored_options(options: Mapping[str, object], needed: str) -> None:
-    """Say on standard error which ``options`` have no effect without ``needed``: those whose value is not None.
+def warn_ignored_options(options: Mapping[str, object], prerequisite: str) -> None:
+    """Print a note on standard error about options that were passed but have no effect.
 
-    They are not refused, because scripts may have them.
+    They are not refused, because existing scripts may pass them.
+
+    Args:
+        options: The value of each option, by its name. Those that are None were not passed, and are not mentioned.
+        prerequisite: What the options need in order to have an effect, such as ``--plan``.
     """
-    idle = [name for name, value in options.items() if value is not None]
-    if idle:
+    ignored_names = [name for name, value in options.items() if value is not None]
+    if ignored_names:
         typer.echo(
-            f"note: {' and '.join(idle)} {'has' if len(idle) == 1 else 'have'} no effect without {needed}", err=True
+            f"note: {' and '.join(ignored_names)} {'has' if len(ignored_names) == 1 else 'have'} "
+            f"no effect without {prerequisite}",
+            err=True,
         )
 
 
 def print_json(value: object) -> None:
-    """Print ``value``, which consists of JSON types."""
+    """Print a value that consists of JSON types as indented JSON on standard output."""
     typer.echo(json.dumps(value, indent=2))

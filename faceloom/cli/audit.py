@@ -1,4 +1,13 @@
-"""``faceloom audit`` and related commands: why clips were kept or dropped, and what other thresholds would do."""
+"""Commands that show why clips were kept or dropped, and what other thresholds would do.
+
+They are ``audit page``, ``audit sql``, ``calibrate``, ``what-if``, ``explain``, ``apply`` and ``inspect``. They use
+these terms:
+
+- The *ledger* is a dataset's table of per-clip outcomes and statistics. A *rule* is a filter on those statistics.
+- A *lane* is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome.
+- The *stored analysis* caches shots, faces and landmarks, so that samples can be selected again without reading video.
+- A *still* is a single image of a person for training, and a *layer* is a group of sample fields with its own tars.
+"""
 
 import sys
 from contextlib import suppress
@@ -27,12 +36,13 @@ from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path, location
 
 
-class _Audit(TyperGroup):
-    """``audit DATASET …`` is short for ``audit page DATASET …``."""
+class _AuditGroup(TyperGroup):
+    """The ``audit`` command group, in which ``audit DATASET …`` is short for ``audit page DATASET …``."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        first = next(iter(args), "-")
-        if not first.startswith("-") and first not in self.commands:
+        """Parse the arguments, and insert ``page`` if the first one is neither an option nor a subcommand."""
+        first_word = next(iter(args), "-")
+        if not first_word.startswith("-") and first_word not in self.commands:
             args = ["page", *args]
         return list(super().parse_args(ctx, args))
 
@@ -40,7 +50,7 @@ class _Audit(TyperGroup):
 commands = typer.Typer()
 group = typer.Typer(
     name="audit",
-    cls=_Audit,
+    cls=_AuditGroup,
     help="Show why clips were kept or dropped, and what other thresholds would do.",
     epilog="Example: faceloom audit talks --out audit.html",
     no_args_is_help=True,
@@ -86,7 +96,8 @@ def audit_page(
             _second_cuts=lambda count: list_rebuild_commands(dataset, count),
         )
     typer.echo(
-        f"{out}: {pluralize(page.rows, 'row', grouped=True)}, {pluralize(page.previews, 'preview')}, {page.bytes / 1e6:.1f} MB"
+        f"{out}: {pluralize(page.rows, 'row', grouped=True)}, {pluralize(page.previews, 'preview')}, "
+        f"{page.bytes / 1e6:.1f} MB"
     )
     if page.sampled:
         typer.echo(
@@ -152,16 +163,17 @@ def calibrate(
 
 
 def _calibrate_sync(dataset: Path, out: Path) -> None:
+    """Fit the comparison of lips and audio to a dataset's samples, write the fit to ``out``, and print how well it does."""
     from faceloom.audit.calibrate_sync import ENOUGH_S, calibrate_sync
 
     with text_console().status("reading the samples") as status:
-        made = calibrate_sync(dataset, out, status.update)
-    typer.echo(f"{out}: fitted to {pluralize(made.talks, 'sample')} with {made.speech_s:.0f} s of speech")
-    if made.speech_s < ENOUGH_S:
+        sync_fit = calibrate_sync(dataset, out, status.update)
+    typer.echo(f"{out}: fitted to {pluralize(sync_fit.talks, 'sample')} with {sync_fit.speech_s:.0f} s of speech")
+    if sync_fit.speech_s < ENOUGH_S:
         typer.echo(f"note: {ENOUGH_S:.0f} s of speech or more make a better fit")
     typer.echo(
-        f"It finds {made.found:.0%} of known delays to within 80 ms in held-out samples; "
-        f"Faceloom's own fit finds {made.found_before:.0%}."
+        f"It finds {sync_fit.found:.0%} of known delays to within 80 ms in held-out samples; "
+        f"Faceloom's own fit finds {sync_fit.found_before:.0%}."
     )
     typer.echo(f"Use it with: faceloom curate --set sound.sync_fit={quote_path(out.absolute())}")
 
@@ -211,47 +223,56 @@ def what_if(
     from faceloom.shards.dataset import DatasetRecord
 
     record = DatasetRecord.load(dataset)
-    with suppress(UserError):  # another config or trainer may make these settings valid
-        was = recorded_config(record.config)
-        for note in describe_ineffective_settings(reconfigured(was, None, overrides or ()), was):
+    with suppress(UserError):  # Another config or trainer may make these settings valid.
+        old_config = recorded_config(record.config)
+        for note in describe_ineffective_settings(reconfigured(old_config, None, overrides or ()), old_config):
             typer.echo(note, err=True)
     if not record.complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
-    reshaped = any((target, frames, size, framing))
-    cut = None
-    if reshaped and out is not None:
+
+    # There are two ways to answer. `rebuild` selects samples again from the stored analysis. `ledger_report` applies
+    # the thresholds to the ledger, which cannot predict another trainer, length or crop.
+    changes_export = any((target, frames, size, framing))
+    rebuild = None
+    if changes_export and out is not None:
         raise UserError("--out lists clips under other thresholds; with another trainer, length or crop, use --samples")
-    if reshaped or samples or list_analysed_parts(dataset):
+    if changes_export or samples or list_analysed_parts(dataset):
         from faceloom.building._recipe import BuildRecipe
         from faceloom.building._reporting.what_if import predict_rebuild
 
-        asked = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
-        cut = predict_rebuild(dataset, asked, hours, limit, samples)
-    found = (
+        recipe = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
+        rebuild = predict_rebuild(dataset, recipe, hours, limit, samples)
+    ledger_report = (
         None
-        if reshaped or (cut and not as_json and out is None)
+        if changes_export or (rebuild and not as_json and out is None)
         else make_what_if_report(dataset, source, overrides or (), limit, out)
     )
-    moved = sum(found.result.moves().values()) if found else 0
+    num_changed_clips = sum(ledger_report.result.moves().values()) if ledger_report else 0
+
     if as_json:
         answer: dict[str, Any] = {"dataset": str(dataset)}
-        if found:
-            answer |= {**what_if_as_json(found.result), "moved_clips": list(map(_move_to_json, found.first))}
-        if found and found.time:
-            answer["time"] = found.time.as_json() | (cut.report.get_exact_totals() if cut else {})
-        print_json(answer | ({"selection": cut.report.as_json() | {"command": cut.command}} if cut else {}))
-    elif cut:
-        for line in cut.format_lines():
+        if ledger_report:
+            answer |= {
+                **what_if_as_json(ledger_report.result),
+                "moved_clips": list(map(_move_to_json, ledger_report.first)),
+            }
+        if ledger_report and ledger_report.time:
+            answer["time"] = ledger_report.time.as_json() | (rebuild.report.get_exact_totals() if rebuild else {})
+        print_json(answer | ({"selection": rebuild.report.as_json() | {"command": rebuild.command}} if rebuild else {}))
+    elif rebuild:
+        for line in rebuild.format_lines():
             text_console().print(line, highlight=False, soft_wrap=True)
-    elif found:
-        for part in what_if_tables(found.result):
-            text_console().print(part, highlight=False)
-        for line in found.time.format_lines() if found.time else ():
+    elif ledger_report:
+        for renderable in what_if_tables(ledger_report.result):
+            text_console().print(renderable, highlight=False)
+        for line in ledger_report.time.format_lines() if ledger_report.time else ():
             text_console().print(line, highlight=False, soft_wrap=True)
-        if found.first:
-            text_console().print(moves_table(found.first, moved, found.result.config), highlight=False)
+        if ledger_report.first:
+            text_console().print(
+                moves_table(ledger_report.first, num_changed_clips, ledger_report.result.config), highlight=False
+            )
     if out is not None:
-        typer.echo(f"{out}: {pluralize(moved, 'clip')}", err=as_json)
+        typer.echo(f"{out}: {pluralize(num_changed_clips, 'clip')}", err=as_json)
 
 
 @commands.command("explain", epilog="Example: faceloom explain talks woman.mp4")
@@ -275,20 +296,23 @@ def explain(
     from faceloom.storage._reading_once import cache_reads
 
     with cache_reads():
-        tries = find_still_attempts(dataset, clip)
-        story = None if any(each["still_id"] == clip for each in tries) else story_of(dataset, clip)
+        still_attempts = find_still_attempts(dataset, clip)
+        story = None if any(attempt["still_id"] == clip for attempt in still_attempts) else story_of(dataset, clip)
         if story and story.clip["source_key"] != clip:
-            tries = find_still_attempts(dataset, story.clip["source_key"])
+            still_attempts = find_still_attempts(dataset, story.clip["source_key"])
     if as_json:
-        print_json((story_as_json(story) if story else {}) | ({"stills": tries} if tries else {}))
+        print_json((story_as_json(story) if story else {}) | ({"stills": still_attempts} if still_attempts else {}))
         return
-    if story and all(each["time_s"] is not None for each in tries):  # the rules for clips say nothing of a photo
-        recorded = recorded_config(DatasetRecord.load(dataset).config)
-        for part in (
-            story_tables(story, recorded) if everything else render_short_explanation(story, recorded, dataset, clip)
+    # An attempt without a time comes from a photo, to which the rules for clips do not apply.
+    if story and all(attempt["time_s"] is not None for attempt in still_attempts):
+        dataset_config = recorded_config(DatasetRecord.load(dataset).config)
+        for renderable in (
+            story_tables(story, dataset_config)
+            if everything
+            else render_short_explanation(story, dataset_config, dataset, clip)
         ):
-            text_console().print(part, highlight=False, soft_wrap=isinstance(part, Text))
-    for line in describe_still_attempts(dataset, tries):
+            text_console().print(renderable, highlight=False, soft_wrap=isinstance(renderable, Text))
+    for line in describe_still_attempts(dataset, still_attempts):
         text_console().print(line, highlight=False, soft_wrap=True)
 
 
@@ -332,11 +356,11 @@ def audit_sql(
             table.add_row(*(Text("" if value is None else str(value)) for value in row))
         console = text_console()
         if not console.is_terminal:
-            console.width = sys.maxsize  # a program that reads this needs each row on one line
+            console.width = sys.maxsize  # A program that reads this output needs each row on one line.
         console.print(table)
 
 
-@group.command("apply", hidden=True)  # its former name
+@group.command("apply", hidden=True)  # The command's former name still works.
 @commands.command("apply", epilog="Example: faceloom apply talks --set motion.max_yaw_deg=35 --out talks-frontal")
 def audit_apply(
     dataset: DatasetFolder,
@@ -352,17 +376,18 @@ def audit_apply(
 
     applied = apply(dataset, out, source, overrides or ())
     console = text_console()
-    for name in applied.made.left_out:
-        typer.echo(f"left out layer {name}, which is not complete", err=True)
+    for layer_name in applied.made.left_out:
+        typer.echo(f"left out layer {layer_name}, which is not complete", err=True)
     console.print(
         f"{out}: {pluralize(applied.made.samples, 'sample')} in {pluralize(applied.made.shards, 'shard')}; "
         f"layers: {', '.join(applied.made.layers)}",
         soft_wrap=True,
     )
-    again = applied.recompute
-    if again is not None:
+    recuration = applied.recompute
+    if recuration is not None:
         console.print(
-            f"{again.manifest}: {pluralize(again.clips, 'clip')} to curate again; run:\n{again.command}", soft_wrap=True
+            f"{recuration.manifest}: {pluralize(recuration.clips, 'clip')} to curate again; run:\n{recuration.command}",
+            soft_wrap=True,
         )
 
 
@@ -391,9 +416,9 @@ def inspect(
     from faceloom.curation.rules.table import rules_under
     from faceloom.shards.dataset import DatasetRecord
 
-    names = [each.name for each in rules_under(recorded_config(DatasetRecord.load(dataset).config))]
+    rule_names = [known_rule.name for known_rule in rules_under(recorded_config(DatasetRecord.load(dataset).config))]
     for name in rule or ():
-        if name not in names:
-            raise UserError(f"--rule {name}: there is no such rule; choose one of {', '.join(names)}")
+        if name not in rule_names:
+            raise UserError(f"--rule {name}: there is no such rule; choose one of {', '.join(rule_names)}")
     for path in draw(dataset, out, clip, (rule or []) if rejected or rule else None, limit, not by_id):
         typer.echo(path)

@@ -1,4 +1,9 @@
-"""``faceloom build``: from footage to what a trainer reads."""
+"""``faceloom build``: turn footage into a dataset, or into clips for another trainer.
+
+This module checks the options and packs them into a request. :mod:`faceloom.building` does the work. With ``--plan``,
+the command only prints a *forecast*. With ``--sample N`` as well, it curates N random clips and prints an *estimate*
+from them.
+"""
 
 import sys
 from contextlib import nullcontext, redirect_stdout
@@ -41,9 +46,11 @@ from faceloom.runtime import logs
 from faceloom.storage.location import location
 
 commands = typer.Typer()
-_FEWEST_HOURS = 0.01
-_MOST_HOURS = 10_000_000
-_HEADINGS = {
+_MIN_FORECAST_HOURS = 0.01
+"""The smallest amount of footage that ``--hours`` accepts."""
+_MAX_FORECAST_HOURS = 10_000_000
+"""The largest amount of footage that ``--hours`` accepts."""
+_OPTIONS_BY_HEADING = {
     "Export for another trainer": (
         "--for",
         "--frames",
@@ -72,19 +79,24 @@ _HEADINGS = {
 """The panels of ``build --help``, with their options in order. The other options come first, under "Options"."""
 
 
-class _WithHeadings(TyperCommand):
-    """Groups the options here, because other commands share their declarations."""
+class _GroupedOptionsCommand(TyperCommand):
+    """A command whose help groups its options under the headings of :data:`_OPTIONS_BY_HEADING`.
+
+    The headings are assigned here rather than in the options' declarations, because other commands share those.
+    """
 
     def __init__(self, **attributes: Any) -> None:
         super().__init__(**attributes)
-        given: dict[str, Any] = {parameter.opts[0]: parameter for parameter in self.params}
-        headings = {name: heading for heading, names in _HEADINGS.items() for name in names}
-        for name, heading in headings.items():
-            given[name].rich_help_panel = heading
-        self.params = [given[name] for name in given if name not in headings] + [given[name] for name in headings]
+        parameters_by_name: dict[str, Any] = {parameter.opts[0]: parameter for parameter in self.params}
+        heading_by_option = {name: heading for heading, names in _OPTIONS_BY_HEADING.items() for name in names}
+        for name, heading in heading_by_option.items():
+            parameters_by_name[name].rich_help_panel = heading
+        self.params = [parameters_by_name[name] for name in parameters_by_name if name not in heading_by_option] + [
+            parameters_by_name[name] for name in heading_by_option
+        ]
 
 
-@commands.command("build", cls=_WithHeadings, epilog="Example: faceloom build ~/footage --out talks")
+@commands.command("build", cls=_GroupedOptionsCommand, epilog="Example: faceloom build ~/footage --out talks")
 def build(
     footage: Annotated[
         list[Path],
@@ -234,21 +246,22 @@ def build(
     from faceloom.runtime._calls import list_paths
     from faceloom.shards._selecting.selection import parse_sample_quota
 
-    for option, given in {"--machine": machine, "--hours": hours}.items():
-        if given is not None and (sample or not plan):
+    for option, value in {"--machine": machine, "--hours": hours}.items():
+        if value is not None and (sample or not plan):
             raise UserError(f"{option} is only for the forecast; give it with --plan, and without --sample")
     if machine is not None and address is not None:
         raise UserError("--machine and --address both name the hardware; leave one out")
-    if hours is not None and not _FEWEST_HOURS <= hours <= _MOST_HOURS:
-        raise UserError(f"--hours {hours:g}: give a number from {_FEWEST_HOURS} to {_MOST_HOURS}")
+    if hours is not None and not _MIN_FORECAST_HOURS <= hours <= _MAX_FORECAST_HOURS:
+        raise UserError(f"--hours {hours:g}: give a number from {_MIN_FORECAST_HOURS} to {_MAX_FORECAST_HOURS}")
     if plan and as_json and not sample:
         raise UserError("the forecast of --plan is only text; leave out --json, or add --sample N for an estimate")
-    limits = BuildSuccessLimits(min_yield, max_failed)
+    success_limits = BuildSuccessLimits(min_yield, max_failed)
     if not plan:
         warn_ignored_options({"--sample": sample}, "--plan")
-    first, *more_footage = list_paths(footage)
+
+    first_footage, *more_footage = list_paths(footage)
     request = BuildRequest(
-        first,
+        first_footage,
         out,
         target,
         source,
@@ -281,16 +294,17 @@ def build(
     console = text_console(stderr=True) if as_json else text_console()
     if as_json and logs._wants_json():
         console = PlainConsole(file=logs._JsonTextStream(), markup=False, emoji=False, force_terminal=False)
-    with redirect_stdout(sys.stderr) if as_json else nullcontext():  # a library or a user's measure may print
-        job = BuildRunner(request, console, limits)
+    # Keep the JSON clean, even if a library or a user's plug-in prints.
+    with redirect_stdout(sys.stderr) if as_json else nullcontext():
+        runner = BuildRunner(request, console, success_limits)
         if plan and sample:
-            answer: dict[str, Any] = {"estimate": job.estimate(sample).as_json()}
+            answer: dict[str, Any] = {"estimate": runner.estimate(sample).as_json()}
         elif plan:
-            job.show_plan(machine, hours)
+            runner.show_plan(machine, hours)
             return
         else:
-            job.run()
-            answer = job.summary
+            runner.run()
+            answer = runner.summary
     if as_json:
         print_json(answer)
     if error := answer.get("error"):

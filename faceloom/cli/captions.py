@@ -1,4 +1,10 @@
-"""``faceloom captions``: says in words what the samples of a dataset show."""
+"""``faceloom captions``: give the samples of a dataset captions that describe what they show.
+
+A caption comes from one of four sources: a sentence generated from the sample's statistics, the user's table, an
+OpenAI-compatible endpoint, or a vision-language model that Faceloom runs on Ray. Captions appear as columns of the
+*ledger*, the dataset's table of per-clip results. Progress is counted in *parts*, the groups of files that make up a
+dataset.
+"""
 
 import os
 from pathlib import Path
@@ -78,11 +84,11 @@ def captions(
     if model is None or endpoint is not None:
         warn_ignored_options({"--address": address}, "a --model that Faceloom runs itself")
     prompt = prompt or sources.PROMPT
-    key = None
-    if key_from is not None and (key := os.environ.get(key_from)) is None:
+    api_key = None
+    if key_from is not None and (api_key := os.environ.get(key_from)) is None:
         raise UserError(f"--key-from {key_from}: there is no such environment variable; set it to the endpoint's key")
     console = text_console()
-    matched = None
+    table_match = None
     if model is not None and endpoint is None:
         from faceloom.managing.captions._model_run import CaptionModelRunner
         from faceloom.runtime._nodes.outside import refuse_external_driver
@@ -90,40 +96,46 @@ def captions(
         from faceloom.runtime.progress import progress_display
 
         refuse_external_driver(address)
-        with progress_display(text_console(stderr=True), "writing captions") as report:
-            runner = CaptionModelRunner(dataset, model, prompt, max_tokens, report)
+        with progress_display(text_console(stderr=True), "writing captions") as report_progress:
+            runner = CaptionModelRunner(dataset, model, prompt, max_tokens, report_progress)
             connect(address)
-            found = runner.run(replace=replace)
+            counts_by_source = runner.run(replace=replace)
     else:
         source = sources.MEASURED
         if table is not None:
             from faceloom.managing.captions._table import match_caption_table
 
-            matched = match_caption_table(table, dataset)
-            source = sources._make_table_source(matched.texts)
+            table_match = match_caption_table(table, dataset)
+            source = sources._make_table_source(table_match.texts)
         if endpoint is not None and model is not None:
-            source = sources.of_model(endpoint, model, prompt, key, at_once, max_tokens)
+            source = sources.of_model(endpoint, model, prompt, api_key, at_once, max_tokens)
         with console.status("writing captions") as status:
-            found = give_captions(
+            counts_by_source = give_captions(
                 dataset,
                 source,
                 replace=replace,
-                report=lambda done, of: status.update(f"writing captions: {done} of {of} parts"),
+                report=lambda num_done, num_parts: status.update(f"writing captions: {num_done} of {num_parts} parts"),
             )
-    missing = found.pop("")
-    (changed, notes) = matched.summarise_effect() if matched else (0, [])
+
+    # Samples without a caption are counted under the empty name.
+    num_missing = counts_by_source.pop("")
+    (num_changed, notes) = table_match.summarise_effect() if table_match else (0, [])
     if as_json:
-        print_json({"captions": dict(found), "missing": missing} | ({"changed": changed} if matched else {}))
+        print_json(
+            {"captions": dict(counts_by_source), "missing": num_missing}
+            | ({"changed": num_changed} if table_match else {})
+        )
     else:
-        sources_of = ", ".join(f"{n:,} {name}" for name, n in found.items())
-        typer.echo(f"{_samples_have(found.total())} a caption: {sources_of}")
-        if matched:
-            typer.echo(f"{_samples_have(changed)} a new caption from the table")
-        if missing:
-            typer.echo(f"{_samples_have(missing)} none", err=True)
+        counts_text = ", ".join(f"{count:,} {name}" for name, count in counts_by_source.items())
+        typer.echo(f"{_format_samples_have(counts_by_source.total())} a caption: {counts_text}")
+        if table_match:
+            typer.echo(f"{_format_samples_have(num_changed)} a new caption from the table")
+        if num_missing:
+            typer.echo(f"{_format_samples_have(num_missing)} none", err=True)
     for note in (*(f"{table and table.name}: {note}" for note in notes), *describe_old_prompts(dataset)):
         typer.echo(f"note: {note}", err=True)
 
 
-def _samples_have(number: int) -> str:
+def _format_samples_have(number: int) -> str:
+    """Return the start of a sentence about a number of samples, such as ``1 sample has`` or ``1,200 samples have``."""
     return pluralize(number, "sample has", "samples have", grouped=True)

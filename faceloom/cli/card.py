@@ -1,4 +1,8 @@
-"""``faceloom card``: writes the dataset card."""
+"""``faceloom card``: write the dataset card, a ``README.md`` that describes a dataset.
+
+The command holds the dataset's *lease*, a lock file that keeps other writers out. If the dataset's build has a finished
+export of WebDataset shards, that export's cards are refreshed too.
+"""
 
 import typer
 
@@ -20,7 +24,8 @@ def card(dataset: DatasetFolder) -> None:
     from faceloom.shards.dataset import DatasetRecord
 
     dataset = find_dataset(find_build(dataset))
-    DatasetRecord.load_complete(dataset)  # no lease is written into a folder that is no dataset
+    # Check first, so that no lease is written into a folder that is not a dataset.
+    DatasetRecord.load_complete(dataset)
     with lease_for_writing(dataset, "card"):
         if not update_card(dataset):
             raise UserError(f"the card of {dataset} was not written")

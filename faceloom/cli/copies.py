@@ -1,4 +1,8 @@
-"""``faceloom copies``: finds copies and people among the clips of datasets."""
+"""``faceloom copies``: find near-duplicate clips, and clips of the same person, within and across datasets.
+
+A *copy* is the same footage in another file, such as a re-upload. The results appear as columns of the *ledger*, a
+dataset's table of per-clip results.
+"""
 
 from pathlib import Path
 from typing import Annotated
@@ -37,23 +41,24 @@ def copies(
 
     console = text_console()
     with console.status("comparing clips"):
-        found = relate(datasets, min_similarity)
+        relations = relate(datasets, min_similarity)
         for dataset in datasets:
             choose_best_copies(dataset, "copies")
     if as_json:
-        print_json(vars(found))
+        print_json(vars(relations))
         return
-    typer.echo(f"{pluralize(found.clips, 'clip', grouped=True)}: {found.copies:,} are copies of a better one")
+    typer.echo(f"{pluralize(relations.clips, 'clip', grouped=True)}: {relations.copies:,} are copies of a better one")
     typer.echo(
-        f"{pluralize(found.groups, 'group', grouped=True)} of people; "
-        f"the largest has {pluralize(found.largest, 'clip', grouped=True)}"
+        f"{pluralize(relations.groups, 'group', grouped=True)} of people; "
+        f"the largest has {pluralize(relations.largest, 'clip', grouped=True)}"
     )
-    if found.unsigned:
-        unsigned = pluralize(found.unsigned, "clip was", "clips were", grouped=True)
-        typer.echo(f"{unsigned} not compared, because an earlier version curated them", err=True)
-    if found.recognised < found.clips:
+    if relations.unsigned:
+        uncompared_text = pluralize(relations.unsigned, "clip was", "clips were", grouped=True)
+        typer.echo(f"{uncompared_text} not compared, because an earlier version curated them", err=True)
+    if relations.recognised < relations.clips:
         typer.echo(
-            f"{found.clips - found.recognised:,} faces were not compared; people are told apart by names, sources and copies "
+            f"{relations.clips - relations.recognised:,} faces were not compared; "
+            "people are told apart by names, sources and copies "
             "only, unless identity_check.model is set when clips are curated",
             err=True,
         )

@@ -1,4 +1,15 @@
-"""``faceloom verify`` and ``faceloom status``: whether a dataset is intact, and how far its run has come."""
+"""``faceloom verify`` and ``faceloom status``: check that a dataset is intact, and show how far a run has come.
+
+This module uses these terms:
+
+- A *build* is a folder with a dataset and possibly an *export*, which holds clips for another trainer.
+- A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of their results.
+- A *layer* is a group of sample fields with its own tars, and a *measure* adds per-sample results.
+- The *stored analysis* is a dataset's cache of shots, faces and landmarks.
+- *Derivatives* are what was made from a dataset. They are recorded so that a *takedown*, which removes footage on
+  request, can find them.
+- A *lease* is a lock file that keeps other writers out. A *job* is a lease that records the state of a whole command.
+"""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -18,7 +29,7 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
-_CLIP = (
+_CLIP_JSON_COLUMNS = (
     "clip_id",
     "source_key",
     "of_clip",
@@ -59,24 +70,26 @@ def verify(
     from faceloom.shards.verify import verify as problems_of
 
     if forget:
-        _forget(dataset, forget)
+        _accept_losses(dataset, forget)
         return
     if is_export := _is_export(dataset):
-        problems, unchecked = _verify_export(dataset, "")
-        if unchecked:
-            raise UserError(unchecked)
+        problems, unchecked_message = _verify_export(dataset, "")
+        if unchecked_message:
+            raise UserError(unchecked_message)
     else:
         with cluster_with_progress("verifying", address):
             problems = problems_of(dataset)
     advice = "" if is_export else _advise_repair(dataset, [problem.file for problem in problems])
-    beside = dataset.parent / EXPORT_FOLDER
-    unchecked = None
-    has_export = dataset.name == DATASET_FOLDER and _is_export(beside)
+
+    # If the dataset belongs to a build, check that build's export too.
+    export_folder = dataset.parent / EXPORT_FOLDER
+    unchecked_message = None
+    has_export = dataset.name == DATASET_FOLDER and _is_export(export_folder)
     if has_export:
-        of_export, unchecked = _verify_export(beside, f"../{EXPORT_FOLDER}/")
-        problems += of_export
-    if unchecked:
-        text_console(stderr=as_json).print(f"note: {unchecked}", highlight=False, soft_wrap=True)
+        export_problems, unchecked_message = _verify_export(export_folder, f"../{EXPORT_FOLDER}/")
+        problems += export_problems
+    if unchecked_message:
+        text_console(stderr=as_json).print(f"note: {unchecked_message}", highlight=False, soft_wrap=True)
     if as_json:
         print_json([vars(problem) for problem in problems])
     else:
@@ -85,36 +98,61 @@ def verify(
     if problems:
         raise CheckFailed(f"{dataset}: {pluralize(len(problems), 'problem')}{advice}")
     if not as_json:
-        blocks = 0 if is_export else len(list_analysed_parts(dataset))
-        also = f", including the stored analysis of {pluralize(blocks, 'block')}" if blocks else ""
-        also += f"; so are the shards of {beside}" if has_export and not unchecked else ""
-        text_console().print(f"{dataset}: every {'shard' if is_export else 'file'} is intact{also}", soft_wrap=True)
+        num_analysed_blocks = 0 if is_export else len(list_analysed_parts(dataset))
+        details = (
+            f", including the stored analysis of {pluralize(num_analysed_blocks, 'block')}"
+            if num_analysed_blocks
+            else ""
+        )
+        details += f"; so are the shards of {export_folder}" if has_export and not unchecked_message else ""
+        text_console().print(f"{dataset}: every {'shard' if is_export else 'file'} is intact{details}", soft_wrap=True)
 
 
 def _is_export(folder: Path) -> bool:
+    """Return whether a folder is an export: it has an ``export.json``, and no dataset record."""
     from faceloom.shards._format.finding import _lacks_file
     from faceloom.shards.dataset import RECORD_NAME
 
     return not _lacks_file(folder, "export.json") and _lacks_file(folder, RECORD_NAME)
 
 
-def _verify_export(out: Path, prefix: str) -> tuple[list["Problem"], str | None]:
+def _verify_export(export_folder: Path, prefix: str) -> tuple[list["Problem"], str | None]:
+    """Check the files of an export.
+
+    Args:
+        prefix: The text to put before each problem's path, which is otherwise relative to the export.
+
+    Returns:
+        The problems, and a message if the export's clips could not be checked.
+    """
     from faceloom.exports._verifying import verify_export
 
-    problems, unchecked = verify_export(out)
-    return [replace(problem, file=prefix + problem.file) for problem in problems], unchecked
+    problems, unchecked_message = verify_export(export_folder)
+    return [replace(problem, file=prefix + problem.file) for problem in problems], unchecked_message
 
 
-def _advise_repair(dataset: Path, files: list[str]) -> str:
+def _advise_repair(dataset: Path, damaged_files: list[str]) -> str:
+    """Return advice to use ``--repair``, for the end of an error message.
+
+    The result is empty unless a damaged file belongs to a block, and the dataset can be repaired.
+    """
     from faceloom.shards._repairing.damage import is_block_file, is_repairable
     from faceloom.shards.dataset import DatasetRecord
 
-    if any(map(is_block_file, files)) and is_repairable(DatasetRecord.load(dataset)):
+    if any(map(is_block_file, damaged_files)) and is_repairable(DatasetRecord.load(dataset)):
         return "; to make the damaged blocks again, run the same `build` or `curate` command with --repair"
     return ""
 
 
-def _forget(dataset: Path, names: list[str]) -> None:
+def _accept_losses(dataset: Path, names: list[str]) -> None:
+    """Carry out ``verify --forget``: accept that files of a dataset are lost or damaged, and report each change.
+
+    Depending on the name, this deletes damaged parts, deletes a whole layer or measure, empties damaged blocks, forgets
+    the derivatives that are gone, or records that missing files are no longer expected.
+
+    Args:
+        names: The values of ``--forget``, which name files and folders within the dataset.
+    """
     from faceloom.shards._contents.presence import forget_lost_files
     from faceloom.shards._format.leases import lease_for_writing
     from faceloom.shards._repairing.discarding import (
@@ -129,29 +167,36 @@ def _forget(dataset: Path, names: list[str]) -> None:
     names = [name.rstrip("/") for name in names]
     for name in filter(names.__contains__, DISCARDABLE_NAMES):
         typer.echo(f"{name}: deleted {pluralize(discard_damaged(dataset, name), 'damaged part')}", err=True)
-    for name in (whole := [name for name in names if name.startswith(DISCARDABLE_PREFIXES)]):
+    for name in (layers_and_measures := [name for name in names if name.startswith(DISCARDABLE_PREFIXES)]):
         discard_layer_or_measure(dataset, name)
         typer.echo(f"deleted {name}", err=True)
-    if not (names := [name for name in names if name not in (*DISCARDABLE_NAMES, *whole)]):
+    if not (names := [name for name in names if name not in (*DISCARDABLE_NAMES, *layers_and_measures)]):
         return
-    DatasetRecord.load(dataset)  # no lease is written into a folder that is not a dataset
+    DatasetRecord.load(dataset)  # Check first, so that no lease is written into a folder that is not a dataset.
     with lease_for_writing(dataset, "verify"):
         for name in names:
             if name == SHARD_FOLDER:
                 from faceloom.curation._repair.run import empty_damaged_blocks
 
-                emptied = pluralize(len(empty_damaged_blocks(dataset)), "damaged block")
-                typer.echo(f"emptied {emptied}; `build` or `curate` adds the footage that is still there", err=True)
+                emptied_text = pluralize(len(empty_damaged_blocks(dataset)), "damaged block")
+                typer.echo(
+                    f"emptied {emptied_text}; `build` or `curate` adds the footage that is still there", err=True
+                )
                 continue
             if name == DERIVATIVES_FOLDER:
                 from faceloom._takedown.derivatives.finding import prune_derivative_entries
 
-                gone = ", ".join(prune_derivative_entries(dataset))
-                rest = "takedowns find what was made from these only if you name it"
-                typer.echo(f"forgot {gone}; {rest}" if gone else "all derivatives are still there", err=True)
+                forgotten_names = ", ".join(prune_derivative_entries(dataset))
+                takedown_warning = "takedowns find what was made from these only if you name it"
+                typer.echo(
+                    f"forgot {forgotten_names}; {takedown_warning}"
+                    if forgotten_names
+                    else "all derivatives are still there",
+                    err=True,
+                )
                 continue
-            lost = forget_lost_files(dataset, name)
-            typer.echo(f"{name} is accepted as it is, with {pluralize(len(lost), 'lost file')}", err=True)
+            lost_files = forget_lost_files(dataset, name)
+            typer.echo(f"{name} is accepted as it is, with {pluralize(len(lost_files), 'lost file')}", err=True)
 
 
 @commands.command("status", epilog="Example: faceloom status talks --clips")
@@ -184,30 +229,34 @@ def status(
         else:
             typer.echo("\n".join(describe_status(read_status(dataset))))
         return
-    if _show_jobs(dataset, as_json):
+    if _show_status_without_dataset(dataset, as_json):
         warn_ignored_options({"--clips": clips or None}, "a dataset")
         return
-    found = status_of(dataset)
+    dataset_status = status_of(dataset)
     if as_json:
-        every = ClipTable(dataset).read(_CLIP).to_pylist() if clips else None
-        print_json(found.as_json() | ({} if every is None else {"every_clip": every}))
+        clip_rows = ClipTable(dataset).read(_CLIP_JSON_COLUMNS).to_pylist() if clips else None
+        print_json(dataset_status.as_json() | ({} if clip_rows is None else {"every_clip": clip_rows}))
         return
     console = text_console()
-    for line in found.lines():
+    for line in dataset_status.lines():
         console.print(line, highlight=False, soft_wrap=True)
-    if found.blocks:
-        if len(videos := found._videos):
+    if dataset_status.blocks:
+        if len(videos := dataset_status._videos):
             console.print(outcome_table(videos))
-        if "failed" in found.ledger["outcome"].unique().to_pylist():
+        if "failed" in dataset_status.ledger["outcome"].unique().to_pylist():
             console.print("to try the failed clips again, give `build` or `curate` --retry-failed", soft_wrap=True)
-        if found.time.seconds:
-            console.print(_build_time_table(found.time))
+        if dataset_status.time.seconds:
+            console.print(_build_time_table(dataset_status.time))
     if clips:
         print_clips(ClipTable(dataset).read(), console)
 
 
-def _show_jobs(folder: Path, as_json: bool) -> bool:
-    """Show the status of an export, or of a build that has no dataset yet. Returns whether ``folder`` is one of these."""
+def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:
+    """Print the status of an export, or of a build that has no dataset yet.
+
+    Returns:
+        Whether a status was printed. It is False for a dataset, for any other folder, and if the storage cannot be read.
+    """
     from faceloom.shards._format.finding import _lacks_file
     from faceloom.shards.dataset import RECORD_NAME
 
@@ -222,9 +271,9 @@ def _show_jobs(folder: Path, as_json: bool) -> bool:
         if jobs is None:
             jobs = find_unfinished_jobs(folder / DATASET_FOLDER) or find_unfinished_jobs(folder) or None
         elif folder.name == EXPORT_FOLDER:
-            with suppress(OSError):  # a key may open only the export
+            with suppress(OSError):  # The storage credentials may give access to the export only.
                 jobs += [job for job in find_unfinished_jobs(folder.parent / DATASET_FOLDER) if job.name == "build"]
-    except OSError:  # the reader of the dataset says what is wrong
+    except OSError:  # The caller then reads the folder as a dataset, which reports what is wrong.
         return False
     if jobs is None:
         return False

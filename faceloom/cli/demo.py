@@ -1,4 +1,11 @@
-"""``faceloom demo``: runs the commands of the whole chain, one after the other."""
+"""``faceloom demo``: run the whole pipeline on a few real clips, from footage to an animated portrait.
+
+The demo builds, verifies and encodes a dataset, and then trains twice. The first run takes a few steps in each of the
+paper's stages, only to show that they work. The second trains the *preview*, a small model that learns on a CPU how
+lips and eyes move. The preview then animates a portrait of an astronaut with the motion of a *driving video*.
+
+Running the demo again resumes it. A dataset, run or model that cannot be reused is renamed rather than deleted.
+"""
 
 import os
 import shutil
@@ -30,20 +37,20 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
-_SMALL_FACES = ["character.min_face_px=36", "crop.max_upscale=6"]
-"""The man in the car is filmed at 176 × 144, and his face is 57 px high."""
-DEMO_BUILD_OVERRIDES = [*_SMALL_FACES, "run.block_clips=4", "flow.model=raft-small", "flow.coarse=true"]
-"""Overrides of the recipe of ``faceloom build``. Every other threshold has its default."""
+_SMALL_FACE_OVERRIDES = ["character.min_face_px=36", "crop.max_upscale=6"]
+"""Overrides that admit the demo's small faces. The man in the car is filmed at 176 × 144, and his face is 57 px high."""
+DEMO_BUILD_OVERRIDES = [*_SMALL_FACE_OVERRIDES, "run.block_clips=4", "flow.model=raft-small", "flow.coarse=true"]
+"""The settings in which the demo differs from ``faceloom build``. Every other threshold has its default."""
 
-_STEPS = {"base": 60, "motion": 10, "identity": 10, "joint": 2}
-"""Steps of the config ``demo``. They only show that the paper's stages run."""
+_STEPS_BY_STAGE = {"base": 60, "motion": 10, "identity": 10, "joint": 2}
+"""The number of training steps in each stage of the config ``demo``. They only show that the paper's stages run."""
 _PREVIEW_STEPS = 400
-"""With ``--long``, it takes all steps of its config."""
-_DRIVING = "man_in_car.mp4"
-"""The demo's only video in which somebody talks."""
-_PORTRAIT = "astronaut.png"
-_ANIMATED = "astronaut.mp4"
-_BESIDE = "side-by-side.mp4"
+"""The number of training steps of the preview. With ``--long``, it takes all steps of its config instead."""
+_DRIVING_NAME = "man_in_car.mp4"
+"""The file name of the driving video, which is the demo's only video in which somebody talks."""
+_PORTRAIT_NAME = "astronaut.png"
+_RESULT_NAME = "astronaut.mp4"
+_SIDE_BY_SIDE_NAME = "side-by-side.mp4"
 
 
 @commands.command("demo", epilog="Example: faceloom demo --out demo")
@@ -71,35 +78,43 @@ def demo(
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line
 
-    of = config.by_part([each for each in overrides or () if not each.startswith("preview.")])
-    previewing = [] if long else [f"stages.joint.steps={_PREVIEW_STEPS}"]
-    previewing += [each.removeprefix("preview.") for each in overrides or () if each.startswith("preview.")]
-    # Each command loads its own part. Loading all of them here reports misspelt keys before the first command starts.
-    config.load(CurationConfig, "demo", of["curate"])
-    encoding = config.load(EncodeConfig, "demo", of["encode"])
-    config.load(TrainConfig, "demo", of["train"])
-    config.load(TrainConfig, "preview", previewing)
-    animation = config.load(AnimateConfig, "preview", of["animate"])
+    overrides_by_part = config.by_part(
+        [override for override in overrides or () if not override.startswith("preview.")]
+    )
+    preview_overrides = [] if long else [f"stages.joint.steps={_PREVIEW_STEPS}"]
+    preview_overrides += [
+        override.removeprefix("preview.") for override in overrides or () if override.startswith("preview.")
+    ]
+    # Each command loads its own settings. Loading all of them here reports misspelt keys before the first one starts.
+    config.load(CurationConfig, "demo", overrides_by_part["curate"])
+    encode_config = config.load(EncodeConfig, "demo", overrides_by_part["encode"])
+    config.load(TrainConfig, "demo", overrides_by_part["train"])
+    config.load(TrainConfig, "preview", preview_overrides)
+    animate_config = config.load(AnimateConfig, "preview", overrides_by_part["animate"])
     console = text_console()
     dataset = out / "dataset"
     run = out / "run"
-    encoder = _face_encoder(of["curate"], console)
-    told = f"note: the demo's videos are small, so it builds with --set {' --set '.join(_SMALL_FACES)}"
-    console.print(told, highlight=False, soft_wrap=True)
+    encoder = _fetch_face_encoder(overrides_by_part["curate"], console)
+    small_faces_note = (
+        f"note: the demo's videos are small, so it builds with --set {' --set '.join(_SMALL_FACE_OVERRIDES)}"
+    )
+    console.print(small_faces_note, highlight=False, soft_wrap=True)
     console.print("note: cut_short.mp4 is broken on purpose, so one clip will fail", highlight=False, soft_wrap=True)
-    # The recipe extends the config `quick`. Naming that keeps the flow on the CPU on any machine.
-    curating = [*DEMO_BUILD_OVERRIDES, *of["curate"], f"face.encoder={encoder}"]
-    _make_dataset(out, "quick", curating, of["encode"], console)
-    page = out / "audit.html"
-    sheets = out / "contact-sheets"
-    list(inspect(dataset, sheets))
-    drawn, moved = landmark_videos(dataset, out / "videos", out / "landmarks")
-    _train(dataset, run, "demo", [*_choose_steps(run), f"data.face_tokens={encoder}", *of["train"]], console)
-    preview = out / ("preview-long" if long else "preview") if fits_preview(encoding.deciding) else None
-    if preview:
+    # A build's settings extend the config `quick`. Naming that config keeps the flow on the CPU on any machine.
+    curate_overrides = [*DEMO_BUILD_OVERRIDES, *overrides_by_part["curate"], f"face.encoder={encoder}"]
+    _make_dataset(out, "quick", curate_overrides, overrides_by_part["encode"], console)
+    audit_page = out / "audit.html"
+    contact_sheets = out / "contact-sheets"
+    list(inspect(dataset, contact_sheets))
+    landmark_video, retargeted_video = landmark_videos(dataset, out / "videos", out / "landmarks")
+    _train(
+        dataset, run, "demo", [*_choose_steps(run), f"data.face_tokens={encoder}", *overrides_by_part["train"]], console
+    )
+    preview_folder = out / ("preview-long" if long else "preview") if fits_preview(encode_config.deciding) else None
+    if preview_folder:
         console.print("training the preview", highlight=False)
-        _train(dataset, preview / "run", "preview", previewing, console)
-        _animate_astronaut(preview, out / "videos", animation, console)
+        _train(dataset, preview_folder / "run", "preview", preview_overrides, console)
+        _animate_astronaut(preview_folder, out / "videos", animate_config, console)
     else:
         console.print("note: the preview cannot train on these latents, so nothing is animated", soft_wrap=True)
 
@@ -107,67 +122,88 @@ def demo(
     for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
         console.print(line, highlight=False, soft_wrap=True)
     console.print(f"\n{loss_line(run)}\n\nopen:", highlight=False, soft_wrap=True)
-    shown = {
-        page: "why each clip was kept or dropped",
-        sheets: "what each sample contains: frames, landmarks, flow, face",
-        drawn: "the woman's landmarks next to her frames",
-        moved: "her motion, drawn in the shape of an astronaut's face",
+    descriptions_by_path = {
+        audit_page: "why each clip was kept or dropped",
+        contact_sheets: "what each sample contains: frames, landmarks, flow, face",
+        landmark_video: "the woman's landmarks next to her frames",
+        retargeted_video: "her motion, drawn in the shape of an astronaut's face",
     }
-    if preview:
-        shown[preview / _BESIDE] = "the astronaut, whom the model has never seen, talks like the man"
-    width = max(len(str(path)) for path in shown)
-    for path, what in shown.items():
-        console.print(f"  {path!s:{width}}  {what}", highlight=False, soft_wrap=True)
-    if preview and long:
-        _score_astronaut(preview, out / "videos")
-    elif preview:
+    if preview_folder:
+        descriptions_by_path[preview_folder / _SIDE_BY_SIDE_NAME] = (
+            "the astronaut, whom the model has never seen, talks like the man"
+        )
+    width = max(len(str(path)) for path in descriptions_by_path)
+    for path, description in descriptions_by_path.items():
+        console.print(f"  {path!s:{width}}  {description}", highlight=False, soft_wrap=True)
+    if preview_folder and long:
+        _score_astronaut(preview_folder, out / "videos")
+    elif preview_folder:
         typer.echo(f"note: {PREVIEW_NOTE}")
-    _tell_next_steps(out, preview, long)
+    _print_next_steps(out, preview_folder, long)
 
 
-def _tell_next_steps(out: Path, preview: Path | None, long: bool) -> None:
+def _print_next_steps(out: Path, preview_folder: Path | None, is_long: bool) -> None:
+    """Print the commands to try after the demo.
+
+    Args:
+        preview_folder: The folder of the preview model's run and export, or None if it was not trained.
+        is_long: Whether the demo ran with ``--long``.
+    """
     from faceloom.managing._next_steps import suggest_animating
 
     typer.echo()
-    activate = Path(sys.prefix, "bin/activate")
-    if not shutil.which("faceloom") and activate.is_file():  # as under `make demo`
-        typer.echo(f"to get the command:  source {quote_path(os.path.relpath(activate))}")
+    activate_script = Path(sys.prefix, "bin/activate")
+    # The virtual environment is not active, as under `make demo`.
+    if not shutil.which("faceloom") and activate_script.is_file():
+        typer.echo(f"to get the command:  source {quote_path(os.path.relpath(activate_script))}")
     typer.echo(f"to watch the clips:  {format_command('review', out)}")
-    if preview and not long:
+    if preview_folder and not is_long:
         typer.echo(f"to see scores:       {format_command('demo', '--long', '--out', out)}")
-    if preview:
-        typer.echo(f"with your own photo: {suggest_animating(preview / 'model', driving=out / 'videos' / _DRIVING)}")
+    if preview_folder:
+        typer.echo(
+            f"with your own photo: {suggest_animating(preview_folder / 'model', driving=out / 'videos' / _DRIVING_NAME)}"
+        )
 
 
 def _choose_steps(run: Path) -> list[str]:
-    """Choose the steps of each stage, as overrides. A run that has begun keeps its own."""
+    """Return the overrides that set the number of steps of each stage. A run that has begun keeps its recorded numbers."""
     from faceloom.training._steering.known import find_run_record
 
-    begun = {}
-    with suppress(UserError):  # training sets a damaged run aside
-        begun = {stage["name"]: stage["steps"] for stage in find_run_record(run).get("config", {}).get("stages", ())}
-    return [f"stages.{name}.steps={begun.get(name, steps)}" for name, steps in _STEPS.items()]
+    recorded_steps = {}
+    with suppress(UserError):  # `_train` moves a damaged run out of the way later.
+        recorded_steps = {
+            stage["name"]: stage["steps"] for stage in find_run_record(run).get("config", {}).get("stages", ())
+        }
+    return [f"stages.{name}.steps={recorded_steps.get(name, steps)}" for name, steps in _STEPS_BY_STAGE.items()]
 
 
-def _face_encoder(overrides: list[str], console: Console) -> str:
-    """SigLIP, unless ``overrides`` name another encoder. If the model cannot be had, its stand-in."""
+def _fetch_face_encoder(overrides: list[str], console: Console) -> str:
+    """Fetch the encoder of the face tokens, and return its name. It is SigLIP, unless ``overrides`` name another.
+
+    If the model is unavailable, print a note and return ``patches``, which uses pixels instead of an embedding.
+    """
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.face_tokens._face_tokens import fetch_encoder
 
-    face = config.load(CurationConfig, None, ["face.encoder=siglip", *overrides]).face
+    face_config = config.load(CurationConfig, None, ["face.encoder=siglip", *overrides]).face
     try:
-        fetch_encoder(face)
+        fetch_encoder(face_config)
     except UserError as error:
-        told = (
+        note = (
             f"note: {str(error).splitlines()[0]}\nnote: the demo continues with pixels in place of SigLIP's face tokens"
         )
-        console.print(told, highlight=False, soft_wrap=True)
+        console.print(note, highlight=False, soft_wrap=True)
         return "patches"
-    return face.encoder
+    return face_config.encoder
 
 
 def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", console: Console) -> None:
-    """Export the run in ``folder`` and animate the astronaut with it, unless that is done."""
+    """Export the preview model and animate the astronaut with it. Each step is skipped if its output is up to date.
+
+    Args:
+        folder: Holds the training run in ``run``, and receives the model and the resulting videos.
+        videos: The folder with the portrait and the driving video.
+    """
     from faceloom.animation.animate import Pair, animate, prepare
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.loading import load_pipeline
@@ -182,30 +218,44 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
         _set_aside(model, console)
     if not model.exists():
         export(run, "diffusers", model)
-    found = find_checkpoint(model)
-    pair = Pair(videos / _PORTRAIT, videos / _DRIVING, folder / _ANIMATED, folder / _BESIDE)
-    used = folder / "animate.json"  # other settings make it newer than the videos
-    if not used.is_file() or used.read_text("utf-8") != settings.model_dump_json():
-        write_atomic(used, settings.model_dump_json().encode())
-    if any(_is_outdated(video, model / EXPORT_RECORD, used) for video in (pair.out, folder / _BESIDE)):
+    model_info = find_checkpoint(model)
+    pair = Pair(videos / _PORTRAIT_NAME, videos / _DRIVING_NAME, folder / _RESULT_NAME, folder / _SIDE_BY_SIDE_NAME)
+    settings_file = folder / "animate.json"
+    # The file is rewritten only when the settings change. It is then newer than the videos, so they are made again.
+    if not settings_file.is_file() or settings_file.read_text("utf-8") != settings.model_dump_json():
+        write_atomic(settings_file, settings.model_dump_json().encode())
+    if any(
+        _is_outdated(video, model / EXPORT_RECORD, settings_file) for video in (pair.out, folder / _SIDE_BY_SIDE_NAME)
+    ):
         console.print("animating the astronaut", highlight=False)
-        with FaceReader(settings.landmarks or found.trained_on.backend, "faceloom demo", found.extra_models) as reader:
-            prepared = prepare(pair, found.trained_on, reader, settings)
-            animate(prepared, load_pipeline(model, settings.load), settings)
+        with FaceReader(
+            settings.landmarks or model_info.trained_on.backend, "faceloom demo", model_info.extra_models
+        ) as reader:
+            prepared_pair = prepare(pair, model_info.trained_on, reader, settings)
+            animate(prepared_pair, load_pipeline(model, settings.load), settings)
 
 
 def _score_astronaut(folder: Path, videos: Path) -> None:
+    """Score the animated astronaut in ``folder`` against its inputs in ``videos``, and print the scores."""
     from faceloom.evaluation.config import EvaluateConfig
     from faceloom.evaluation.pairs import Pair
 
     typer.echo("\nscores of this one video; the portrait is new, but the man's motion was trained on:")
-    pair = Pair("astronaut", folder / _ANIMATED, videos / _PORTRAIT, videos / _DRIVING, None)
+    pair = Pair("astronaut", folder / _RESULT_NAME, videos / _PORTRAIT_NAME, videos / _DRIVING_NAME, None)
     _score([pair], ["v2"], EvaluateConfig(), folder / "scores", PREVIEW_NOTE)
 
 
 @hide_advice()
 def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[str], console: Console) -> None:
-    """Complete ``out/dataset``, including latents. If it is damaged or from another demo, it is renamed first."""
+    """Build, verify and encode ``out/dataset``, resuming where possible.
+
+    An existing dataset that is damaged, or comes from a demo with other settings, is renamed first.
+
+    Args:
+        settings: The ``--config`` of the build.
+        curating: The overrides for the build.
+        encoding: The overrides for encoding the latents.
+    """
     from faceloom.curation.manifest.ingest import ingest
 
     manifest = out / "manifest.parquet"
@@ -218,8 +268,17 @@ def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[
     _encode(dataset=dataset, source="demo", overrides=encoding)
 
 
-def can_resume_demo(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
-    """Whether the commands that follow can resume with the content of ``dataset``."""
+def can_resume_demo(
+    manifest: Path, dataset: Path, config_name: str, curate_overrides: list[str], encode_overrides: list[str]
+) -> bool:
+    """Return whether the demo can continue with an existing dataset.
+
+    It cannot if planning the build or the encoding refuses the dataset, or if the dataset is finished but damaged. The
+    result is True while another process is at work on the dataset, so that it is not renamed under that process.
+
+    Args:
+        config_name: The ``--config`` of the build.
+    """
     from faceloom.building._recipe import BuildRecipe
     from faceloom.building._request import read_settings
     from faceloom.curation.preflight import prepare
@@ -228,17 +287,19 @@ def can_resume_demo(manifest: Path, dataset: Path, settings: str, curating: list
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.plan import prepare as prepare_encoding
 
-    driver = sighting(lease_path(dataset))
-    if driver is not None and driver.at_work:
-        return True  # `build` reports which driver it is
+    lease_holder = sighting(lease_path(dataset))
+    if lease_holder is not None and lease_holder.at_work:
+        return True  # `build` will report which process holds the dataset.
     try:
-        # The first build chose this setting by the hardware, and the next one keeps it.
-        per = (read_settings(dataset) or {}).get("face", {}).get("per", "sample")
+        # The first build chose `face.per` to suit the hardware, and the next one keeps that value.
+        face_tokens_per = (read_settings(dataset) or {}).get("face", {}).get("per", "sample")
         plan = prepare(
-            BuildRecipe(config=settings, overrides=[f"face.per={per}", *curating]).make_config(), manifest, dataset
+            BuildRecipe(config=config_name, overrides=[f"face.per={face_tokens_per}", *curate_overrides]).make_config(),
+            manifest,
+            dataset,
         )
         if plan.finished:
-            prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
+            prepare_encoding(config.load(EncodeConfig, "demo", encode_overrides), dataset)
     except UserError:
         return False
     return not (plan.finished and problems_of(dataset))
@@ -246,7 +307,11 @@ def can_resume_demo(manifest: Path, dataset: Path, settings: str, curating: list
 
 @hide_advice()
 def _train(data: Path, run: Path, source: str, overrides: list[str], console: Console) -> None:
-    """Start the training run ``run``, or resume it. A run that cannot be resumed is moved out of the way."""
+    """Start or resume the training run in the folder ``run``. If it cannot be resumed, rename the folder and start again.
+
+    Args:
+        source: The ``--config`` of the run.
+    """
     if run.exists():
         try:
             train(data=[data], out=run, source=source, overrides=overrides, resume=True)
@@ -258,10 +323,13 @@ def _train(data: Path, run: Path, source: str, overrides: list[str], console: Co
 
 
 def _set_aside(folder: Path, console: Console) -> None:
-    """Rename the folder to make room for a new one. Nothing that the demo made before is deleted."""
-    names = (folder.with_name(f"{folder.name}.{number}") for number in count(1))
-    aside = next(name for name in names if not name.exists())
-    folder.rename(aside)
+    """Rename a folder to the first free ``NAME.1``, ``NAME.2`` and so on, and tell the user.
+
+    This makes room for a new folder without deleting what the demo made before.
+    """
+    candidates = (folder.with_name(f"{folder.name}.{number}") for number in count(1))
+    new_path = next(candidate for candidate in candidates if not candidate.exists())
+    folder.rename(new_path)
     console.print(
-        f"{folder} cannot be used again, so the demo makes a new one; the old one is now {aside}", soft_wrap=True
+        f"{folder} cannot be used again, so the demo makes a new one; the old one is now {new_path}", soft_wrap=True
     )

@@ -1,4 +1,9 @@
-"""``faceloom doctor``: what this machine has, which models are missing, what will be slow, and what to fix."""
+"""``faceloom doctor``: show what this machine has, which models are missing, what will be slow, and what to fix.
+
+The report separates *faults*, which prevent all work on footage and make the command fail, from *advice*, such as how
+to use the machine fully. The video and face libraries are tested in a subprocess, so that a crash in one of them can be
+reported.
+"""
 
 import os
 import platform
@@ -27,25 +32,43 @@ from faceloom.weights import models
 
 commands = typer.Typer()
 
-_PACKAGES = ("torch", "torchvision", "ray", "diffusers", "transformers", "accelerate", "av", "opencv-python", "numpy")
+_REPORTED_PACKAGES = (
+    "torch",
+    "torchvision",
+    "ray",
+    "diffusers",
+    "transformers",
+    "accelerate",
+    "av",
+    "opencv-python",
+    "numpy",
+)
+"""The packages whose versions are reported."""
 _SHARED_MEMORY = Path("/dev/shm")  # noqa: S108 - only its size is read
-_LEAST_SHARED = 1 << 30
+_MIN_SHARED_MEMORY_BYTES = 1 << 30
+"""With less shared memory than this, the user is advised to give the container more."""
 _GIB = 2**30
-_VIDEO = "writing and reading video"
-_FACES = "the face network"
-_LANDMARKER = "face_landmarker"
-_TRIAL_S = 300
+_VIDEO_TEST_NAME = "writing and reading video"
+_FACE_TEST_NAME = "the face network"
+_LANDMARKER_MODEL = "face_landmarker"
+_SELF_TEST_TIMEOUT_S = 300
+"""How many seconds the test of the libraries may take before it counts as hung."""
 
 
 @dataclass(frozen=True)
 class ModelState:
-    """Models that are needed together."""
+    """Whether a group of models that are needed together is on this machine.
+
+    Attributes:
+        models: The name of the group, as shown to the user.
+        needed_by: The commands or features that need the models, in words.
+    """
 
     models: str
     needed_by: str
     ready: bool
     get: str
-    """How to get them, if they are not ready."""
+    """How to get the models, if they are not ready."""
 
 
 @commands.command("doctor", epilog="Example: faceloom doctor --json")
@@ -55,35 +78,38 @@ def doctor(as_json: AsJson = False) -> None:
     Writes and reads a short video, and runs the face network if it is downloaded. Exits with 1 if something is broken that
     all work on footage needs. --json is for bug reports: it names no user and no folder.
     """
-    found = machine.gpus()
-    broken = [*_broken()]
-    advice = [*_advice(found)]
-    works, broken = ([], broken) if broken else _try_libraries_apart()
-    if not broken and _FACES not in works:
-        advice.append(f"{_FACES} was not tried; get it with: faceloom models fetch {_LANDMARKER}")
-    states = [] if broken else [*_model_states()]  # these need the packages that may be broken
+    gpus = machine.gpus()
+    faults = [*_iter_faults()]
+    advice = [*_iter_advice(gpus)]
+    passed_tests, faults = ([], faults) if faults else _try_libraries_in_subprocess()
+    if not faults and _FACE_TEST_NAME not in passed_tests:
+        advice.append(f"{_FACE_TEST_NAME} was not tried; get it with: faceloom models fetch {_LANDMARKER_MODEL}")
+    model_states = [] if faults else [*_model_states()]  # Listing models imports packages that may be broken.
     if as_json:
         print_json(
             {
-                **_facts(found),
-                "models": [asdict(state) for state in states],
-                "expect": _expectations(found),
-                "works": works,
-                "broken": broken,
+                **_collect_machine_facts(gpus),
+                "models": [asdict(state) for state in model_states],
+                "expect": _describe_expected_speed(gpus),
+                "works": passed_tests,
+                "broken": faults,
                 "advice": advice,
             }
         )
     else:
-        _print(found, works, states, advice)
-    if broken:
-        raise CheckFailed("\n".join(broken))
+        _print_report(gpus, passed_tests, model_states, advice)
+    if faults:
+        raise CheckFailed("\n".join(faults))
 
 
-def _facts(found: Sequence[Gpu]) -> dict[str, Any]:
-    """What the machine has. Sizes are in GiB."""
-    disks = {"here": Path.cwd()}
-    with suppress(UserError):  # `_broken` tells it
-        disks["for models"] = models.cache_folder()
+def _collect_machine_facts(gpus: Sequence[Gpu]) -> dict[str, Any]:
+    """Return the machine's software versions, processor, memory, free disk space and GPUs, as JSON values.
+
+    The entries ``memory`` and ``free_disk`` are in GiB.
+    """
+    folders_by_label = {"here": Path.cwd()}
+    with suppress(UserError):  # `_iter_faults` reports that there is no folder for models.
+        folders_by_label["for models"] = models.cache_folder()
     return {
         "faceloom": faceloom.__version__,
         "python": platform.python_version(),
@@ -91,20 +117,20 @@ def _facts(found: Sequence[Gpu]) -> dict[str, Any]:
         "cores": machine.cores(),
         "bfloat16": computes_bfloat16(),
         "memory": round(machine.memory_bytes() / _GIB, 1),
-        "free_disk": {name: _free_gib(folder) for name, folder in disks.items()},
-        "gpus": [asdict(gpu) for gpu in found],
-        "packages": {name: installation.version(name) for name in _PACKAGES},
+        "free_disk": {name: _measure_free_gib(folder) for name, folder in folders_by_label.items()},
+        "gpus": [asdict(gpu) for gpu in gpus],
+        "packages": {name: installation.version(name) for name in _REPORTED_PACKAGES},
     }
 
 
-def _free_gib(folder: Path) -> float:
-    """Free space of the disk that ``folder`` is on, or will be on once it exists."""
-    there = next(each for each in (folder, *folder.parents) if each.exists())
-    return round(shutil.disk_usage(there).free / _GIB, 1)
+def _measure_free_gib(folder: Path) -> float:
+    """Return the free space in GiB of the disk that ``folder`` is on, or will be on once it exists."""
+    existing_folder = next(candidate for candidate in (folder, *folder.parents) if candidate.exists())
+    return round(shutil.disk_usage(existing_folder).free / _GIB, 1)
 
 
-def _broken() -> Iterator[str]:
-    """What keeps Faceloom from working on footage at all, with the remedy."""
+def _iter_faults() -> Iterator[str]:
+    """Yield a message, with its remedy, for each fault that keeps Faceloom from working on footage at all."""
     yield from installation.faults()
     try:
         tempfile.gettempdir()
@@ -116,129 +142,170 @@ def _broken() -> Iterator[str]:
     except UserError:
         yield "no folder can hold models; set XDG_CACHE_HOME to one that can be written"
         return
-    wrong = [state.model.name for state in map(models.locate, models.files()) if state.path and not state.usable]
-    if wrong:
-        yield f"not the files that were tested: {', '.join(wrong)}; fix this with: faceloom models fetch {' '.join(wrong)}"
+    mismatched_models = [
+        state.model.name for state in map(models.locate, models.files()) if state.path and not state.usable
+    ]
+    if mismatched_models:
+        yield (
+            f"not the files that were tested: {', '.join(mismatched_models)}; "
+            f"fix this with: faceloom models fetch {' '.join(mismatched_models)}"
+        )
 
 
-def _try_libraries_apart() -> tuple[list[str], list[str]]:
-    """What works and what is broken. A library that was built for another processor ends its process."""
-    (answer,) = apart(_try_libraries, [_LANDMARKER], 1, _TRIAL_S)
-    return answer or ([], [f"a library for video or faces has crashed or hung; {REINSTALL_ADVICE}"])
+def _try_libraries_in_subprocess() -> tuple[list[str], list[str]]:
+    """Test the video and face libraries in a subprocess, and return the names of the passed tests, and the faults.
+
+    A library that was built for another processor kills the process that runs it. A crash or a timeout is returned as a
+    fault.
+    """
+    (result,) = apart(_try_libraries, [_LANDMARKER_MODEL], 1, _SELF_TEST_TIMEOUT_S)
+    return result or ([], [f"a library for video or faces has crashed or hung; {REINSTALL_ADVICE}"])
 
 
 def _try_libraries(landmarker: str) -> tuple[list[str], list[str]]:
-    works = []
+    """Write and read a short video, and run the face model if its file is on this machine. Stop at the first error.
+
+    Args:
+        landmarker: The name of the face model in the model registry.
+
+    Returns:
+        The names of the tests that passed, and a list of at most one error message.
+    """
+    passed_tests = []
     try:
         from faceloom.curation._running.self_test import check_face_model, check_video
 
         check_video()
-        works.append(_VIDEO)
+        passed_tests.append(_VIDEO_TEST_NAME)
         if task_file := models.locate(landmarker).path:
             check_face_model(task_file)
-            works.append(_FACES)
+            passed_tests.append(_FACE_TEST_NAME)
     except UserError as error:
-        return works, [str(error)]
-    except Exception as error:  # an import may raise anything
-        return works, [describe_broken_install("load its libraries", error)]
-    return works, []
+        return passed_tests, [str(error)]
+    except Exception as error:  # Importing a broken package may raise any exception.
+        return passed_tests, [describe_broken_install("load its libraries", error)]
+    return passed_tests, []
 
 
-def _advice(found: Sequence[Gpu]) -> Iterator[str]:
-    """What keeps the machine from being used fully, with the remedy."""
-    if found and (fault := installation.cuda_fault(found[0].driver)):
+def _iter_advice(gpus: Sequence[Gpu]) -> Iterator[str]:
+    """Yield a message, with its remedy, for each problem that keeps the machine from being used fully."""
+    if gpus and (fault := installation.cuda_fault(gpus[0].driver)):
         yield fault
-    if found and (fault := installation._check_conv3d_bug()):
+    if gpus and (fault := installation._check_conv3d_bug()):
         yield fault
-    if found and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
+    if gpus and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"
-    if _SHARED_MEMORY.exists() and shutil.disk_usage(_SHARED_MEMORY).total < _LEAST_SHARED:
+    if _SHARED_MEMORY.exists() and shutil.disk_usage(_SHARED_MEMORY).total < _MIN_SHARED_MEMORY_BYTES:
         yield "there is little shared memory, which Ray and ranks on GPUs use; start the container with: --shm-size 8g"
 
 
 def _model_states() -> Iterator[ModelState]:
-    """All models of ``models.toml``, and those of the Hugging Face hub, by what they are needed for."""
+    """Yield the state of the main groups of models, with what needs each and how to get it.
+
+    They cover the default curation models, the demo's footage, large models of the Hugging Face hub, and the files that
+    users must supply themselves.
+    """
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.model_files import weights
     from faceloom.weights import hub
 
-    for names, what, needed_by in (
+    for names, group_name, needed_by in (
         ([*weights(CurationConfig())], "MediaPipe and RAFT", "curate, landmarks, animate"),
         ([name for name in models.files() if name.startswith("demo/")], "the demo's footage", "demo"),
     ):
-        missing = [name for name in names if not models.locate(name).usable]
-        get = f"downloaded on first use, or now with: faceloom models fetch {' '.join(missing)}"
-        yield ModelState(what, needed_by, not missing, get)
+        missing_names = [name for name in names if not models.locate(name).usable]
+        fetch_advice = f"downloaded on first use, or now with: faceloom models fetch {' '.join(missing_names)}"
+        yield ModelState(group_name, needed_by, not missing_names, fetch_advice)
     for name, needed_by in (("siglip-so400m", "build, animate"), ("cogvideox-5b-i2v", "encode, train")):
-        row = models.hub_models()[name]
-        get = f"downloaded on first use, or now with: faceloom models fetch {name}"
-        yield ModelState(row.hub_id, needed_by, hub.is_ready(row), get)
-    row = models.hub_models()["inception-v3"]
-    yield ModelState(row.hub_id, "the FID of evaluate", hub.is_ready(row), format_command("models", "fetch", row.name))
-    release = "Skywork/SkyReels-A1"
-    cached = hub.cached(release, "transformer") is not None
+        model = models.hub_models()[name]
+        fetch_advice = f"downloaded on first use, or now with: faceloom models fetch {name}"
+        yield ModelState(model.hub_id, needed_by, hub.is_ready(model), fetch_advice)
+    model = models.hub_models()["inception-v3"]
     yield ModelState(
-        release, f"animate --checkpoint {release}", cached, f"hf download {release} --exclude 'text_encoder/*'"
+        model.hub_id, "the FID of evaluate", hub.is_ready(model), format_command("models", "fetch", model.name)
     )
-    smirk = [name for name in models.user_files() if name.startswith(("smirk", "flame"))]
-    others = [name for name, row in models.user_files().items() if name not in smirk and not row.stand_in]
-    get = "`faceloom models list --json` says where to get each file"
-    for names, what, needed_by in (
-        (smirk, "SMIRK and FLAME", "curate --set landmarks.backend=smirk"),
-        (others, "face recognition and metrics", "curate --set identity_check.model=…, some metrics of evaluate"),
+    release = "Skywork/SkyReels-A1"
+    is_cached = hub.cached(release, "transformer") is not None
+    yield ModelState(
+        release, f"animate --checkpoint {release}", is_cached, f"hf download {release} --exclude 'text_encoder/*'"
+    )
+    smirk_files = [name for name in models.user_files() if name.startswith(("smirk", "flame"))]
+    other_user_files = [
+        name for name, model in models.user_files().items() if name not in smirk_files and not model.stand_in
+    ]
+    fetch_advice = "`faceloom models list --json` says where to get each file"
+    for names, group_name, needed_by in (
+        (smirk_files, "SMIRK and FLAME", "curate --set landmarks.backend=smirk"),
+        (
+            other_user_files,
+            "face recognition and metrics",
+            "curate --set identity_check.model=…, some metrics of evaluate",
+        ),
     ):
-        yield ModelState(what, needed_by, all(map(models.locate_user_file, names)), get)
+        yield ModelState(group_name, needed_by, all(map(models.locate_user_file, names)), fetch_advice)
 
 
-def _expectations(found: Sequence[Gpu]) -> dict[str, str]:
-    """What will be fast or slow, by command."""
-    if found and not installation.cuda_fault(found[0].driver):
+def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
+    """Return a sentence for each of ``curate``, ``train`` and ``animate`` on how it will run on this machine."""
+    if gpus and not installation.cuda_fault(gpus[0].driver):
         from faceloom.animation.memory_plan import plan_memory
 
-        free = found[0].free_mib
-        old = list_old_gpu_names()
-        half = "fp16" if found[0].name in old else "bf16"
-        memory = free and f"with SkyReels-A1: {plan_memory(free * 2**20, dtype=half).told}"
-        trained = f"fp32, with twice the memory, as the {old[0]} has no fused attention for bf16" if old else "bf16"
+        free_mib = gpus[0].free_mib
+        old_gpu_names = list_old_gpu_names()
+        half_dtype = "fp16" if gpus[0].name in old_gpu_names else "bf16"
+        memory_text = free_mib and f"with SkyReels-A1: {plan_memory(free_mib * 2**20, dtype=half_dtype).told}"
+        precision_text = (
+            f"fp32, with twice the memory, as the {old_gpu_names[0]} has no fused attention for bf16"
+            if old_gpu_names
+            else "bf16"
+        )
         return {
             "curate": "optical flow takes most of the time; compute it on the GPU with: --set run.flow.gpus=1",
-            "train": f"in {trained}; `faceloom train --plan --gpu NAME` says how much memory and time a run takes",
-            "animate": memory or f"runs on the GPU, in {half}",
+            "train": f"in {precision_text}; `faceloom train --plan --gpu NAME` says how much memory and time a run takes",
+            "animate": memory_text or f"runs on the GPU, in {half_dtype}",
         }
-    flow = "optical flow takes most of the time"
+    flow_text = "optical flow takes most of the time"
     if computes_bfloat16():
-        flow += ", though this processor is quick at it"
+        flow_text += ", though this processor is quick at it"
     return {
-        "curate": f"{flow}; make it cheaper with: --config cpu",
+        "curate": f"{flow_text}; make it cheaper with: --config cpu",
         "train": "too slow without a GPU, except for small models such as `--config preview`",
         "animate": "too slow without a GPU, except with such tiny models",
     }
 
 
-def _print(found: Sequence[Gpu], works: Sequence[str], states: Sequence[ModelState], advice: Sequence[str]) -> None:
-    facts = _facts(found)
+def _print_report(
+    gpus: Sequence[Gpu], passed_tests: Sequence[str], model_states: Sequence[ModelState], advice: Sequence[str]
+) -> None:
+    """Print the report as text, with a label at the start of each entry. Faults are left to the caller."""
+    facts = _collect_machine_facts(gpus)
     packages = [f"{name} {version}" for name, version in facts["packages"].items() if version]
-    ready = [state.models for state in states if state.ready]
+    ready_models = [state.models for state in model_states if state.ready]
     console = text_console()
     for label, text in (
         ("versions", f"faceloom {facts['faceloom']}, Python {facts['python']}, {', '.join(packages)}"),
         ("cores", f"{facts['cores']}, {'with' if facts['bfloat16'] else 'without'} bfloat16"),
         ("memory", f"{facts['memory']} GiB"),
-        ("free disk", ", ".join(f"{free} GiB {where}" for where, free in facts["free_disk"].items())),
-        ("GPU", "; ".join(map(_described, found)) or "none"),
+        ("free disk", ", ".join(f"{free_gib} GiB {disk_label}" for disk_label, free_gib in facts["free_disk"].items())),
+        ("GPU", "; ".join(map(_describe_gpu, gpus)) or "none"),
         ("", ""),
-        *_expectations(found).items(),
+        *_describe_expected_speed(gpus).items(),
         ("", ""),
-        *([("works", ", ".join(works))] if works else []),
-        *([("ready", ", ".join(ready) or "no models")] if states else []),
-        *(("missing", f"{each.models}, for {each.needed_by}\n{'':11}{each.get}") for each in states if not each.ready),
-        *(("advice", each) for each in advice),
+        *([("works", ", ".join(passed_tests))] if passed_tests else []),
+        *([("ready", ", ".join(ready_models) or "no models")] if model_states else []),
+        *(
+            ("missing", f"{state.models}, for {state.needed_by}\n{'':11}{state.get}")
+            for state in model_states
+            if not state.ready
+        ),
+        *(("advice", message) for message in advice),
     ):
-        # Lines are not broken here, so that commands can be copied.
+        # Long lines are not wrapped, so that the commands in them can be copied.
         console.print(f"{label:<9}  {text}".rstrip(), soft_wrap=True)
 
 
-def _described(gpu: Gpu) -> str:
+def _describe_gpu(gpu: Gpu) -> str:
+    """Return a GPU's name, followed by its total memory, free memory and driver version where they are known."""
     parts = [gpu.name]
     if gpu.memory_mib is not None:
         parts.append(f"{gpu.memory_mib / 1024:.1f} GiB")

@@ -1,4 +1,10 @@
-"""``faceloom evaluate``: measures how good animated portraits are."""
+"""``faceloom evaluate``: measure how good animated portraits are.
+
+Here, a *pair* is a result video with its portrait, its driving video and, optionally, the ground truth. Pairs come from
+folders, from a table, or from *held-out* samples, which were kept out of training. Held-out samples are first written
+as input files. The command then animates them with ``--checkpoint``, scores the existing ``--results``, or prints how
+to animate them.
+"""
 
 import sys
 from collections.abc import Mapping, Sequence
@@ -110,15 +116,19 @@ def evaluate(
     from faceloom.evaluation.pairs import from_folders, from_table
     from faceloom.managing._next_steps import count_gpus, suggest_animating
 
-    def note(line: str) -> None:
+    def print_note(line: str) -> None:
         typer.echo(f"note: {line}", err=True)
 
     if (checkpoint or adapter) and (results or not (checkpoint and held_out)):
         raise UserError("to animate and measure at once, give --checkpoint and --held-out, and leave out --results")
     if held_out is None or results is not None:
         warn_ignored_options({"--address": address}, "--held-out and --checkpoint")
-    animating = [each for each in overrides or () if checkpoint and each.startswith("animate.")]
-    settings = config.load(EvaluateConfig, source, [each for each in overrides or () if each not in animating])
+
+    # With --checkpoint, overrides that start with `animate.` configure the animation instead of the evaluation.
+    animate_overrides = [override for override in overrides or () if checkpoint and override.startswith("animate.")]
+    settings = config.load(
+        EvaluateConfig, source, [override for override in overrides or () if override not in animate_overrides]
+    )
     model_note = None
     if held_out is not None:
         from faceloom.evaluation._held_out.inputs import FOLDER, TABLE, pair_results, write_inputs
@@ -127,31 +137,37 @@ def evaluate(
         if pairs or references or driving or truth:
             raise UserError("--held-out gives all inputs; leave out --pairs, --references, --driving and --truth")
         check_folder(out)
-        run = find_run_unless_dataset(held_out)
-        dataset, skipped = find_held_out(held_out, run) if run else (held_out, None)
-        names = write_inputs(dataset, out / FOLDER, settings.held_out_samples, skipped, settings.held_out_motion, note)
+        run_record = find_run_unless_dataset(held_out)
+        dataset, skipped_samples = find_held_out(held_out, run_record) if run_record else (held_out, None)
+        pair_names = write_inputs(
+            dataset, out / FOLDER, settings.held_out_samples, skipped_samples, settings.held_out_motion, print_note
+        )
         motion = "self" if settings.held_out_motion == "self" else "relative"
-        if (by := run.get(SPLIT_KEY, {}).get("by", "people")) != "people":
-            typer.echo(f"note: {held_out} holds out {by} of one person, which say nothing about other faces", err=True)
+        if (split_unit := run_record.get(SPLIT_KEY, {}).get("by", "people")) != "people":
+            typer.echo(
+                f"note: {held_out} holds out {split_unit} of one person, which say nothing about other faces", err=True
+            )
         if checkpoint:
             results = out / "results"
-            chosen = [*config.by_part(animating)["animate"], *_adapter_setting(adapter)]
-            model_note = _animate(checkpoint, out / FOLDER / TABLE, results, source, chosen, run, motion, address)
+            model_overrides = [*config.by_part(animate_overrides)["animate"], *_adapter_setting(adapter)]
+            model_note = _animate_held_out(
+                checkpoint, out / FOLDER / TABLE, results, source, model_overrides, run_record, motion, address
+            )
         if results is None:
-            options = [*format_address_option(address), *(("--config", source) if source else ())]
-            options += ["--set", "batch.gpus=1"] if not as_json and any(count_gpus(address)) else []
-            _tell_next_steps(out / FOLDER / TABLE, len(names), out / "results", motion, options, as_json)
+            animate_options = [*format_address_option(address), *(("--config", source) if source else ())]
+            animate_options += ["--set", "batch.gpus=1"] if not as_json and any(count_gpus(address)) else []
+            _print_next_steps(out / FOLDER / TABLE, len(pair_names), out / "results", motion, animate_options, as_json)
             return
-        found = pair_results(results, out / FOLDER, names)
+        evaluation_pairs = pair_results(results, out / FOLDER, pair_names)
     elif pairs is not None:
         if results or references or driving or truth:
             raise UserError("--pairs already names all files; leave out --results, --references, --driving and --truth")
-        found = from_table(pairs, note)
+        evaluation_pairs = from_table(pairs, print_note)
     elif results and references and driving:
-        found = from_folders(results, references, driving, truth)
+        evaluation_pairs = from_folders(results, references, driving, truth)
     else:
         raise UserError("faceloom evaluate needs --results, --references and --driving, or --pairs, or --held-out")
-    _score(found, ("v2", "legacy") if mode == "both" else (mode,), settings, out, model_note, as_json)
+    _score(evaluation_pairs, ("v2", "legacy") if mode == "both" else (mode,), settings, out, model_note, as_json)
     if checkpoint and not as_json:
         typer.echo(f"next: {suggest_animating(checkpoint, adapter)}")
 
@@ -164,7 +180,16 @@ def _score(
     model_note: str | None,
     as_json: bool = False,
 ) -> None:
-    """Measure the ``pairs``, write tables and page to ``out``, and print the means."""
+    """Score result videos, write the tables and the HTML page to ``out``, and print the mean of each metric.
+
+    Args:
+        modes: How to compute the metrics: ``v2`` follows the SkyReels-A1 paper, and ``legacy`` its scripts.
+        model_note: A warning about the model that made the videos, to be shown with the scores, or None.
+        as_json: Print the summary as JSON instead of text.
+
+    Raises:
+        CheckFailed: If no video could be measured. The files are written nevertheless.
+    """
     from faceloom.evaluation.display import _list_remarks, absent_lines, summary_table
     from faceloom.evaluation.output import check_folder, write_tables
     from faceloom.evaluation.page import PAGE_FILE, write_page
@@ -172,60 +197,78 @@ def _score(
 
     check_folder(out)
 
-    def say(line: str) -> None:
+    def print_progress(line: str) -> None:
         typer.echo(line, err=True)
 
-    evaluation = replace(measure(pairs, modes, settings, say), model_note=model_note)
-    told = write_tables(evaluation, settings, out)
-    write_page(evaluation, told, settings, out / PAGE_FILE, say)
-    measured = any(each["mean"] is not None and each["coverage"] for each in told["metrics"].values())
+    evaluation = replace(measure(pairs, modes, settings, print_progress), model_note=model_note)
+    summary = write_tables(evaluation, settings, out)
+    write_page(evaluation, summary, settings, out / PAGE_FILE, print_progress)
+    has_scores = any(metric["mean"] is not None and metric["coverage"] for metric in summary["metrics"].values())
     if as_json:
-        print_json(told)
+        print_json(summary)
     else:
-        if measured:
-            text_console().print(summary_table(told))
-        for line in (*absent_lines(told), *_list_remarks(told)):
+        if has_scores:
+            text_console().print(summary_table(summary))
+        for line in (*absent_lines(summary), *_list_remarks(summary)):
             typer.echo(line)
         typer.echo(f"{out / PAGE_FILE}")
-    if not measured:
-        first = evaluation.reports[0]
-        reason = first.failure or next(iter(first.measures.values())).reason
-        raise CheckFailed(f"no video could be measured; {first.name}: {reason}")
+    if not has_scores:
+        first_report = evaluation.reports[0]
+        reason = first_report.failure or next(iter(first_report.measures.values())).reason
+        raise CheckFailed(f"no video could be measured; {first_report.name}: {reason}")
 
 
-def _animate(
+def _animate_held_out(
     checkpoint: str,
     table: Path,
     out: Path,
-    source: str | None,
+    config_source: str | None,
     overrides: Sequence[str],
-    run: Mapping[str, Any],
+    run_record: Mapping[str, Any],
     motion: str,
     address: str | None = None,
 ) -> str | None:
-    """Animate the ``table``, and return the note on the model. A ``run`` gives the steps and guidance of its validation."""
+    """Animate the held-out pairs that ``table`` lists, and write the videos to ``out``. A failed pair is not an error.
+
+    Args:
+        run_record: The record of the training run that held the samples out, or an empty mapping. The denoising steps
+            and the guidance scale of its validation are used as defaults.
+        motion: The default of the setting ``motion``, which is ``self`` or ``relative``.
+
+    Returns:
+        A warning if the model is too small to draw faces, and otherwise None.
+    """
     from faceloom.animation.animate_config import AnimateConfig
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.managing._next_steps import count_gpus
 
     defaults = {"motion": motion, "portrait": {"stitch": "never"}, "batch": {"gpus": int(any(count_gpus(address)))}}
-    if run:
-        validation = run["config"]["validation"]
+    if run_record:
+        validation = run_record["config"]["validation"]
         defaults |= {"steps": validation["video_steps"], "guidance": validation["guidance"]}
-    settings = config.load(AnimateConfig, source, overrides, defaults=[defaults])
-    # Standard output is for the scores, where a failed pair gets its row.
+    settings = config.load(AnimateConfig, config_source, overrides, defaults=[defaults])
+    # Standard output is reserved for the scores. A failed pair gets a row there, so the batch's exit code is ignored.
     with redirect_stdout(sys.stderr), suppress(typer.Exit):
         _animate_batch(checkpoint, table, out, settings, address=address, log_file=None, as_json=False)
     return find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)._note
 
 
-def _tell_next_steps(
-    table: Path, samples: int, results: Path, motion: str, options: Sequence[str], as_json: bool
+def _print_next_steps(
+    table: Path, num_samples: int, results: Path, motion: str, extra_options: Sequence[str], as_json: bool
 ) -> None:
+    """Print how to animate the held-out pairs that were just written, and how to score the results.
+
+    Args:
+        table: The table that lists the pairs.
+        results: The folder to suggest for the videos.
+        motion: The value to suggest for the setting ``motion``.
+        extra_options: Further words for the suggested ``faceloom animate`` command.
+        as_json: Print only the table's path and the number of samples, as JSON.
+    """
     if as_json:
-        print_json({"pairs": str(table), "samples": samples})
+        print_json({"pairs": str(table), "samples": num_samples})
         return
-    words = (
+    animate_arguments = (
         "--checkpoint",
         "MODEL",
         "--batch",
@@ -237,6 +280,6 @@ def _tell_next_steps(
         "--set",
         f"motion={motion}",
     )
-    typer.echo(f"{table}: {pluralize(samples, 'sample')}")
-    typer.echo(f"next: {format_command('animate', *words, *options)}")
+    typer.echo(f"{table}: {pluralize(num_samples, 'sample')}")
+    typer.echo(f"next: {format_command('animate', *animate_arguments, *extra_options)}")
     typer.echo(f"then run this command again with: --results {quote_path(results)}")

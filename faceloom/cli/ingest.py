@@ -1,4 +1,8 @@
-"""``faceloom ingest``: one command per dataset."""
+"""``faceloom ingest``: list the clips of a dataset in a *manifest*, the Parquet file that a build reads.
+
+Here, a *dataset* is a kind of input: a public corpus, a folder of videos, the user's table of clips, or the demo's
+footage. One subcommand is generated for each entry of :data:`DATASETS`.
+"""
 
 import inspect
 from collections.abc import Callable
@@ -18,20 +22,21 @@ from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path, location
 
 
-class _Datasets(TyperGroup):
-    """Answers an unknown name with the names of all datasets."""
+class _DatasetGroup(TyperGroup):
+    """The ``ingest`` command group, which answers an unknown subcommand with the names of the supported datasets."""
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        """Return the subcommand for a dataset's name. Raise :class:`UserError`, with the valid names, if there is none."""
         command = super().get_command(ctx, cmd_name)
         if command is None:
-            names = ", ".join(name for name, each in self.commands.items() if not each.hidden)
+            names = ", ".join(name for name, subcommand in self.commands.items() if not subcommand.hidden)
             raise UserError(f"there is no dataset {cmd_name!r}; choose one of: {names}")
         return command
 
 
 group = typer.Typer(
     name="ingest",
-    cls=_Datasets,
+    cls=_DatasetGroup,
     help="List the clips of a dataset in a manifest, with its people, labels and licence. `faceloom build` "
     "takes one manifest or several.",
     epilog="Example: faceloom ingest demo --root demo-videos --out demo.parquet",
@@ -39,17 +44,18 @@ group = typer.Typer(
 )
 
 
-def _ingest_command(dataset: Dataset) -> Callable[..., None]:
-    root_path = location if dataset in (FOLDER, LIST) else local_path
+def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
+    """Create the Typer command function that ingests one kind of dataset, with only the options that apply to it."""
+    parse_root = location if dataset in (FOLDER, LIST) else local_path
     if dataset is LIST:
-        given = typer.Option("--table", metavar="FILE", parser=root_path, help=f"The list: {dataset.layout}.")
+        root_option = typer.Option("--table", metavar="FILE", parser=parse_root, help=f"The list: {dataset.layout}.")
     else:
-        given = typer.Option(
-            "--root", metavar="DIR", parser=root_path, help=f"Folder of the dataset: {dataset.layout}."
+        root_option = typer.Option(
+            "--root", metavar="DIR", parser=parse_root, help=f"Folder of the dataset: {dataset.layout}."
         )
 
     def command(
-        root: Annotated[Path, given],
+        root: Annotated[Path, root_option],
         out: Annotated[
             Path,
             typer.Option("--out", metavar="MANIFEST", parser=location, help="Parquet file to write: a path or URL."),
@@ -109,39 +115,47 @@ def _ingest_command(dataset: Dataset) -> Callable[..., None]:
             )
         typer.echo(f"next: {_suggest_build(out)}")
 
-    has = {
+    # Typer reads a command's options from its signature, so remove those that this dataset does not support.
+    is_supported_by_option = {
         "columns": dataset is LIST,
         "all_shapes": dataset not in (DEMO, PANDA70M),
         "frames_fps": dataset in (FOLDER, LIST),
     }
-    parameters = [each for each in inspect.signature(command).parameters.values() if has.get(each.name, True)]
-    command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]  # Typer reads its options there
+    parameters = [
+        parameter
+        for parameter in inspect.signature(command).parameters.values()
+        if is_supported_by_option.get(parameter.name, True)
+    ]
+    command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     return command
 
 
 def _suggest_build(manifest: Path) -> str:
+    """Return the ``faceloom build`` command for a manifest, or advice to rename it if its suffix is not ``.parquet``."""
     if manifest.suffix.lower() != ".parquet":
         return f"give {manifest} the suffix .parquet, by which `faceloom build` knows a manifest"
     return format_command("build", manifest, "--out", find_free_name(f"{manifest.stem}-build"))
 
 
-def _example(dataset: Dataset) -> str:
-    given = (
+def _format_example(dataset: Dataset) -> str:
+    """Return the example that ends the help of a dataset's subcommand."""
+    options_text = (
         "--table clips.csv --out clips.parquet"
         if dataset is LIST
         else f"--root {dataset.name}-videos --out {dataset.name}.parquet"
     )
-    return f"Example: faceloom ingest {_name(dataset)} {given}"
+    return f"Example: faceloom ingest {_get_command_name(dataset)} {options_text}"
 
 
-def _name(dataset: Dataset) -> str:
+def _get_command_name(dataset: Dataset) -> str:
+    """Return the name of the subcommand that ingests a dataset."""
     return "table" if dataset is LIST else dataset.name
 
 
 for _dataset in DATASETS:
     group.command(
-        _name(_dataset),
+        _get_command_name(_dataset),
         help=f"{_dataset.summary}\n\nFrom {_dataset.origin}.",
-        epilog=_example(_dataset),
-    )(_ingest_command(_dataset))
-group.command(LIST.name, hidden=True)(_ingest_command(LIST))  # the former name of `table`
+        epilog=_format_example(_dataset),
+    )(_make_ingest_command(_dataset))
+group.command(LIST.name, hidden=True)(_make_ingest_command(LIST))  # The former name of `table` still works.

@@ -1,4 +1,8 @@
-"""What Ctrl-C does: the first one ends a command in good order, with the words that resume it; the second ends it at once."""
+"""Handle Ctrl-C, and work out the command line that resumes an interrupted command.
+
+The first Ctrl-C raises :class:`KeyboardInterrupt`, so that the command can clean up. It also restores the system's
+default action, so that a second Ctrl-C ends the process at once.
+"""
 
 import shutil
 import signal
@@ -9,47 +13,65 @@ from types import FrameType
 
 from faceloom.host._commands import quote_word
 
-_RESUMABLE = dict.fromkeys(("build", "curate", "add", "measure", "encode", "demo", "pairs", "takedown"), "") | {
-    "train": "--resume"
-}
-"""Commands that go on where they stopped if they are run again, and the option that they need for it."""
+_RESUME_OPTION_BY_COMMAND = dict.fromkeys(
+    ("build", "curate", "add", "measure", "encode", "demo", "pairs", "takedown"), ""
+) | {"train": "--resume"}
+"""The commands that continue where they stopped if they are run again, each with the option that it needs for that, or
+an empty string. ``animate`` is a special case, because it resumes only with ``--batch``.
+"""
 
 
 def install_interrupt_handler() -> None:
-    """Handle Ctrl-C from now on, unless it is ignored, as in the background of a shell script."""
-    in_main_thread = threading.current_thread() is threading.main_thread()
-    if in_main_thread and signal.getsignal(signal.SIGINT) in (signal.default_int_handler, signal.SIG_DFL):
-        signal.signal(signal.SIGINT, _interrupt)
+    """Install this module's handler for Ctrl-C.
+
+    Nothing happens outside the main thread, if another handler is installed, or if the signal is ignored, as in the
+    background of a shell script.
+    """
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    if is_main_thread and signal.getsignal(signal.SIGINT) in (signal.default_int_handler, signal.SIG_DFL):
+        signal.signal(signal.SIGINT, _handle_interrupt)
 
 
 def was_interrupted() -> bool:
-    """Whether Ctrl-C was pressed. Then the next one ends the process at once."""
+    """Return whether Ctrl-C has been pressed since :func:`install_interrupt_handler` installed its handler.
+
+    This is recognised by the signal having its default action again, with which the next Ctrl-C ends the process at once.
+    """
     return signal.getsignal(signal.SIGINT) == signal.SIG_DFL
 
 
 def format_resume_command() -> str | None:
-    """Return the command line that resumes the command of this process. None if it cannot be resumed."""
+    """Return the command line that resumes this process's command, or None if that command cannot be resumed."""
     arguments = sys.argv[1:]
     command = arguments[0] if arguments else ""
-    in_batches = command == "animate" and any(word.partition("=")[0] == "--batch" for word in arguments)
-    if command not in _RESUMABLE and not in_batches:
+    is_batch_animation = command == "animate" and any(word.partition("=")[0] == "--batch" for word in arguments)
+    if command not in _RESUME_OPTION_BY_COMMAND and not is_batch_animation:
         return None
-    option = _RESUMABLE.get(command, "")
+    resume_option = _RESUME_OPTION_BY_COMMAND.get(command, "")
     return " ".join(
-        map(quote_word, [*_program(), *arguments, *([option] if option and option not in arguments else [])])
+        map(
+            quote_word,
+            [
+                *_get_program_words(),
+                *arguments,
+                *([resume_option] if resume_option and resume_option not in arguments else []),
+            ],
+        )
     )
 
 
-def _program() -> list[str]:
-    """How this program was called: ``faceloom``, or its path, or ``python -m faceloom``."""
+def _get_program_words() -> list[str]:
+    """Return the words with which this program was started: ``faceloom``, its path, or ``python -m faceloom``."""
     script = sys.argv[0]
     if Path(script).name == "__main__.py":
+        # Drop the program's arguments from the end, which leaves the interpreter and its own options.
         return sys.orig_argv[: 1 - len(sys.argv)]
     name = Path(script).name
     return [name if shutil.which(name) == script else script]
 
 
-def _interrupt(number: int, frame: FrameType | None) -> None:
-    # The kernel itself ends the process the next time, even while native code runs or libraries clean up.
+def _handle_interrupt(signal_number: int, frame: FrameType | None) -> None:
+    """Raise :class:`KeyboardInterrupt` for the first Ctrl-C, and let the next one end the process."""
+    # With the default action, the kernel itself ends the process, even while native code runs or libraries clean up.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    signal.default_int_handler(number, frame)
+    signal.default_int_handler(signal_number, frame)

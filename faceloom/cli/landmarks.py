@@ -1,4 +1,9 @@
-"""``faceloom landmarks``: videos of drawn landmarks."""
+"""``faceloom landmarks``: make videos of drawn facial landmarks.
+
+``render`` draws a dataset's sample next to its frames. ``retarget`` moves a portrait's landmarks like the person in a
+*driving video*. With ``--like``, it writes a *control video*: a conditioning input in the format of an export for
+another trainer.
+"""
 
 from pathlib import Path
 from typing import Annotated, Literal
@@ -88,10 +93,11 @@ def landmarks_retarget(
     ] = None,
 ) -> None:
     """Make a video of a portrait's landmarks that move like the person in a driving video."""
-    rest = iter(files or ())
-    portrait = portrait or next(rest, None)
-    driving = driving or next(rest, None)
-    if portrait is None or driving is None or next(rest, None):
+    # Positional files fill in whichever of --portrait and --driving is missing, in that order.
+    positional_files = iter(files or ())
+    portrait = portrait or next(positional_files, None)
+    driving = driving or next(positional_files, None)
+    if portrait is None or driving is None or next(positional_files, None):
         raise UserError("give one portrait and one driving video, such as: me.jpg talk.mp4")
     from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
     from faceloom.shards._format.photos import is_photo

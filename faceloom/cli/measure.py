@@ -1,4 +1,8 @@
-"""``faceloom measure``: adds columns to the ledger of a finished dataset."""
+"""``faceloom measure``: add columns to the ledger of a finished dataset.
+
+The *ledger* is the dataset's table of per-clip results. The new columns come either from *measures*, which are plug-ins
+that compute statistics of each sample, or from the user's own table.
+"""
 
 from pathlib import Path
 from typing import Annotated
@@ -58,10 +62,14 @@ def measure(
     """
     if bool(measures) == (table is not None):
         raise UserError("give either --measure FILE.py:CLASS or --table FILE")
-    of_measures = {"--config": source, "--set": overrides, "--address": address, "--log-file": log_file}
-    of_table = {"--name": name, "--column": columns, "--text": texts, "--skip-unknown": skip_unknown}
-    if idle := [option for option, value in (of_table if measures else of_measures).items() if value]:
-        raise UserError(f"{idle[0]} works only with {'--table' if measures else '--measure'}; leave it out")
+    measure_options = {"--config": source, "--set": overrides, "--address": address, "--log-file": log_file}
+    table_options = {"--name": name, "--column": columns, "--text": texts, "--skip-unknown": skip_unknown}
+    if misplaced_options := [
+        option for option, value in (table_options if measures else measure_options).items() if value
+    ]:
+        raise UserError(
+            f"{misplaced_options[0]} works only with {'--table' if measures else '--measure'}; leave it out"
+        )
     if table is None:
         from faceloom.managing.adding._columns.api import run_measure_plans
         from faceloom.managing.adding._columns.plan import prepare_measure_plans
@@ -72,7 +80,7 @@ def measure(
     from faceloom.exports._updating.outdated import describe_old_choices
     from faceloom.managing.adding._columns.table import join_table
 
-    joined = join_table(
+    join_result = join_table(
         dataset,
         table,
         name=name,
@@ -82,7 +90,7 @@ def measure(
         replace=replace,
         plan=plan,
     )
-    typer.echo("\n".join(joined.format_lines("would add" if plan else "added")))
-    if joined.has_changed and not plan:
-        for note in describe_old_choices(dataset, [column.name for column in joined.record.columns]):
+    typer.echo("\n".join(join_result.format_lines("would add" if plan else "added")))
+    if join_result.has_changed and not plan:
+        for note in describe_old_choices(dataset, [column.name for column in join_result.record.columns]):
             typer.echo(f"note: {note}", err=True)

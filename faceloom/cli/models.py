@@ -1,4 +1,13 @@
-"""``faceloom models``: which models there are, which of them are on this machine, and how to get the others."""
+"""``faceloom models``: list the models that Faceloom uses, fetch them, and verify the files on this machine.
+
+There are four kinds:
+
+- A *pinned file* has a known SHA-256, and is downloaded into the cache. The demo's videos are pinned files too.
+- A *user file* may not be redistributed, so the user must supply it. Its *stand-in*, if it has one, is a hub model that
+  is used when the file is missing.
+- A *hub model* is a large model on the Hugging Face hub.
+- Faceloom's *own weights* are installed with the package, in all their versions.
+"""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -29,24 +38,31 @@ ModelNames = Annotated[
 @group.command("list", epilog="Example: faceloom models list --json")
 def models_list(as_json: AsJson = False) -> None:
     """List every model and demo file, and Faceloom's own weights. --json adds the source, sha256 and path of each."""
-    local = [models.locate(name) for name in models.files()]
-    supplied = {row: models.locate_user_file(name) for name, row in models.user_files().items()}
-    of_hub = {row: "ready" if hub.is_ready(row) else "from hub" for row in models.hub_models().values()}
+    pinned_files = [models.locate(name) for name in models.files()]
+    paths_by_user_file = {row: models.locate_user_file(name) for name, row in models.user_files().items()}
+    states_by_hub_model = {row: "ready" if hub.is_ready(row) else "from hub" for row in models.hub_models().values()}
     if as_json:
-        of_user = [_user_file_as_dict(row, path) for row, path in supplied.items()]
-        large = [vars(model) | {"state": ready} for model, ready in of_hub.items()]
-        print_json([_as_dict(state) for state in local] + of_user + large + [*_list_own()])
+        user_file_entries = [_user_file_as_dict(row, path) for row, path in paths_by_user_file.items()]
+        hub_entries = [vars(model) | {"state": hub_state} for model, hub_state in states_by_hub_model.items()]
+        print_json(
+            [_pinned_file_as_dict(pinned_file) for pinned_file in pinned_files]
+            + user_file_entries
+            + hub_entries
+            + [*_iter_own_weights()]
+        )
         return
     table = Table("name", "state", "MB", "licence", "description", box=None, header_style="bold")
     table.columns[0].no_wrap = table.columns[1].no_wrap = True
-    for state in local:
-        row = state.model
-        table.add_row(row.name, _state(state), f"{row.size_bytes / 1e6:.1f}", row.licence, row.note)
-    for user_file, path in supplied.items():
+    for pinned_file in pinned_files:
+        row = pinned_file.model
+        table.add_row(
+            row.name, _describe_pinned_state(pinned_file), f"{row.size_bytes / 1e6:.1f}", row.licence, row.note
+        )
+    for user_file, path in paths_by_user_file.items():
         size = f"{path.stat().st_size / 1e6:.1f}" if path else ""
-        table.add_row(user_file.name, _user_state(path), size, user_file.licence, user_file.note)
-    for model, ready in of_hub.items():
-        table.add_row(model.name, ready, "", model.licence, f"{model.hub_id}: {model.note}")
+        table.add_row(user_file.name, _describe_user_file_state(path), size, user_file.licence, user_file.note)
+    for model, hub_state in states_by_hub_model.items():
+        table.add_row(model.name, hub_state, "", model.licence, f"{model.hub_id}: {model.note}")
     console = text_console()
     console.print(table)
     console.print(
@@ -54,11 +70,15 @@ def models_list(as_json: AsJson = False) -> None:
         "--json shows where to get them and where to put them."
     )
     console.print("\nFaceloom's own weights are installed with it. A dataset keeps the versions that it began with.")
-    for own in _list_own():
-        typer.echo(f"\n{own['name']}, version {own['version']}: {own['note']}")
-        typer.echo(f"  fitted on: {own['fitted_on']}\n  licences of the inputs: {own['input_licences']}")
+    for own_weights in _iter_own_weights():
+        typer.echo(f"\n{own_weights['name']}, version {own_weights['version']}: {own_weights['note']}")
         typer.echo(
-            f"  not listed: {own['unlisted']}" if own["unlisted"] else "  --json lists every input with its hash"
+            f"  fitted on: {own_weights['fitted_on']}\n  licences of the inputs: {own_weights['input_licences']}"
+        )
+        typer.echo(
+            f"  not listed: {own_weights['unlisted']}"
+            if own_weights["unlisted"]
+            else "  --json lists every input with its hash"
         )
 
 
@@ -92,69 +112,96 @@ def models_fetch(
         typer.echo(
             f"{captioner}: {fetch_captioner_model(normalise_captioner(captioner)) or 'a server needs no download'}"
         )
-    of_run = for_config or source or overrides or measures
-    _fetch(names or ([] if of_run or captioner else [*models.files()]))
-    if of_run:
+    has_run_options = for_config or source or overrides or measures
+    _fetch_models(names or ([] if has_run_options or captioner else [*models.files()]))
+    if has_run_options:
         _fetch_for_run(for_config, source, overrides or (), measures or ())
 
 
 @group.command("verify", epilog="Example: faceloom models verify raft-large")
 def models_verify(names: ModelNames = None, as_json: AsJson = False) -> None:
     """Hash the files again. Exits with 1 if a file is not the pinned one, or if a named file is missing."""
-    states = models.verify(names or None)
+    pinned_files = models.verify(names or None)
     if as_json:
-        print_json([_as_dict(state) for state in states])
+        print_json([_pinned_file_as_dict(pinned_file) for pinned_file in pinned_files])
     else:
-        for state in states:
-            typer.echo(f"{_state(state)}: {state.model.name}" + (f"  {state.path}" if state.path else ""))
-    bad = [state for state in states if not state.usable and (names or state.path)]
-    if bad:
-        listed = ", ".join(f"{state.model.name} ({_state(state)})" for state in bad)
-        command = " ".join(["faceloom models fetch", *(state.model.name for state in bad)])
-        raise CheckFailed(f"{listed}; fix this with: {command}")
+        for pinned_file in pinned_files:
+            typer.echo(
+                f"{_describe_pinned_state(pinned_file)}: {pinned_file.model.name}"
+                + (f"  {pinned_file.path}" if pinned_file.path else "")
+            )
+    unusable_files = [
+        pinned_file for pinned_file in pinned_files if not pinned_file.usable and (names or pinned_file.path)
+    ]
+    if unusable_files:
+        unusable_text = ", ".join(
+            f"{pinned_file.model.name} ({_describe_pinned_state(pinned_file)})" for pinned_file in unusable_files
+        )
+        fetch_command = " ".join(["faceloom models fetch", *(pinned_file.model.name for pinned_file in unusable_files)])
+        raise CheckFailed(f"{unusable_text}; fix this with: {fetch_command}")
 
 
 def models_of(source: str, overrides: Sequence[str] = ()) -> list[str]:
-    """Return the names of the models that curation with the config ``source`` needs."""
+    """Return the names of the pinned model files that curation needs.
+
+    Args:
+        source: A YAML file or the name of a packaged config, as for ``--config``.
+    """
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.model_files import weights
 
     return [*weights(config.load(CurationConfig, source, overrides))]
 
 
-def _fetch(names: Sequence[str]) -> None:
-    large = models.hub_models()
+def _fetch_models(names: Sequence[str]) -> None:
+    """Fetch pinned files and hub models by name, and print where each is. A user file's stand-in is fetched in its place."""
+    hub_models = models.hub_models()
     stand_ins = {name: row.stand_in for name, row in models.user_files().items()}
     names = [stand_ins.get(name) or name for name in names]
-    for name, path in models.fetch([name for name in names if name not in large], typer.echo).items():
+    for name, path in models.fetch([name for name in names if name not in hub_models], typer.echo).items():
         typer.echo(f"{name}: {path}")
-    for row in (large[name] for name in names if name in large):
+    for row in (hub_models[name] for name in names if name in hub_models):
         typer.echo(f"{row.name}: {hub.fetch(row.hub_id, *row.parts, wanted_by=row.name)}")
 
 
-def _fetch_for_run(asked: str | None, source: str | None, overrides: Sequence[str], measures: Sequence[str]) -> None:
-    """``asked`` is the value of ``--for``."""
+def _fetch_for_run(
+    trainer_or_config: str | None, config_source: str | None, overrides: Sequence[str], measures: Sequence[str]
+) -> None:
+    """Fetch the models that a build or a curation run with these options needs.
+
+    Args:
+        trainer_or_config: The value of ``--for``. It is read as a config if it is not a known trainer and
+            ``config_source`` is None. In that case, the models of ``curate`` are fetched too, and a failure to list a
+            build's models or to fetch the large ones is only a warning.
+        config_source: The value of ``--config``.
+    """
     from faceloom.building._models import BuildModels
     from faceloom.building._recipe import BuildRecipe
     from faceloom.exports.targets import TARGETS
 
-    if asked is None or asked in TARGETS or source is not None:
-        needed = BuildModels.from_recipe(BuildRecipe(asked, config=source, overrides=overrides, measures=measures))
-        _fetch(needed.files)
-        needed.fetch_large()
+    if trainer_or_config is None or trainer_or_config in TARGETS or config_source is not None:
+        build_models = BuildModels.from_recipe(
+            BuildRecipe(trainer_or_config, config=config_source, overrides=overrides, measures=measures)
+        )
+        _fetch_models(build_models.files)
+        build_models.fetch_large()
         return
-    files = models_of(asked, overrides)
-    # Only warnings: images are built with this command where the hub's cache, or the code of a measure, comes only later.
+    file_names = models_of(trainer_or_config, overrides)
+    # Only warn here. This command is used to build container images, to which the hub's cache or the code of a measure
+    # (a user's plug-in) may be added later.
     try:
-        needed = BuildModels.from_recipe(BuildRecipe(config=asked, overrides=overrides, measures=measures))
-        files += needed.files
-        needed.fetch_large()
+        build_models = BuildModels.from_recipe(
+            BuildRecipe(config=trainer_or_config, overrides=overrides, measures=measures)
+        )
+        file_names += build_models.files
+        build_models.fetch_large()
     except UserError as error:
         typer.echo(f"warning: a build may still lack models: {error}", err=True)
-    _fetch(files)
+    _fetch_models(file_names)
 
 
-def _list_own() -> Iterator[dict[str, Any]]:
+def _iter_own_weights() -> Iterator[dict[str, Any]]:
+    """Yield a JSON entry for each version of each of Faceloom's own weights, including its provenance."""
     for setting in config.settings_of(_own.WeightsConfig()):
         for version in _own.list_versions(setting.key):
             yield {
@@ -168,29 +215,33 @@ def _list_own() -> Iterator[dict[str, Any]]:
             }
 
 
-def _state(local: models.LocalFile) -> str:
-    if local.path is None:
+def _describe_pinned_state(pinned_file: models.LocalFile) -> str:
+    """Return ``ready``, ``not fetched`` or ``wrong file`` for a file that has a pinned checksum."""
+    if pinned_file.path is None:
         return "not fetched"
-    return "ready" if local.usable else "wrong file"
+    return "ready" if pinned_file.usable else "wrong file"
 
 
-def _user_state(path: Path | None) -> str:
+def _describe_user_file_state(path: Path | None) -> str:
+    """Return the state of a file that the user must supply, given its path, or None if it was not found."""
     return "ready" if path else "supply it yourself"
 
 
-def _user_file_as_dict(row: models.UserFile, path: Path | None) -> dict[str, Any]:
+def _user_file_as_dict(user_file: models.UserFile, path: Path | None) -> dict[str, Any]:
+    """Return the JSON entry of a file that the user must supply. ``path`` is None if it was not found."""
     return {
-        **vars(row),
-        "state": _user_state(path),
+        **vars(user_file),
+        "state": _describe_user_file_state(path),
         "path": str(path) if path else None,
-        "put_at": str(row.put_at),
+        "put_at": str(user_file.put_at),
     }
 
 
-def _as_dict(local: models.LocalFile) -> dict[str, Any]:
+def _pinned_file_as_dict(pinned_file: models.LocalFile) -> dict[str, Any]:
+    """Return the JSON entry of a pinned file: its registry fields, with its state, path and checksum on this machine."""
     return {
-        **vars(local.model),
-        "state": _state(local),
-        "path": str(local.path) if local.path else None,
-        "found_sha256": local.sha256,
+        **vars(pinned_file.model),
+        "state": _describe_pinned_state(pinned_file),
+        "path": str(pinned_file.path) if pinned_file.path else None,
+        "found_sha256": pinned_file.sha256,
     }

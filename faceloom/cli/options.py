@@ -1,4 +1,14 @@
-"""Options and arguments that several commands share."""
+"""The options and arguments that several commands share, as annotated types for Typer.
+
+A command uses one as the type of a parameter, as in ``as_json: AsJson = False``. The help texts use these terms:
+
+- A *build* is the output folder of ``faceloom build``. It holds a dataset, and possibly an *export* of clips for
+  another trainer.
+- To *decide* a clip is to curate it, so that it is kept, rejected or failed.
+- A *block* is a group of consecutive clips that are written together.
+- A *measure* is a plug-in that computes statistics of candidate samples.
+- A *source* is the video that a clip comes from. :data:`ConfigSource` is unrelated: it is the value of ``--config``.
+"""
 
 from pathlib import Path
 from typing import Annotated
@@ -10,7 +20,9 @@ from faceloom.storage.location import local_path
 
 
 def locate_dataset(text: str) -> Path:
-    """Parse an argument that names an existing dataset, or the build around it."""
+    """Parse a folder or URL from the command line. For a build, return its dataset's folder, and otherwise the path
+    itself.
+    """
     from faceloom.shards._format.finding import find_dataset
 
     return find_dataset(text)
@@ -84,6 +96,7 @@ TRAINERS_HELP = (
     f"{', '.join(list_target_names())}. webdataset is for shards, and folder for any other trainer. "
     "Without a model, all but ltx2 are for Wan's image- and text-to-video models."
 )
+"""The part of the help of ``--for`` that lists the supported trainers."""
 TrainerOption = Annotated[
     str | None,
     typer.Option(

@@ -1,4 +1,7 @@
-"""``faceloom pairs``: finds videos that show the same motion on different people."""
+"""``faceloom pairs``: find pairs of videos that show the same motion on different people.
+
+Each candidate pair is kept, is rejected by a *rule* (a filter with a threshold), or fails because it cannot be measured.
+"""
 
 from collections import Counter
 from pathlib import Path
@@ -43,25 +46,29 @@ def pairs(
     from faceloom.evaluation.pairing.config import PairsConfig
     from faceloom.evaluation.pairing.run import judge
 
-    def say(line: str) -> None:
+    def print_to_stderr(line: str) -> None:
         typer.echo(line, err=True)
 
     settings = config.load(PairsConfig, source, overrides or ())
-    candidates = read_candidates(table, lambda note: say(f"note: {note}"))
-    rows = judge(candidates, out, settings, say, inputs=[table])
-    outcomes = Counter(row["outcome"] for row in rows)
-    rules = Counter(row["rule"] for row in rows if row["rule"])
+    candidates = read_candidates(table, lambda note: print_to_stderr(f"note: {note}"))
+    verdicts = judge(candidates, out, settings, print_to_stderr, inputs=[table])
+    outcome_counts = Counter(verdict["outcome"] for verdict in verdicts)
+    rule_counts = Counter(verdict["rule"] for verdict in verdicts if verdict["rule"])
     if as_json:
         print_json(
-            {"pairs": len(rows), **{name: outcomes[name] for name in ("kept", "rejected", "failed")}, "rules": rules}
+            {
+                "pairs": len(verdicts),
+                **{name: outcome_counts[name] for name in ("kept", "rejected", "failed")},
+                "rules": rule_counts,
+            }
         )
     else:
-        told = ", ".join(f"{count} × {rule}" for rule, count in rules.most_common())
+        rules_text = ", ".join(f"{count} × {rule}" for rule, count in rule_counts.most_common())
         typer.echo(
-            f"{out}: {pluralize(outcomes['kept'], 'pair')} kept, {outcomes['rejected']} rejected"
-            f"{f' ({told})' if told else ''}, {outcomes['failed']} failed"
+            f"{out}: {pluralize(outcome_counts['kept'], 'pair')} kept, {outcome_counts['rejected']} rejected"
+            f"{f' ({rules_text})' if rules_text else ''}, {outcome_counts['failed']} failed"
         )
-    if outcomes["failed"] == len(rows):
+    if outcome_counts["failed"] == len(verdicts):
         raise CheckFailed(
-            f"none of the {len(rows)} pairs could be measured; reason for the first: {rows[0]['message']}"
+            f"none of the {len(verdicts)} pairs could be measured; reason for the first: {verdicts[0]['message']}"
         )

@@ -1,4 +1,9 @@
-"""``faceloom people``: lists who is in the footage."""
+"""``faceloom people``: list who is in the footage.
+
+A *lane* is one face tracked through one shot, and a *person* is a cluster of lanes that show the same face. When a clip
+is curated again, its new rows *replace* the old ones. People who occur only in replaced rows are still listed, because
+a *takedown*, which removes a person on request, needs their ids.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -14,14 +19,15 @@ from faceloom.host._plural import pluralize
 
 commands = typer.Typer()
 
-_LISTED = 50
+_MAX_LISTED_PEOPLE = 50
+"""How many current people the table shows without ``--all``. The same limit applies to those of replaced footage."""
 
 
 @commands.command("people", epilog="Example: faceloom people talks")
 def people(
     dataset: Annotated[Path, typer.Argument(metavar="DIR", parser=locate_dataset, help="A build or a dataset.")],
     everybody: Annotated[
-        bool, typer.Option("--all", help=f"List everybody, not only the {_LISTED} with most footage.")
+        bool, typer.Option("--all", help=f"List everybody, not only the {_MAX_LISTED_PEOPLE} with most footage.")
     ] = False,
     as_json: AsJson = False,
 ) -> None:
@@ -45,47 +51,63 @@ def people(
                 f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
             )
-        replaced = ReplacedRows(dataset, record)
-        samples = read_traits(dataset, record)
-        current = replaced.drop_replaced(lanes)
-        kept_s = (samples.track.names.take(samples.track.codes), samples.seconds)
-        found = list_people(current, *kept_s)
-        # They are still in the tars, and a takedown needs their ids.
-        former = list_people(lanes.filter(pc.invert(pc.is_in(lanes["person"], current["person"]))), *kept_s)
-    found = [each | {"replaced": False} for each in found]
-    former = [each | {"replaced": True, "kept_s": 0.0} for each in former]
+        replaced_rows = ReplacedRows(dataset, record)
+        sample_traits = read_traits(dataset, record)
+        current_lanes = replaced_rows.drop_replaced(lanes)
+        sample_tracks = sample_traits.track.names.take(sample_traits.track.codes)
+        sample_seconds = sample_traits.seconds
+        current_people = list_people(current_lanes, sample_tracks, sample_seconds)
+        # People who occur only in replaced footage are still in the tars, and a takedown needs their ids.
+        former_people = list_people(
+            lanes.filter(pc.invert(pc.is_in(lanes["person"], current_lanes["person"]))), sample_tracks, sample_seconds
+        )
+    current_people = [person | {"replaced": False} for person in current_people]
+    former_people = [person | {"replaced": True, "kept_s": 0.0} for person in former_people]
     if as_json:
-        print_json({"dataset": str(dataset), "people": found + former})
+        print_json({"dataset": str(dataset), "people": current_people + former_people})
         return
     console = text_console()
-    listed = found + former if everybody else found[:_LISTED] + former[:_LISTED]
+    listed_people = (
+        current_people + former_people
+        if everybody
+        else current_people[:_MAX_LISTED_PEOPLE] + former_people[:_MAX_LISTED_PEOPLE]
+    )
     table = Table(box=None, pad_edge=False)
     for heading in ("person", "name", "min kept", "min seen", "sources", "to be seen in"):
         table.add_column(
             heading, justify="right" if heading.startswith(("min", "sources")) else "left", overflow="fold"
         )
     table.columns[0].no_wrap = True
-    for each in listed:
-        table.add_row(*_cells(each))
-    if listed:
+    for person in listed_people:
+        table.add_row(*_format_person_row(person))
+    if listed_people:
         console.print(table)
-    kept = sum(each["kept_s"] > 0 for each in found)
-    rest = f", and {len(former):,} more only in replaced footage" if former else ""
-    if unlisted := len(found) + len(former) - len(listed):
-        rest += f"; --all lists the other {unlisted:,}"
-    typer.echo(f"{pluralize(len(found), 'person', 'people', grouped=True)}, {kept:,} with samples{rest}")
+    num_with_samples = sum(person["kept_s"] > 0 for person in current_people)
+    details = f", and {len(former_people):,} more only in replaced footage" if former_people else ""
+    if num_unlisted := len(current_people) + len(former_people) - len(listed_people):
+        details += f"; --all lists the other {num_unlisted:,}"
+    typer.echo(
+        f"{pluralize(len(current_people), 'person', 'people', grouped=True)}, {num_with_samples:,} with samples{details}"
+    )
 
 
-def _cells(person: Mapping[str, Any]) -> list[str]:
+def _format_person_row(person: Mapping[str, Any]) -> list[str]:
+    """Return the table cells for one person: id, name, minutes kept, minutes seen, number of sources, and where to see
+    them.
+
+    Args:
+        person: An entry of :func:`list_people`, with the additional key ``replaced``.
+    """
     from faceloom.curation._time.words import format_source_time
 
-    seen = person["seen"]
-    where = format_source_time(seen["source_key"], seen["time_s"])
-    if face := seen["face"]:
-        where += ", " + ("left", "middle", "right")[min(2, int(3 * (face[0] + face[2]) / 2))]
-    kept = f"{person['kept_s'] / 60:,.2f}" + (
+    best_moment = person["seen"]
+    location_text = format_source_time(best_moment["source_key"], best_moment["time_s"])
+    if face_box := best_moment["face"]:
+        # The box is in fractions of the frame. Name the third of the frame's width that holds its centre.
+        location_text += ", " + ("left", "middle", "right")[min(2, int(3 * (face_box[0] + face_box[2]) / 2))]
+    kept_text = f"{person['kept_s'] / 60:,.2f}" + (
         " (replaced)" if person["replaced"] else "" if person["chosen"] else " (not chosen)"
     )
-    seen_min = f"{person['seen_s'] / 60:,.2f}"
-    sources = f"{len(person['sources']):,}"
-    return [person["person"], person["name"] or "", kept, seen_min, sources, where]
+    seen_text = f"{person['seen_s'] / 60:,.2f}"
+    sources_text = f"{len(person['sources']):,}"
+    return [person["person"], person["name"] or "", kept_text, seen_text, sources_text, location_text]

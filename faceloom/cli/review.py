@@ -1,4 +1,9 @@
-"""``faceloom review``: serves the page on which clips are watched, dropped and captioned."""
+"""``faceloom review``: serve the web page on which clips are watched, dropped and captioned.
+
+What a reviewer does is saved as *decisions*. With ``--update-export``, no page is served, and the decisions are applied
+to the *export*, the clips for another trainer. *Marks* are judgements saved from the audit page, and a *spot check* is
+a blind review of random clips.
+"""
 
 from pathlib import Path
 from typing import Annotated
@@ -50,11 +55,11 @@ def review(
 
     console = text_console()
 
-    def say(line: str) -> None:
+    def print_line(line: str) -> None:
         console.print(line, soft_wrap=True, highlight=False)
 
     if not update:
-        server.serve_review(folder, port, marks or [], say, origin, host, spot_check)
+        server.serve_review(folder, port, marks or [], print_line, origin, host, spot_check)
         return
     from faceloom.building._finishing.update import update_export
 
@@ -66,4 +71,4 @@ def review(
     if export is None:
         raise UserError(f"{folder} has no export; faceloom build --for and faceloom export-clips make one")
     for line in update_export(dataset, export):
-        say(line)
+        print_line(line)

@@ -1,4 +1,13 @@
-"""``faceloom curate`` and ``faceloom encode``: the Ray runs that make a dataset."""
+"""``faceloom curate`` and ``faceloom encode``: the Ray runs that make a dataset and its latents.
+
+Both commands check their inputs and make a plan, and then print it (``--plan``) or run it on pools of Ray workers. They
+use these terms:
+
+- A *manifest* lists the clips. To *decide* a clip is to curate it, so that it is kept, rejected or failed.
+- A *block* is a group of consecutive clips that are written together.
+- A *layer* is a group of sample fields, such as latents, with its own tars.
+- The *driver* is the process that runs the command. Its *job* is a lock file that records the command's state.
+"""
 
 from contextlib import nullcontext
 from pathlib import Path
@@ -91,59 +100,69 @@ def curate(
     if not plan:
         warn_ignored_options({"--sample": sample, "--json": as_json or None}, "--plan")
     console = text_console(stderr=plan and as_json)
-    chosen = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
-    settings = with_measures(config.load(CurationConfig, source, chosen), measures or ())
+    all_overrides = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
+    settings = with_measures(config.load(CurationConfig, source, all_overrides), measures or ())
     for note in describe_ineffective_settings(settings, builds=False):
         typer.echo(note, err=True)
     refuse_external_driver(address)
     with attempts(settings.storage), nullcontext() if plan else run_as_driver(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)
-        if not plan and (damaged := find_damaged_blocks(out, thorough=repair)):
-            with progress_display(console, "repairing") as report:
-                lines = repair_blocks(out, damaged, settings, [open_manifest(manifest)], address, report)
-            console.print("\n".join(lines), highlight=False, soft_wrap=True)
-        failed = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
-        prepared = _prepare_plan(
-            settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed)
+        if not plan and (damaged_blocks := find_damaged_blocks(out, thorough=repair)):
+            with progress_display(console, "repairing") as report_progress:
+                repair_lines = repair_blocks(
+                    out, damaged_blocks, settings, [open_manifest(manifest)], address, report_progress
+                )
+            console.print("\n".join(repair_lines), highlight=False, soft_wrap=True)
+
+        failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
+        curation_plan = _prepare_plan(
+            settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed_clips)
         )
-        for note in plan_notes(prepared, settings):
+        for note in plan_notes(curation_plan, settings):
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
-        if prepared.finished and not plan:
-            clips = prepared.manifest.count(limit)
-            done = f"1 clip of {manifest} is" if clips == 1 else f"all {clips} clips of {manifest} are"
-            console.print(f"nothing to do: {done} decided in {out}")
+        if curation_plan.finished and not plan:
+            num_clips = curation_plan.manifest.count(limit)
+            subject_text = f"1 clip of {manifest} is" if num_clips == 1 else f"all {num_clips} clips of {manifest} are"
+            console.print(f"nothing to do: {subject_text} decided in {out}")
         else:
             if not plan or sample:
                 bring_to_node(weights(settings))
             require_on_nodes("folder", out)
             if plan:
-                require_on_nodes("source", *prepared._list_first_files())
+                require_on_nodes("source", *curation_plan._list_first_files())
             resources = foreseen.predict_total_resources(address) if plan and not sample else connect(address)
-            sizes = pool_sizes(settings.run, resources, settings)
-            for note in advice(prepared.config, resources):
+            workers_per_pool = pool_sizes(settings.run, resources, settings)
+            for note in advice(curation_plan.config, resources):
                 console.print(f"note: {note}", soft_wrap=True)
             if plan:
                 if not as_json:
-                    console.print(plan_table(prepared, resources, sizes))
-                estimated = None
+                    console.print(plan_table(curation_plan, resources, workers_per_pool))
+                sample_budget = None
                 if sample:
                     from faceloom.building.budget import budget
 
-                    with progress_display(text_console(stderr=True), "deciding a sample") as report:
-                        estimated = budget(prepared, sample, lambda trial: Runner(trial, sizes, report).run())
+                    with progress_display(text_console(stderr=True), "deciding a sample") as report_progress:
+                        sample_budget = budget(
+                            curation_plan,
+                            sample,
+                            lambda trial_plan: Runner(trial_plan, workers_per_pool, report_progress).run(),
+                        )
                 if as_json:
-                    estimate = estimated.as_json() if estimated else None
-                    print_json({"plan": plan_rows(prepared, resources, sizes), "estimate": estimate})
-                elif estimated:
-                    console.print(estimated.table())
+                    estimate_json = sample_budget.as_json() if sample_budget else None
+                    print_json(
+                        {"plan": plan_rows(curation_plan, resources, workers_per_pool), "estimate": estimate_json}
+                    )
+                elif sample_budget:
+                    console.print(sample_budget.table())
                 return
-            log = log_file or logs.default_file(out, "curate")
-            with logs.log_file(log, command="curate"), progress_display(console, "curating") as report:
-                Runner(prepared, sizes, report).run()
+            log_path = log_file or logs.default_file(out, "curate")
+            with logs.log_file(log_path, command="curate"), progress_display(console, "curating") as report_progress:
+                Runner(curation_plan, workers_per_pool, report_progress).run()
+
         console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
-        if small := _describe_small_faces(out, prepared.config):
-            console.print(f"note: {small}", highlight=False, soft_wrap=True)
+        if small_faces_note := _describe_small_faces(out, curation_plan.config):
+            console.print(f"note: {small_faces_note}", highlight=False, soft_wrap=True)
 
 
 @encode_commands.command("encode", epilog="Example: faceloom encode talks --set codec.codec=pixels")
@@ -159,8 +178,8 @@ def encode(
     log_file: LogFile = None,
 ) -> None:
     """Encode a dataset's videos, landmark drawings and reference frames into a layer of latents."""
-    if following := _encode(dataset, source, overrides, layer, plan, address, log_file):
-        typer.echo(f"next: {following}")
+    if suggested_command := _encode(dataset, source, overrides, layer, plan, address, log_file):
+        typer.echo(f"next: {suggested_command}")
 
 
 def _encode(
@@ -172,7 +191,15 @@ def _encode(
     address: str | None = None,
     log_file: Path | None = None,
 ) -> str | None:
-    """Returns the next command; None for a plan."""
+    """Check the layer's name, and encode a dataset into that layer of latents as a job.
+
+    Args:
+        source: The value of ``--config``.
+        plan: Only print what would be done. No job is recorded.
+
+    Returns:
+        The command to suggest next, or None for a plan.
+    """
     from faceloom.shards._format.unfinished import make_layer_job
     from faceloom.shards.layers import layer_record_path
     from faceloom.training.encoding.plan import _check_layer_name
@@ -191,6 +218,15 @@ def _encode_layer(
     address: str | None,
     log_file: Path | None,
 ) -> str | None:
+    """Encode the samples that a layer of latents still lacks, and print notes and the outcomes.
+
+    Args:
+        source: The value of ``--config``.
+        plan: Only print the plan, the estimated time and the missing models.
+
+    Returns:
+        The command to suggest next, or None for a plan.
+    """
     from faceloom.landmarks.backend import load_backend
     from faceloom.managing._next_steps import find_layer, find_split_halves
     from faceloom.runtime._nodes import foreseen
@@ -214,59 +250,64 @@ def _encode_layer(
     from faceloom.training.encoding.vae import fetch_vae
     from faceloom.training.estimates._encoding.surplus import describe_surplus
 
-    def advise(note: str) -> None:
+    def print_note(note: str) -> None:
         for line in filter_advice([f"note: {note}"]):
             console.print(line, highlight=False, soft_wrap=True)
 
     console = text_console()
     settings = config.load(EncodeConfig, source, overrides or ())
     if not plan:
-        DatasetRecord.load(dataset)  # a wrong path is reported before a download
+        DatasetRecord.load(dataset)  # Report a wrong path before anything is downloaded.
         refuse_external_driver(address)
         fetch_vae(settings.codec)
-    prepared = _prepare_encode_plan(settings, dataset, layer, is_shown=plan)
-    if note := SampleTable(dataset, prepared.base).describe_training_subset():
-        advise(f"{note}; all are encoded, since that can change")
-    for note in _describe_kept_settings(prepared, settings):
-        advise(note)
-    if prepared.finished and not plan:
+    encode_plan = _prepare_encode_plan(settings, dataset, layer, is_shown=plan)
+    if note := SampleTable(dataset, encode_plan.base).describe_training_subset():
+        print_note(f"{note}; all are encoded, since that can change")
+    for note in _describe_kept_settings(encode_plan, settings):
+        print_note(note)
+    if encode_plan.finished and not plan:
         console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
     else:
-        for note in filter(None, (stand_in_note(prepared.config), describe_surplus(prepared, source))):
-            advise(note)
+        for note in filter(None, (stand_in_note(encode_plan.config), describe_surplus(encode_plan, source))):
+            print_note(note)
         if not plan:
             # Missing models are downloaded or reported here, not by workers.
-            load_backend(prepared.backend, str(dataset))
+            load_backend(encode_plan.backend, str(dataset))
         require_on_nodes("folder", dataset)
         resources = foreseen.predict_total_resources(address) if plan else connect(address)
-        workers = pool_size(prepared.config.run, resources)
-        idle = idle_gpus_note(settings.codec.device, settings.run.gpus, resources, "run.gpus")
-        if idle and settings.codec.codec == "vae":
-            advise(idle)
+        num_workers = pool_size(encode_plan.config.run, resources)
+        idle_note = idle_gpus_note(settings.codec.device, settings.run.gpus, resources, "run.gpus")
+        if idle_note and settings.codec.codec == "vae":
+            print_note(idle_note)
         if plan:
             from faceloom.training.estimates._encoding.hours import describe_encoding_time
 
-            console.print(plan_table(prepared, resources, workers))
-            hours = describe_encoding_time(
-                prepared.config, prepared.samples - prepared.samples_done, resources, workers
+            console.print(plan_table(encode_plan, resources, num_workers))
+            time_text = describe_encoding_time(
+                encode_plan.config, encode_plan.samples - encode_plan.samples_done, resources, num_workers
             )
-            for line in (f"time: {hours}", *(f"missing: {model}" for model in prepared._lacking)):
+            for line in (f"time: {time_text}", *(f"missing: {model}" for model in encode_plan._lacking)):
                 console.print(line, highlight=False, soft_wrap=True)
             return None
-        if settings.codec.codec == "vae" and not prepared.config.run.gpus:
+        if settings.codec.codec == "vae" and not encode_plan.config.run.gpus:
             from faceloom.host._cpu_time import warn_about_cpu_time
             from faceloom.training.estimates._encoding.hours import count_sample_flops
 
-            flops = count_sample_flops(prepared.config.codec) * (prepared.samples - prepared.samples_done)
-            warn_about_cpu_time("the VAE", flops, workers * prepared.config.run.cpus)
-        log = log_file or logs.default_file(dataset, f"encode.{layer}")
-        with logs.log_file(log, command="encode", layer=layer), progress_display(console, "encoding") as report:
-            EncodeRunner(prepared, workers, report).run()
-    for line in outcome_lines(prepared, read_outcomes(dataset, layer, len(prepared.parts))):
+            flops = count_sample_flops(encode_plan.config.codec) * (encode_plan.samples - encode_plan.samples_done)
+            warn_about_cpu_time("the VAE", flops, num_workers * encode_plan.config.run.cpus)
+        log_path = log_file or logs.default_file(dataset, f"encode.{layer}")
+        with (
+            logs.log_file(log_path, command="encode", layer=layer),
+            progress_display(console, "encoding") as report_progress,
+        ):
+            EncodeRunner(encode_plan, num_workers, report_progress).run()
+    for line in outcome_lines(encode_plan, read_outcomes(dataset, layer, len(encode_plan.parts))):
         console.print(line, highlight=False, soft_wrap=True)
-    for half in find_split_halves(dataset):
-        if not find_layer(half, layer):
+
+    # If the dataset was split into training and held-out data, suggest encoding a half that still lacks the layer.
+    for split_half in find_split_halves(dataset):
+        if not find_layer(split_half, layer):
             options = [("--config", source), ("--layer", layer), ("--address", address)]
             options += [("--set", setting) for setting in overrides or ()]
-            return format_command("encode", half, *(word for option in options if option[1] for word in option))
-    return next_command(prepared, source, address)
+            return format_command("encode", split_half, *(word for option in options if option[1] for word in option))
+    return next_command(encode_plan, source, address)

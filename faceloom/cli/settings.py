@@ -1,4 +1,9 @@
-"""``faceloom settings``: lists what ``--config`` and ``--set`` can change."""
+"""``faceloom settings``: list the settings that ``--config`` and ``--set`` can change.
+
+For ``build``, the values come from its *recipe*, which fits the packaged config to the options and the hardware.
+``build`` and ``curate`` also list the settings of added *measures*, the plug-ins that compute statistics of candidate
+samples.
+"""
 
 import json
 from collections.abc import Iterator, Sequence
@@ -34,6 +39,7 @@ _CONFIGS = {
     "evaluate": "faceloom.evaluation.config:EvaluateConfig",
     "pairs": "faceloom.evaluation.pairing.config:PairsConfig",
 }
+"""The config class of each command except ``build``, as ``module:class``, so that it is imported only when needed."""
 
 
 @commands.command("settings", epilog="Example: faceloom settings build | grep yaw")
@@ -68,26 +74,40 @@ def settings(
         recipe = BuildRecipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
         recipe = replace(recipe, fps=fps, silent_share=silent_share)
         recipe.refuse_export_options()
-        loaded: config.Section = recipe.make_config(ClusterHardware.from_cluster(address))
+        loaded_config: config.Section = recipe.make_config(ClusterHardware.from_cluster(address))
     else:
-        given = {"--for": target, "--frames": frames, "--size": size, "--framing": framing, "--address": address}
-        more = {"--other-voices": other_voices, "--fps": fps, "--silent-share": silent_share}
-        if option := next((name for name, value in (given | more).items() if value), None):
+        build_options = {
+            "--for": target,
+            "--frames": frames,
+            "--size": size,
+            "--framing": framing,
+            "--address": address,
+        }
+        more_build_options = {"--other-voices": other_voices, "--fps": fps, "--silent-share": silent_share}
+        if option := next((name for name, value in (build_options | more_build_options).items() if value), None):
             raise UserError(f"{option} changes only the settings of build; run: faceloom settings build {option} …")
         module, _, name = _CONFIGS[command].partition(":")
         # The stages of `faceloom train` have no defaults, but the command has a default config.
         source = source or ("skyreels_a1" if command == "train" else None)
-        loaded = config.load(getattr(import_module(module), name), source, overrides or ())
-    for each in _of_curate(loaded, measures or ()) if loaded.part == "curate" else config.settings_of(loaded):
-        value = each.value if isinstance(each.value, str) else json.dumps(each.value, ensure_ascii=False)
-        typer.echo(f"{each.key}={value}  # {each.meaning}")
+        loaded_config = config.load(getattr(import_module(module), name), source, overrides or ())
+    for setting in (
+        _iter_curation_settings(loaded_config, measures or ())
+        if loaded_config.part == "curate"
+        else config.settings_of(loaded_config)
+    ):
+        value = setting.value if isinstance(setting.value, str) else json.dumps(setting.value, ensure_ascii=False)
+        typer.echo(f"{setting.key}={value}  # {setting.meaning}")
 
 
-def _of_curate(loaded: Any, given: Sequence[str]) -> Iterator[config.Setting]:
-    """With the settings of each added measure. No weights are read."""
+def _iter_curation_settings(curation_config: Any, measure_specs: Sequence[str]) -> Iterator[config.Setting]:
+    """Yield the settings of a curation config, followed by those of each added measure. No weights are read.
+
+    Args:
+        measure_specs: The values of ``--measure``. Packaged measures that the config names are added too.
+    """
     from faceloom.curation.config import added_measures
 
-    measures = added_measures(loaded.measures, given)
-    yield from (each for each in config.settings_of(loaded) if each.key != "measures" or not measures)
+    measures = added_measures(curation_config.measures, measure_specs)
+    yield from (setting for setting in config.settings_of(curation_config) if setting.key != "measures" or not measures)
     for name, measure in measures.items():
         yield from config.settings_of(measure, f"measures.{name}.")

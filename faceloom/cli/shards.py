@@ -1,4 +1,15 @@
-"""``faceloom shards``: statistics of a dataset's shards and samples, repacking, and exports for other trainers."""
+"""``faceloom shards`` and ``faceloom export-clips``: describe a dataset's contents, repack it, or export its clips.
+
+This module uses these terms:
+
+- A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of their results.
+- A *layer* is a group of sample fields, and a *shard* is one of its tar files. The *base* is the layer that curation
+  writes.
+- The stored *analysis* is a dataset's cache of shots, faces and landmarks.
+- A *quota* limits how much is selected in total (``--take``), per person or per source video.
+- A *repack* is a copy of a dataset's samples in shards of equal size.
+- An *export* holds clips for another trainer, whose requirements are called a *target*.
+"""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -53,32 +64,35 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     layers = stats(dataset)
     analysis = analysis_stats(dataset)
     if as_json:
-        base, *others = ({**vars(layer), "fields": [vars(field) for field in layer.fields]} for layer in layers)
-        # Programs take every element for a layer, so the analysis is a key of the base, with which it was written.
-        print_json([base if analysis is None else base | {"analysis": vars(analysis)}, *others])
+        base_entry, *other_entries = (
+            {**vars(layer), "fields": [vars(field) for field in layer.fields]} for layer in layers
+        )
+        # Programs expect every element of the list to be a layer. The analysis is therefore a key of the base layer,
+        # with which it was written.
+        print_json([base_entry if analysis is None else base_entry | {"analysis": vars(analysis)}, *other_entries])
         return
     console = text_console()
     for layer in layers:
         state = "complete" if layer.complete else "unfinished"
         console.print(f"{layer.layer}: {state}, fingerprint {layer.fingerprint[:12]}", highlight=False)
-        spread = f"{layer.shard_samples_min} / {layer.shard_samples_median:g} / {layer.shard_samples_max}"
-        size = f"{layer.bytes / 1e6:.1f} MB in {layer.shards} of {pluralize(layer.parts, 'shard')}"
+        spread_text = f"{layer.shard_samples_min} / {layer.shard_samples_median:g} / {layer.shard_samples_max}"
+        size_text = f"{layer.bytes / 1e6:.1f} MB in {layer.shards} of {pluralize(layer.parts, 'shard')}"
         console.print(
-            f"  {pluralize(layer.samples, 'sample')}, {size}; samples per shard: {spread} (min / median / max)",
+            f"  {pluralize(layer.samples, 'sample')}, {size_text}; samples per shard: {spread_text} (min / median / max)",
             soft_wrap=True,
         )
         table = Table("  field", box=None, header_style="bold")
         for heading in ("samples", "MB", "mean kB"):
             table.add_column(heading, justify="right")
         for field in layer.fields:
-            size = f"{field.bytes / 1e6:.1f}"
-            mean = f"{field.mean_bytes / 1e3:.1f}"
-            table.add_row(f"  {field.field}", str(field.samples), size, mean)
+            size_text = f"{field.bytes / 1e6:.1f}"
+            mean_text = f"{field.mean_bytes / 1e3:.1f}"
+            table.add_row(f"  {field.field}", str(field.samples), size_text, mean_text)
         console.print(table)
     if analysis is not None:
-        size = f"{sum(analysis.tables.values()) / 1e6:.1f} MB"
+        size_text = f"{sum(analysis.tables.values()) / 1e6:.1f} MB"
         console.print(
-            f"analysis: {size} for {analysis.blocks} of {pluralize(layers[0].parts, 'block')}", highlight=False
+            f"analysis: {size_text} for {analysis.blocks} of {pluralize(layers[0].parts, 'block')}", highlight=False
         )
         table = Table("  table", box=None, header_style="bold")
         table.add_column("MB", justify="right")
@@ -112,29 +126,31 @@ def shards_composition(
     from faceloom.shards._selecting.traits import mask_matching_samples, read_traits
     from faceloom.shards.dataset import DatasetRecord
 
-    selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
+    quota = parse_sample_quota(max_per_person, max_per_source, take, seed)
     record = DatasetRecord.load(dataset)
     table = SampleTable(dataset, record)
     traits = read_traits(dataset, record)
-    dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
-    shown = allowed = mask_matching_samples(table, traits, where) & ~dropped
-    told: tuple[str, ...] = ()
-    if selection is not None:
-        shown = choose_samples(traits, selection, allowed)
-        told = describe_selection(traits, selection, allowed, shown)
-    made = compute_composition(traits.take(shown), top)
-    if dropped.any():
-        made["notes"].append(f"not counted: {describe_barred(table.read_left_out('not_dropped'))}")
-    if note := table.describe_training_subset(traits.clip_id.filter(shown)):
-        made["notes"].append(note)
+    is_dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
+    is_shown = is_allowed = mask_matching_samples(table, traits, where) & ~is_dropped
+    selection_lines: tuple[str, ...] = ()
+    if quota is not None:
+        is_shown = choose_samples(traits, quota, is_allowed)
+        selection_lines = describe_selection(traits, quota, is_allowed, is_shown)
+    composition = compute_composition(traits.take(is_shown), top)
+    if is_dropped.any():
+        composition["notes"].append(f"not counted: {describe_barred(table.read_left_out('not_dropped'))}")
+    if note := table.describe_training_subset(traits.clip_id.filter(is_shown)):
+        composition["notes"].append(note)
     if not record.complete:
-        made["notes"].append("the dataset is unfinished; these are the samples so far")
+        composition["notes"].append("the dataset is unfinished; these are the samples so far")
     if as_json:
-        print_json(made)
+        print_json(composition)
         return
     console = text_console()
-    notes = dict.fromkeys([*told[1:], *(f"note: {note}" for note in made["notes"])])
-    for line in (*told[:1], *format_composition(made), *notes):
+
+    # The first selection line is a summary and goes on top. The others are notes, which the composition may repeat.
+    notes = dict.fromkeys([*selection_lines[1:], *(f"note: {note}" for note in composition["notes"])])
+    for line in (*selection_lines[:1], *format_composition(composition), *notes):
         console.print(line, highlight=False, markup=False, emoji=False, soft_wrap=True)
 
 
@@ -186,7 +202,7 @@ def shards_repack(
     from faceloom.managing.repack import repack
 
     with cluster_with_progress("repacking", address):
-        made = repack(
+        result = repack(
             dataset,
             out,
             samples_per_shard,
@@ -199,26 +215,27 @@ def shards_repack(
             seed=seed,
             scope=scope,
         )
-    for name in made.left_out:
+    for name in result.left_out:
         typer.echo(f"left out: layer {name}, which is not complete", err=True)
     typer.echo(
-        f"{out}: {pluralize(made.samples, 'sample')} in {pluralize(made.shards, 'shard')}; layers: {', '.join(made.layers)}"
+        f"{out}: {pluralize(result.samples, 'sample')} in {pluralize(result.shards, 'shard')}; "
+        f"layers: {', '.join(result.layers)}"
     )
-    for note in made.notes:
+    for note in result.notes:
         typer.echo(f"  {note}")
-    if made.held_out is not None:
+    if result.held_out is not None:
         typer.echo(
-            f"{made.held_out.path}: {pluralize(made.held_out.samples, 'sample')} "
-            f"of {pluralize(made.held_out.groups, 'group')} of people"
+            f"{result.held_out.path}: {pluralize(result.held_out.samples, 'sample')} "
+            f"of {pluralize(result.held_out.groups, 'group')} of people"
         )
-    latents = next((find_layer(out, name) for name in made.layers if name.startswith("latents")), None)
-    if latents and "codec_fingerprint" in latents.config:
-        typer.echo(f"next: {suggest_training(out, latents.layer, latents.config, address=address)}")
+    latents_record = next((find_layer(out, name) for name in result.layers if name.startswith("latents")), None)
+    if latents_record and "codec_fingerprint" in latents_record.config:
+        typer.echo(f"next: {suggest_training(out, latents_record.layer, latents_record.config, address=address)}")
     else:
         typer.echo(f"next: {suggest_preparing(out, address=address)}")
 
 
-@group.command("export", hidden=True)  # its former name
+@group.command("export", hidden=True)  # The command's former name still works.
 @commands.command("export-clips", epilog="Example: faceloom export-clips talks --for diffsynth --out wan-i2v")
 def shards_export(
     dataset: Annotated[
@@ -289,20 +306,30 @@ def shards_export(
     The same command resumes an interrupted export. With --check, it looks for mistakes in any folder.
     """
     if check:
-        idle: dict[str, object] = {
+        export_options: dict[str, object] = {
             "--out": out,
             "--caption": caption,
             "--pairs": pairs,
             "--address": address,
             "--where": where,
         }
-        idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed, "--set": overrides or None}
-        idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source, "--silent-share": silent_share}
-        idle |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
-        given = [name for name, value in idle.items() if value is not None]
-        if given:
-            raise UserError(f"--check only reads a folder; leave out {' and '.join(given)}")
-        _check(local_path(str(dataset)), trainer, frames, fps, control, as_json, headers_only)
+        export_options |= {
+            "--size": size,
+            "--framing": framing,
+            "--take": take,
+            "--seed": seed,
+            "--set": overrides or None,
+        }
+        export_options |= {
+            "--max-per-person": max_per_person,
+            "--max-per-source": max_per_source,
+            "--silent-share": silent_share,
+        }
+        export_options |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
+        passed_options = [name for name, value in export_options.items() if value is not None]
+        if passed_options:
+            raise UserError(f"--check only reads a folder; leave out {' and '.join(passed_options)}")
+        _check_trainer_folder(local_path(str(dataset)), trainer, frames, fps, control, as_json, headers_only)
         return
     if out is None:
         raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
@@ -325,11 +352,11 @@ def shards_export(
     from faceloom.storage._runs import run_as_driver
     from faceloom.storage.transfers import attempts
 
-    selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
+    quota = parse_sample_quota(max_per_person, max_per_source, take, seed)
     warn_ignored_options({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")
     if trainer in TARGETS and not TARGETS[trainer].paired:
-        paired = " or ".join(name for name, target in TARGETS.items() if target.paired)
-        warn_ignored_options({"--pairs": pairs}, f"--for {paired}")
+        paired_trainers = " or ".join(name for name, target in TARGETS.items() if target.paired)
+        warn_ignored_options({"--pairs": pairs}, f"--for {paired_trainers}")
     console = text_console()
     storage = load(ExportSettings, None, overrides or ()).storage
     with (
@@ -337,13 +364,13 @@ def shards_export(
         run_as_driver(storage.wait_s),
         allow_cluster(address),
         open_export_job(out),
-        ExitStack() as entered,
+        ExitStack() as cleanup,
     ):
-        require_on_nodes("folder", root := find_dataset(dataset))
+        require_on_nodes("folder", dataset_root := find_dataset(dataset))
         require_on_nodes("output", out)
-        entered.enter_context(remove_export_on_refusal(root, out))
+        cleanup.enter_context(remove_export_on_refusal(dataset_root, out))
         plan = prepare(
-            root,
+            dataset_root,
             out,
             trainer,
             frames,
@@ -353,24 +380,24 @@ def shards_export(
             where,
             size,
             framing,
-            selection,
+            quota,
             other_voices,
             voice_references,
             control,
             silent_share,
         )
-        warn_of_missing_steps(root, plan.record.dataset)
+        warn_of_missing_steps(dataset_root, plan.record.dataset)
         if not _finish_without_cutting(plan):
             resources = connect(address)
-            log = logs.default_file(out, "export")
-            with logs.log_file(log, command="export"), progress_display(console, "exporting") as report:
-                ExportRunner(plan, report).run(resources)
+            log_path = logs.default_file(out, "export")
+            with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report_progress:
+                ExportRunner(plan, report_progress).run(resources)
         for line in outcome_lines(plan, read_outcomes(out, plan.parts)):
             console.print(line, highlight=False, soft_wrap=True)
 
 
-def _check(
-    given: Path,
+def _check_trainer_folder(
+    path: Path,
     trainer: str,
     frames: str | None,
     fps: int | None,
@@ -378,6 +405,19 @@ def _check(
     as_json: bool,
     headers_only: bool,
 ) -> None:
+    """Carry out ``export-clips --check``: print each row of a training set that the trainer would mishandle.
+
+    If the folder is an export for this trainer, its recorded settings are the defaults of ``frames``, ``fps`` and
+    ``control``.
+
+    Args:
+        path: A folder, or a list of clips, in the trainer's format.
+        control: The value of ``--control``, which names the kinds of control video that each clip should have.
+        headers_only: Skip the checks that decode video or look for speech.
+
+    Raises:
+        CheckFailed: If a row has a fault.
+    """
     from faceloom.exports._checking.voice_faults import prepare_speech_check
     from faceloom.exports._targets.control import add_control_columns, parse_control
     from faceloom.exports.check import check, wants_decord
@@ -386,21 +426,23 @@ def _check(
     from faceloom.exports.targets import target_of
     from faceloom.shards._decisions.decisions import DECISIONS_NAME
 
-    folder = given if given.is_dir() else given.parent
-    exported = exported_frames(folder, trainer)
-    target = target_of(trainer, fps or exported[1])
-    trained = frames or exported[0]
+    folder = path if path.is_dir() else path.parent
+    recorded_frames, recorded_fps = exported_frames(folder, trainer)
+    target = target_of(trainer, fps or recorded_fps)
+    training_frames = frames or recorded_frames
     target = add_control_columns(trainer, target, parse_control(control or _read_exported_control(folder, trainer)))
-    decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
-    speech = not headers_only and prepare_speech_check(target, lambda note: typer.echo(note, err=True))
-    rows = check(given, target, trained, decord=decord, repeats=not headers_only, speech=speech)
-    faulty, valid = tell_faults(rows, typer.echo, as_json=as_json)
-    if (given.absolute().parent / "dataset" / DECISIONS_NAME).is_file():
+    use_decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
+    check_speech = not headers_only and prepare_speech_check(target, lambda note: typer.echo(note, err=True))
+    rows = check(path, target, training_frames, decord=use_decord, repeats=not headers_only, speech=check_speech)
+    num_faulty, num_valid = tell_faults(rows, typer.echo, as_json=as_json)
+
+    # If the folder lies beside a reviewed dataset, it may not yet reflect the reviewers' decisions.
+    if (path.absolute().parent / "dataset" / DECISIONS_NAME).is_file():
         from faceloom._review.behind import describe_stale_export
 
-        if note := describe_stale_export(given.absolute()):
+        if note := describe_stale_export(path.absolute()):
             typer.echo(f"note: {note}", err=True)
-    if faulty:
-        raise CheckFailed(f"{given}: {faulty} invalid, {valid} valid")
+    if num_faulty:
+        raise CheckFailed(f"{path}: {num_faulty} invalid, {num_valid} valid")
     if not as_json:
-        typer.echo(f"{given}: {valid} valid, none invalid")
+        typer.echo(f"{path}: {num_valid} valid, none invalid")

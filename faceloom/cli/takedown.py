@@ -1,4 +1,16 @@
-"""``faceloom takedown``: removes what came from a source, a person or a licence, and keeps it out."""
+"""``faceloom takedown``: remove what came from a source, a person or a licence, and keep it out of later runs.
+
+:mod:`faceloom._takedown` finds and removes the footage. This module reports what is removed, and what is left for the
+user to do. It uses these terms:
+
+- A *source* is an input video. A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- An *unsure* track is removed although it may show somebody else. A *doubtful* track stays although it may show the
+  person, but is kept out of exports and training.
+- *Unsearched* footage could not be searched for the person. *Unexplained* folders have files that no row accounts for.
+- *Derivatives* were made from a dataset: exports for other trainers, training runs, and further datasets.
+- The *stored analysis* is a dataset's cache of shots, faces and landmarks.
+- A *receipt* is the record of a takedown in a dataset, which keeps the footage out.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -22,15 +34,20 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
-_SHOWN = 20
-_LEFT = {
+_MAX_LISTED = 20
+"""How many sources or tracks a list in the text output shows. ``--json`` lists all of them."""
+_UNRESOLVED_NOUNS = {
     "derivatives": "unreached folder",
     "unsearched": "unsearched source",
     "doubtful": "doubtful track",
     "unexplained": "unexplained folder",
 }
-_VOICE = "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
-_NOT_REACHED = (
+"""The singular noun for each kind of problem that :meth:`TakedownPlan.count_unresolved` counts."""
+_VOICE_REMINDER = (
+    "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
+)
+"""What the user must still remove if other samples stay in a source from which a person is removed."""
+_UNREACHABLE_PLACES = (
     "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
     "other audit pages and contact sheets",
     "backups, exports that you have copied or moved, and independent builds of the same footage, unless they were named",
@@ -38,6 +55,7 @@ _NOT_REACHED = (
     "exports, repacks, second cuts and runs that were made by an older version, or without write access to the dataset",
     "the indexes of archives on other machines: faceloom-*/archives in their TMPDIR",
 )
+"""The places that a takedown does not clean, and that the user is asked to clean by hand."""
 
 
 @commands.command("takedown", epilog="Example: faceloom takedown talks interviews --person anna --plan")
@@ -112,152 +130,212 @@ def takedown(
     from faceloom._takedown.takedown import Request, reserved
 
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
+
     with cluster_with_progress("searching" if plan else "taking down", address):
         reach = TakedownReach(datasets, everywhere=everywhere)
         with reserved([] if plan else reach.datasets):
-            planned = TakedownPlan(reach, datasets, request, checked=checked)
-            for each in () if as_json else planned.findings.found:
-                _say(_dataset_lines(planned, each, plan=plan))
-            receipts, lines = ({}, []) if plan else planned.carry_out(reason)
+            takedown_plan = TakedownPlan(reach, datasets, request, checked=checked)
+            for findings in () if as_json else takedown_plan.findings.found:
+                _print_lines(_iter_dataset_lines(takedown_plan, findings, is_dry_run=plan))
+            receipts, lines = ({}, []) if plan else takedown_plan.carry_out(reason)
     if as_json:
-        print_json([_as_json(planned, each, receipts.get(each.root)) for each in planned.findings.found])
+        print_json(
+            [
+                _findings_as_json(takedown_plan, findings, receipts.get(findings.root))
+                for findings in takedown_plan.findings.found
+            ]
+        )
         return
     lines += [f"receipt: {root / receipt}" for root, receipt in receipts.items()]
     if not plan and not lines:
         lines.append("nothing to do: it was taken down before")
-    lines += ["remove these yourself:", *(f"  {place}" for place in _not_reached(planned.findings.found))]
-    lines += _verdict_lines(planned, plan=plan)
+    lines += [
+        "remove these yourself:",
+        *(f"  {place}" for place in _list_unreachable_places(takedown_plan.findings.found)),
+    ]
+    lines += _iter_verdict_lines(takedown_plan, is_dry_run=plan)
     if plan:
         lines.append("nothing was changed; to remove it, run the same command without --plan")
-    _say(lines)
+    _print_lines(lines)
 
 
-def _say(lines: Iterable[str]) -> None:
+def _print_lines(lines: Iterable[str]) -> None:
+    """Print lines on standard output, without highlighting or wrapping."""
     for line in lines:
         text_console().print(line, highlight=False, soft_wrap=True)
 
 
-def _as_json(planned: "TakedownPlan", found: "Found", receipt: str | None) -> dict[str, object]:
+def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt: str | None) -> dict[str, object]:
+    """Return the JSON entry of one dataset. Its ``left``, ``unexplained`` and ``complete`` describe the whole takedown.
+
+    Args:
+        receipt: The path of the dataset's new or changed receipt, relative to the dataset, or None if there is none.
+    """
     return {
-        **found.as_json(),
+        **findings.as_json(),
         "receipt": receipt,
-        "beside": _list_beside(planned, found),
-        "not_reached": _not_reached([found]),
-        "runs": [str(run.path) for run in planned.runs if run.origin == found.root],
-        "left": [{"path": str(each.path), "kind": each.entry.kind, "problem": each.problem} for each in planned.left],
-        "unexplained": [{"path": str(path), "problem": problem} for path, problem in planned.unexplained.items()],
-        "complete": not planned.count_unresolved(),
+        "beside": _list_covered_outputs(takedown_plan, findings),
+        "not_reached": _list_unreachable_places([findings]),
+        "runs": [str(run.path) for run in takedown_plan.runs if run.origin == findings.root],
+        "left": [
+            {"path": str(derivative.path), "kind": derivative.entry.kind, "problem": derivative.problem}
+            for derivative in takedown_plan.left
+        ],
+        "unexplained": [{"path": str(path), "problem": problem} for path, problem in takedown_plan.unexplained.items()],
+        "complete": not takedown_plan.count_unresolved(),
     }
 
 
-def _list_beside(planned: "TakedownPlan", found: "Found") -> list[str]:
-    return [str(path) for outputs in planned.outputs if outputs.dataset == found.root for path in outputs.paths]
+def _list_covered_outputs(takedown_plan: "TakedownPlan", findings: "Found") -> list[str]:
+    """Return the paths that are cleaned along with a dataset: the other outputs of its build, and the exports in reach."""
+    return [
+        str(path) for outputs in takedown_plan.outputs if outputs.dataset == findings.root for path in outputs.paths
+    ]
 
 
-def _dataset_lines(planned: "TakedownPlan", found: "Found", *, plan: bool) -> Iterator[str]:
-    samples = f"{pluralize(found.samples, 'sample')} in {pluralize(found.shards, 'shard')}"
-    yield f"{found.root}: {pluralize(found.clips, 'clip')}, {samples}"
-    yield from (f"  {source}" for source in found.sources[:_SHOWN])
-    if len(found.sources) > _SHOWN:
-        yield f"  and {pluralize(len(found.sources) - _SHOWN, 'more source')}, which --json lists"
-    yield from (f"  {line}" for line in chain(_track_lines(found, plan=plan), _person_lines(found, plan=plan)))
-    if found.analysed:
-        yield f"  also covers the stored analysis of {pluralize(found.analysed_clips, 'clip')}, with everybody else in them"
-    if found.decisions:
-        yield f"  also covers {pluralize(found.decisions, 'decision')} of reviewers"
-    yield from (f"  also covers {path}" for path in _list_beside(planned, found))
+def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
+    """Yield the lines that say what is removed from one dataset: the totals, the sources, the tracks and related files."""
+    samples_text = f"{pluralize(findings.samples, 'sample')} in {pluralize(findings.shards, 'shard')}"
+    yield f"{findings.root}: {pluralize(findings.clips, 'clip')}, {samples_text}"
+    yield from (f"  {source}" for source in findings.sources[:_MAX_LISTED])
+    if len(findings.sources) > _MAX_LISTED:
+        yield f"  and {pluralize(len(findings.sources) - _MAX_LISTED, 'more source')}, which --json lists"
+    yield from (
+        f"  {line}"
+        for line in chain(
+            _iter_track_lines(findings, is_dry_run=is_dry_run), _iter_person_lines(findings, is_dry_run=is_dry_run)
+        )
+    )
+    if findings.analysed:
+        yield (
+            f"  also covers the stored analysis of {pluralize(findings.analysed_clips, 'clip')}, "
+            "with everybody else in them"
+        )
+    if findings.decisions:
+        yield f"  also covers {pluralize(findings.decisions, 'decision')} of reviewers"
+    yield from (f"  also covers {path}" for path in _list_covered_outputs(takedown_plan, findings))
 
 
-def _verdict_lines(planned: "TakedownPlan", *, plan: bool) -> Iterator[str]:
-    if planned.runs:
+def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> Iterator[str]:
+    """Yield the closing lines: the affected training runs, what may still hold the footage, and whether anything is left."""
+    if takedown_plan.runs:
         yield "these training runs had some of the samples; their checkpoints keep what they learned:"
-        yield from dict.fromkeys(f"  {run.path}" for run in planned.runs)
-    if plan and planned.videos:
-        yield f"also covers {pluralize(len(planned.videos), 'validation video')}"
-    if planned.left:
-        unnamed = [each for each in planned.left if not each.problem]
-        how = "; name them too" if any(each.is_upstream for each in unnamed) else "; name them too, or add --everywhere"
-        yield f"these may still hold it{how if unnamed else ''}:"
-        for each in planned.left:
-            whose = f"an origin of {each.origin}" if each.entry.through else each.origin
-            yield f"  {each.path}: {each.problem or f'{each.entry.kind} of {whose}'}"
-    yield from (f"warning: {path}: {problem}" for path, problem in planned.unexplained.items())
-    if "unsearched" in planned.count_unresolved():
+        yield from dict.fromkeys(f"  {run.path}" for run in takedown_plan.runs)
+    if is_dry_run and takedown_plan.videos:
+        yield f"also covers {pluralize(len(takedown_plan.videos), 'validation video')}"
+    if takedown_plan.left:
+        # Derivatives without a problem are left only because the user did not name them. --everywhere does not cover
+        # upstream ones: the builds that a dataset has reused, and what was made from those.
+        unnamed_derivatives = [derivative for derivative in takedown_plan.left if not derivative.problem]
+        advice = (
+            "; name them too"
+            if any(derivative.is_upstream for derivative in unnamed_derivatives)
+            else "; name them too, or add --everywhere"
+        )
+        yield f"these may still hold it{advice if unnamed_derivatives else ''}:"
+        for derivative in takedown_plan.left:
+            origin_text = f"an origin of {derivative.origin}" if derivative.entry.through else derivative.origin
+            yield f"  {derivative.path}: {derivative.problem or f'{derivative.entry.kind} of {origin_text}'}"
+    yield from (f"warning: {path}: {problem}" for path, problem in takedown_plan.unexplained.items())
+    if "unsearched" in takedown_plan.count_unresolved():
         yield "if you have looked through what was not searched, and it is not there, add --checked"
-    verb = "would be" if plan else "is"
-    left = ", ".join(pluralize(count, _LEFT[name]) for name, count in planned.count_unresolved().items())
+    verb = "would be" if is_dry_run else "is"
+    unresolved_text = ", ".join(
+        pluralize(count, _UNRESOLVED_NOUNS[name]) for name, count in takedown_plan.count_unresolved().items()
+    )
     yield (
-        f"the takedown {verb} incomplete: {left}" if left else f"the takedown {verb} complete for all that is recorded"
+        f"the takedown {verb} incomplete: {unresolved_text}"
+        if unresolved_text
+        else f"the takedown {verb} complete for all that is recorded"
     )
 
 
-def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:
-    """Who else is in the sources, or how to name only one of the people in them."""
+def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
+    """Yield lines that list the tracks of the affected sources, each with the ``--track`` option that removes it.
+
+    Nothing is yielded unless other tracks stay in these sources, or a dry run finds a source with several tracks.
+    """
     from faceloom.curation._time.words import format_video_time
 
-    sources = Counter(track.source for track in found.tracks)
-    if found.other_tracks:
-        others = pluralize(found.other_tracks, "other track stays", "other tracks stay")
-        yield f"{others} in these sources, and may show the same person"
-    elif plan and max(sources.values(), default=0) > 1:
+    # A track's source is a pair of the corpus name and the source key.
+    track_counts_by_source = Counter(track.source for track in findings.tracks)
+    if findings.other_tracks:
+        other_tracks_text = pluralize(findings.other_tracks, "other track stays", "other tracks stay")
+        yield f"{other_tracks_text} in these sources, and may show the same person"
+    elif is_dry_run and max(track_counts_by_source.values(), default=0) > 1:
         yield "a track is one person in one shot; to remove only some, name them in place of --source"
     else:
         return
-    for track in found.tracks[:_SHOWN]:
-        about = [track.source[1]] if len(sources) > 1 else []
-        about += [track.place, f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}"]
-        about.append(pluralize(len(track.spans), "sample"))
-        fate = "" if not found.other_tracks else " (goes)" if found.loses(track) else " (stays)"
-        yield f"  --track {track.name}: {', '.join(filter(None, about))}{fate}"
-    if len(found.tracks) > _SHOWN:
-        yield f"  and {pluralize(len(found.tracks) - _SHOWN, 'more track')}, which --json lists"
-    source = next(iter(sources))[1] if len(sources) == 1 else "SOURCE"
-    yield _suggest_looking(found.root, source)
+    for track in findings.tracks[:_MAX_LISTED]:
+        details = [track.source[1]] if len(track_counts_by_source) > 1 else []
+        details += [track.place, f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}"]
+        details.append(pluralize(len(track.spans), "sample"))
+        fate_text = "" if not findings.other_tracks else " (goes)" if findings.loses(track) else " (stays)"
+        yield f"  --track {track.name}: {', '.join(filter(None, details))}{fate_text}"
+    if len(findings.tracks) > _MAX_LISTED:
+        yield f"  and {pluralize(len(findings.tracks) - _MAX_LISTED, 'more track')}, which --json lists"
+    source = next(iter(track_counts_by_source))[1] if len(track_counts_by_source) == 1 else "SOURCE"
+    yield _suggest_inspecting(findings.root, source)
 
 
-def _person_lines(found: "Found", *, plan: bool) -> Iterator[str]:
-    """What goes besides the samples of a person, and what the user must decide or look for."""
+def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
+    """Yield lines on what is removed besides a person's samples, and on what the user must decide or look for.
+
+    They cover lanes without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
+    """
     from faceloom.curation._time.words import format_video_time
 
-    if lanes := found.bare_lanes:
-        sources = pluralize(len({lane.source for lane in lanes}), "source")
-        yield f"also covers {pluralize(len(lanes), 'lane')} without samples that may show the person, in {sources}"
+    if lanes := findings.bare_lanes:
+        sources_text = pluralize(len({lane.source for lane in lanes}), "source")
+        yield f"also covers {pluralize(len(lanes), 'lane')} without samples that may show the person, in {sources_text}"
 
-    def describe(track: "TrackSummary") -> str:
-        about = (
+    def describe_track(track: "TrackSummary") -> str:
+        details = (
             track.source[1],
             f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}",
             track.place,
         )
-        return f"{track.name}: {', '.join(filter(None, about))}"
+        return f"{track.name}: {', '.join(filter(None, details))}"
 
-    def shorten(lines: Sequence[str]) -> Iterator[str]:
-        yield from lines[:_SHOWN]
-        if len(lines) > _SHOWN:
-            yield f"  and {pluralize(len(lines) - _SHOWN, 'more track')}, which --json lists"
+    def truncate_list(lines: Sequence[str]) -> Iterator[str]:
+        yield from lines[:_MAX_LISTED]
+        if len(lines) > _MAX_LISTED:
+            yield f"  and {pluralize(len(lines) - _MAX_LISTED, 'more track')}, which --json lists"
 
-    if unsure := found._unsure if plan else []:
-        tracks = pluralize(len(unsure), "unsure track goes", "unsure tracks go")
-        yield f"{tracks}; if one shows somebody else, first split it off in `faceloom review`:"
-        yield from shorten([f"  {describe(track)} (unsure)" for track in unsure])
-    if found.doubts:
-        tracks = pluralize(len(found.doubts), "doubtful track stays", "doubtful tracks stay")
-        yield f"{tracks}, but out of exports and training; restore one in `faceloom review`, or remove it with its option:"
-        yield from shorten([f"  --track {describe(doubt.track)} ({doubt.why})" for doubt in found.doubts])
-    if sources_in_doubt := {track.source[1] for track in (*unsure, *(doubt.track for doubt in found.doubts))}:
+    if unsure_tracks := findings._unsure if is_dry_run else []:
+        tracks_text = pluralize(len(unsure_tracks), "unsure track goes", "unsure tracks go")
+        yield f"{tracks_text}; if one shows somebody else, first split it off in `faceloom review`:"
+        yield from truncate_list([f"  {describe_track(track)} (unsure)" for track in unsure_tracks])
+    if findings.doubts:
+        tracks_text = pluralize(len(findings.doubts), "doubtful track stays", "doubtful tracks stay")
+        yield (
+            f"{tracks_text}, but out of exports and training; "
+            "restore one in `faceloom review`, or remove it with its option:"
+        )
+        yield from truncate_list(
+            [f"  --track {describe_track(doubt.track)} ({doubt.why})" for doubt in findings.doubts]
+        )
+    if sources_in_doubt := {track.source[1] for track in (*unsure_tracks, *(doubt.track for doubt in findings.doubts))}:
         source = next(iter(sources_in_doubt)) if len(sources_in_doubt) == 1 else "SOURCE"
-        yield _suggest_looking(found.root, source)
-    yield from (f"warning: {line}" for line in found.unsearched)
+        yield _suggest_inspecting(findings.root, source)
+    yield from (f"warning: {line}" for line in findings.unsearched)
 
 
-def _not_reached(found: Sequence["Found"]) -> list[str]:
-    versions = (
+def _list_unreachable_places(all_findings: Sequence["Found"]) -> list[str]:
+    """Return descriptions of the places that the user must clean by hand after a takedown from these datasets."""
+    old_versions_template = (
         "if the bucket keeps versions: all old versions under {0} and of the files next to it, including {0}/next"
     )
-    voice = [_VOICE] if any(each.shares_audio for each in found) else []
-    return [*voice, *(versions.format(each.root) for each in found if is_remote(each.root)), *_NOT_REACHED]
+    voice_reminders = [_VOICE_REMINDER] if any(findings.shares_audio for findings in all_findings) else []
+    return [
+        *voice_reminders,
+        *(old_versions_template.format(findings.root) for findings in all_findings if is_remote(findings.root)),
+        *_UNREACHABLE_PLACES,
+    ]
 
 
-def _suggest_looking(dataset: Path, source: str) -> str:
-    words = ("--by-id", "--", source) if source.startswith("-") else (source, "--by-id")
-    return f"to see who they are: {format_command('inspect', dataset, *words)}"
+def _suggest_inspecting(dataset: Path, source: str) -> str:
+    """Return a line with the ``faceloom inspect`` command that shows the people in a source."""
+    # A source that starts with a hyphen must follow `--`, or it would be read as an option.
+    arguments = ("--by-id", "--", source) if source.startswith("-") else (source, "--by-id")
+    return f"to see who they are: {format_command('inspect', dataset, *arguments)}"

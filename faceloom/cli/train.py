@@ -1,4 +1,14 @@
-"""``faceloom train`` and ``faceloom export``: train a model on datasets, and write it for other programs."""
+"""``faceloom train`` and ``faceloom export``: train a model on datasets, and write it for other programs.
+
+A *rank* is one training process. ``train`` runs a single rank in this process, of which torchrun may start several, or
+launches the ranks on a cluster with ``--ray``. Other terms:
+
+- A *run* is a training folder. Its *record* stores the config and the datasets, so that ``--resume`` needs neither.
+- A *stage* is a phase of training with its own trained parameters. A *rehearsal* briefly tries every stage.
+- *Held-out* data is used for validation only. It is a separate dataset, or a *split* that the run makes itself.
+- *Face tokens* encode the reference face. They come from SigLIP or, for trials, are plain pixel ``patches``.
+- An *adapter* holds LoRA weights for a base model.
+"""
 
 import math
 import os
@@ -122,30 +132,37 @@ def train(
 
     if hold_out_people is not None and math.isnan(hold_out_people):
         raise UserError("--hold-out-people needs a share, such as 0.1")
-    begun = find_run_record(out) if resume and out is not None else {}
-    if begun and context and (origin := context.get_parameter_source("source")) and origin.name == "DEFAULT":
+
+    # A resumed run takes its config and datasets from its record, unless the command line names them.
+    run_record = find_run_record(out) if resume and out is not None else {}
+    if (
+        run_record
+        and context
+        and (config_origin := context.get_parameter_source("source"))
+        and config_origin.name == "DEFAULT"
+    ):
         source = None
-    if held_out is None and begun.get("held_out") and SPLIT_KEY not in begun and not (source and data):
-        held_out = location(begun["held_out"])
+    if held_out is None and run_record.get("held_out") and SPLIT_KEY not in run_record and not (source and data):
+        held_out = location(run_record["held_out"])
         if not (held_out / RECORD_NAME).exists():
             typer.echo(f"note: {held_out} is gone; to validate, give --held-out", err=True)
             held_out = None
-    data = data or [location(root) for root in begun.get("data", ())]
-    settings = _load_settings(source, overrides or (), data, (begun or find_start_record(start)).get("config", {}))
+    data = data or [location(root) for root in run_record.get("data", ())]
+    settings = _load_settings(source, overrides or (), data, (run_record or find_start_record(start)).get("config", {}))
     if not on_ray:
-        # One worker is what runs anyway.
+        # `--workers 1` needs no note, because one rank is what runs without --ray anyway.
         warn_ignored_options({"--workers": None if workers == 1 else workers, "--address": address}, "--ray")
         workers = None
-    if plan and os.environ.get("LOCAL_RANK", "0") != "0":  # under torchrun, once for each machine
+    if plan and os.environ.get("LOCAL_RANK", "0") != "0":  # Under torchrun, print the plan once per machine.
         return
     if not on_ray and not (plan and gpus):
-        _note_idle_gpus(settings, context)
+        _warn_about_idle_gpus(settings, context)
     if plan:
         if gpus and workers not in (None, gpus):
             typer.echo(f"note: this plan is for --gpus {gpus}; --workers {workers} has no effect on it", err=True)
         job = Job(settings, data, out or "run", held_out, resume and out is not None, False, start, hold_out_people)
         cluster = (address or os.environ.get("RAY_ADDRESS") or "local") if on_ray else None
-        _print_plan(job, _survey(job, cluster, workers, out, bool(gpus)), gpus, gpu, mfu)
+        _print_plan(job, _survey_hardware(job, cluster, workers, out, bool(gpus)), gpus, gpu, mfu)
         return
     warn_ignored_options({"--gpus": gpus, "--gpu": gpu, "--mfu": mfu}, "--plan")
     if resume and out is not None and not data:
@@ -162,7 +179,7 @@ def train(
         from faceloom.training.ray_launch import launch
 
         launch(job, address, workers)
-        if rehearse:  # what ranks print stays on their nodes
+        if rehearse:  # The output of the ranks stays on their nodes, so report the result here.
             typer.echo(f"{REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {job.out}/metrics.jsonl")
         else:
             typer.echo("\n".join(describe_status(read_status(job.out))))
@@ -172,48 +189,66 @@ def train(
         from faceloom.training.run import train as train_here
 
         if read_world_sizes()[0] > 1:
-            # Until the first step there is nothing to save, and no handler runs while a rank waits for the others.
+            # Let SIGTERM end the process at once for now. There is nothing to save before the first step, and a Python
+            # handler could not run while this rank waits for the others.
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
         if not train_here(job):
             raise typer.Exit(128 + (Stop.received or signal.SIGTERM))
 
 
-def _note_idle_gpus(settings: "TrainConfig", context: typer.Context | None) -> None:
-    """Note it if this process, or the launcher that has started it, leaves GPUs idle."""
+def _warn_about_idle_gpus(settings: "TrainConfig", context: typer.Context | None) -> None:
+    """Print a note on the first rank if this process, or the launcher that started it, leaves GPUs idle.
+
+    Args:
+        context: The parsed command line, from which a torchrun command is suggested. It is None if :func:`train` was
+            called from Python.
+    """
     from faceloom.training._hosts.gpus import describe_idle_gpus, list_visible_gpu_specs, read_world_sizes
 
-    ranks, local = read_world_sizes()
-    if local is None or ranks % local or os.environ.get("RANK", "0") != "0":
+    num_ranks, num_local_ranks = read_world_sizes()
+    if num_local_ranks is None or num_ranks % num_local_ranks or os.environ.get("RANK", "0") != "0":
         return
-    nodes = ranks // local
+    num_nodes = num_ranks // num_local_ranks
 
-    def advise(count: int) -> str:
-        if context is None or nodes > 1:  # the user's own rendezvous is known to work
-            return f"start torchrun with --nproc-per-node {count // nodes}"
-        return f"run: {format_train_command(RankLauncher('torchrun', count), *_list_given(context))}"
+    def advise_launch(num_wanted_ranks: int) -> str:
+        # On several nodes, keep the user's rendezvous options, which are known to work.
+        if context is None or num_nodes > 1:
+            return f"start torchrun with --nproc-per-node {num_wanted_ranks // num_nodes}"
+        return (
+            f"run: {format_train_command(RankLauncher('torchrun', num_wanted_ranks), *_list_passed_options(context))}"
+        )
 
-    if note := describe_idle_gpus(settings, ranks, nodes * len(list_visible_gpu_specs()), advise, nodes):
+    if note := describe_idle_gpus(
+        settings, num_ranks, num_nodes * len(list_visible_gpu_specs()), advise_launch, num_nodes
+    ):
         typer.echo(f"note: {note}", err=True)
 
 
-def _list_given(context: typer.Context) -> list[object]:
-    """List the options of this command again, without those that have no effect under torchrun."""
+def _list_passed_options(context: typer.Context) -> list[object]:
+    """Return the options that the user passed as command-line words, without those that have no effect under torchrun."""
     words: list[object] = []
     for option in context.command.params:
         name = option.name or ""
-        origin = context.get_parameter_source(name)
+        value_origin = context.get_parameter_source(name)
         value = context.params.get(name)
-        is_idle = name in ("workers", "address") or (name in ("gpu", "gpus", "mfu") and not context.params["plan"])
-        if origin and origin.name == "COMMANDLINE" and not is_idle:
-            for each in value if isinstance(value, list | tuple) else [value]:
-                words += [option.opts[0]] if each is True else [option.opts[0], each]
+        is_ignored = name in ("workers", "address") or (name in ("gpu", "gpus", "mfu") and not context.params["plan"])
+        if value_origin and value_origin.name == "COMMANDLINE" and not is_ignored:
+            for item in value if isinstance(value, list | tuple) else [value]:
+                words += [option.opts[0]] if item is True else [option.opts[0], item]
     return words
 
 
-def _survey(
-    job: "Job", cluster: str | None, workers: int | None, out: Path | None, is_imagined: bool
+def _survey_hardware(
+    job: "Job", cluster: str | None, workers: int | None, out: Path | None, is_hypothetical: bool
 ) -> "HardwareSurvey":
-    """Find the ranks and the GPU that the command would get. ``cluster`` is None without ``--ray``."""
+    """Return the number of ranks that the run would get, the GPU that limits it, and any reason why it could not start.
+
+    Args:
+        cluster: The address of the Ray cluster, ``local`` for a new one on this machine, or None without ``--ray``.
+        workers: The value of ``--workers``.
+        is_hypothetical: Whether ``--gpus`` sets the number of GPUs to plan for. On this machine, all visible GPUs are
+            then considered, and their number is not checked.
+    """
     from faceloom.training._hosts.gpus import (
         HardwareSurvey,
         count_ranks,
@@ -226,21 +261,31 @@ def _survey(
         from faceloom.training._hosts.nodes import survey_cluster
 
         return survey_cluster(cluster, job, workers, out)
-    cards = list_visible_gpu_specs()
+    gpu_specs = list_visible_gpu_specs()
     if cluster is None:
-        ranks, local = read_world_sizes()
-        return HardwareSurvey(ranks, find_limiting_gpu(cards if is_imagined else cards[:local]))
-    survey = HardwareSurvey(workers or len(cards) or 1, find_limiting_gpu(cards))
+        num_ranks, num_local_ranks = read_world_sizes()
+        return HardwareSurvey(
+            num_ranks, find_limiting_gpu(gpu_specs if is_hypothetical else gpu_specs[:num_local_ranks])
+        )
+    survey = HardwareSurvey(workers or len(gpu_specs) or 1, find_limiting_gpu(gpu_specs))
     try:
-        if cards and not is_imagined:
-            count_ranks(job.config, workers, {"GPU": len(cards)})
+        if gpu_specs and not is_hypothetical:
+            count_ranks(job.config, workers, {"GPU": len(gpu_specs)})
     except UserError as error:
         survey.fault = str(error)
     return survey
 
 
-def _print_plan(job: "Job", survey: "HardwareSurvey", gpus: int | None, kind: str | None, mfu: float | None) -> None:
-    """Print the forecast for ``gpus`` of ``kind``, by default those of ``survey``, and then all that would stop the run."""
+def _print_plan(
+    job: "Job", survey: "HardwareSurvey", num_gpus: int | None, gpu_model: str | None, mfu: float | None
+) -> None:
+    """Print the estimated memory and time of a run, a description of its data, and what would keep it from starting.
+
+    Args:
+        num_gpus: The number of GPUs to plan for, or None for the survey's number of ranks.
+        gpu_model: The GPU to plan for, such as ``H100``. If None, it is the survey's GPU, or else an A800.
+        mfu: The model FLOPs utilisation that a run reported, or None to use a guess.
+    """
     from faceloom.host._old_gpus import is_old_gpu_name
     from faceloom.training._data_plan import describe_data, list_missing_data
     from faceloom.training._hosts.gpus import GpuSpec
@@ -254,49 +299,61 @@ def _print_plan(job: "Job", survey: "HardwareSurvey", gpus: int | None, kind: st
     def warn(fault: object) -> None:
         typer.echo(f"warning: this run cannot start yet: {fault}", err=True)
 
-    card = survey.card
-    if card is None or kind not in (None, card.kind):
-        card = GpuSpec(kind or "A800", None, is_old_gpu_name(kind or ""))
+    gpu_spec = survey.card
+    if gpu_spec is None or gpu_model not in (None, gpu_spec.kind):
+        gpu_spec = GpuSpec(gpu_model or "A800", None, is_old_gpu_name(gpu_model or ""))
     if survey.fault:
         warn(survey.fault)
-    chosen = resolve_train_config(job, card)
-    made = plan(replace_absent_models(chosen), gpus or survey.ranks, card.kind, mfu=mfu, memory=card.memory)
-    text_console().print(plan_text(made))
+    resolved_config = resolve_train_config(job, gpu_spec)
+    forecast = plan(
+        replace_absent_models(resolved_config), num_gpus or survey.ranks, gpu_spec.kind, mfu=mfu, memory=gpu_spec.memory
+    )
+    text_console().print(plan_text(forecast))
     try:
-        check_stages_fit(job, made.config, made.machines.gpus, card, made)
+        check_stages_fit(job, forecast.config, forecast.machines.gpus, gpu_spec, forecast)
     except UserError as error:
         warn(error)
-    missing = list(list_missing_data([*job.data, job.held_out]))
-    for line in (*list_missing_models(chosen), *missing):
+    missing_data = list(list_missing_data([*job.data, job.held_out]))
+    for line in (*list_missing_models(resolved_config), *missing_data):
         typer.echo(f"missing: {line}")
     try:
-        if job.data and not missing:
-            drawn = split.drawn if (split := resolve_run_split(job)) else None
-            for line in describe_data(chosen, job.data, job.held_out, drawn):
+        if job.data and not missing_data:
+            drawn_split = split.drawn if (split := resolve_run_split(job)) else None
+            for line in describe_data(resolved_config, job.data, job.held_out, drawn_split):
                 typer.echo(line)
             for line in check_towers(job, weights=False).notes:
                 typer.echo(f"note: {line}")
-    except UserError as error:  # people plan a run before they encode its data
+    except UserError as error:  # This is only a warning, because people plan a run before they encode its data.
         warn(error)
 
 
 def _load_settings(
-    source: str | None, overrides: Sequence[str], data: Sequence[Path], stored: Mapping[str, Any]
+    config_source: str | None, overrides: Sequence[str], data: Sequence[Path], stored_config: Mapping[str, Any]
 ) -> "TrainConfig":
-    """Load ``source``, or else the settings that are ``stored`` in the run that goes on."""
+    """Load the training config, and choose the kind of face tokens if the config does not set it.
+
+    The kind is that of the stored config or, with the ``pixels`` codec, the one that all datasets have.
+
+    Args:
+        config_source: The value of ``--config``. If None, the overrides are applied to ``stored_config``.
+        stored_config: The config of the run that is resumed or started from, or an empty mapping.
+    """
     from faceloom.training._steering.known import choose_face_tokens
     from faceloom.training.config import TrainConfig
 
-    settings = config.load(TrainConfig, source, overrides, defaults=() if source else [stored])
-    tokens = config.leaves(stored).get("data.face_tokens")
-    if not tokens and settings.codec.codec == "pixels":  # the real model must not get stand-in tokens unasked
-        tokens = choose_face_tokens(data, settings.data.face_tokens)
-    if not tokens or "face_tokens" in settings.data.model_fields_set or settings.model.scratch.preview:
+    settings = config.load(TrainConfig, config_source, overrides, defaults=() if config_source else [stored_config])
+    face_token_kind = config.leaves(stored_config).get("data.face_tokens")
+    # Only trial runs adapt to their data. The real model must not get pixel patches as face tokens unless the user
+    # asks.
+    if not face_token_kind and settings.codec.codec == "pixels":
+        face_token_kind = choose_face_tokens(data, settings.data.face_tokens)
+    if not face_token_kind or "face_tokens" in settings.data.model_fields_set or settings.model.scratch.preview:
         return settings
-    return settings.model_copy(update={"data": settings.data.model_copy(update={"face_tokens": tokens})})
+    return settings.model_copy(update={"data": settings.data.model_copy(update={"face_tokens": face_token_kind})})
 
 
 def _refuse_trainer(trainer: str | None) -> None:
+    """Raise :class:`UserError` if ``export`` is passed ``--for``, which means that the user wanted ``export-clips``."""
     if trainer is not None:
         raise UserError(
             f"`export` writes a trained model; for clips, run: faceloom export-clips DATASET --for {trainer} --out DIR"
@@ -331,19 +388,28 @@ def export(
     """Write a run's model to a folder that other programs can load and `model.init` accepts, or write its adapter."""
     from faceloom.training.export import export as write_export
 
-    made = write_export(checkpoint, layout, out, ema=ema, verify=verified)
-    typer.echo(f"{out}: step {made.step}, {made.parameters} parameters, {made.trained} of them trained by this run")
-    drawn = made.drawings
+    result = write_export(checkpoint, layout, out, ema=ema, verify=verified)
     typer.echo(
-        f"trained on landmarks of {drawn['backend']}, drawn as {drawn['style']}, in the layout {drawn['layout']}"
+        f"{out}: step {result.step}, {result.parameters} parameters, {result.trained} of them trained by this run"
     )
-    for line in (*made.notes, *([f"verified: {made.verified}"] if made.verified else [])):
+    drawing_settings = result.drawings
+    typer.echo(
+        f"trained on landmarks of {drawing_settings['backend']}, drawn as {drawing_settings['style']}, "
+        f"in the layout {drawing_settings['layout']}"
+    )
+    for line in (*result.notes, *([f"verified: {result.verified}"] if result.verified else [])):
         typer.echo(line)
     typer.echo(f"next: {_suggest_use(checkpoint, out, layout == 'adapter')}")
 
 
 def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
-    """Suggest how to score the export ``out`` or, if its run holds nothing out, how to try it."""
+    """Return the command that scores an exported model or, if its run has no held-out data, that animates with it.
+
+    Args:
+        checkpoint: The training checkpoint that was exported, or its run.
+        out: The folder of the exported model.
+        is_adapter: Whether only an adapter was exported, so that the command must also name its base model.
+    """
     from faceloom.host._launchers import format_address_option
     from faceloom.managing._next_steps import suggest_animating
     from faceloom.training._steering.known import find_run_record
@@ -352,12 +418,15 @@ def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
 
     run = checkpoint
     if not (run / CHECKPOINTS).is_dir():
+        # A checkpoint is RUN/checkpoints/step-N. A shorter relative path must be made absolute to find RUN.
         run = (checkpoint if checkpoint.parent.name == CHECKPOINTS else checkpoint.absolute()).parent.parent
-    record = find_run_record(run)
-    base = record["config"]["model"]["init"] if is_adapter else None
-    if record.get("held_out"):
-        launcher = record.get(LAUNCHER_KEY, {})
-        cluster = format_address_option(launcher["address"] if launcher.get("kind") == "ray" else None)
-        model = ("--checkpoint", *((base, "--adapter") if is_adapter else ()), out)
-        return format_command("evaluate", "--held-out", run, *model, "--out", find_free_name("scores"), *cluster)
-    return suggest_animating(base, out) if is_adapter else suggest_animating(out)
+    run_record = find_run_record(run)
+    base_model = run_record["config"]["model"]["init"] if is_adapter else None
+    if run_record.get("held_out"):
+        launcher = run_record.get(LAUNCHER_KEY, {})
+        address_options = format_address_option(launcher["address"] if launcher.get("kind") == "ray" else None)
+        model_options = ("--checkpoint", *((base_model, "--adapter") if is_adapter else ()), out)
+        return format_command(
+            "evaluate", "--held-out", run, *model_options, "--out", find_free_name("scores"), *address_options
+        )
+    return suggest_animating(base_model, out) if is_adapter else suggest_animating(out)
