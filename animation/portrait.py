@@ -24,14 +24,11 @@ from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord, to_crop
+from faceloom.landmarks.topology import CHIN, FOREHEAD
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.encoding.drawings import REFERENCE_STYLE
 
-FOREHEAD = 10
-"""The index of the landmark at the top of the forehead."""
-CHIN = 152
-"""The index of the landmark at the bottom of the chin."""
 _MAX_SIDE = 4096
 """The longest side in px of a video that players can be expected to decode (H.264 level 5.2)."""
 _MAX_PIXELS = 36_864 * 256

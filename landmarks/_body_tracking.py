@@ -18,6 +18,15 @@ from faceloom.landmarks._body_networks import BodyLandmarks, BodyModels, HandLan
 from faceloom.landmarks._skeleton import BODY, HANDS, HEAD, MIN_CONFIDENCE, POINTS, WRISTS
 from faceloom.landmarks._steadying import find_true_runs
 from faceloom.landmarks.landmarker import Box, Landmarker
+from faceloom.landmarks.topology import (
+    LEFT_EAR,
+    LEFT_EYE_INNER_CORNER,
+    LEFT_EYE_OUTER_CORNER,
+    NOSE_TIP,
+    RIGHT_EAR,
+    RIGHT_EYE_INNER_CORNER,
+    RIGHT_EYE_OUTER_CORNER,
+)
 
 _BODY_LANDMARK_INDICES = [0, 0, 12, 14, 16, 11, 13, 15, 24, 26, 28, 23, 25, 27, 5, 2, 8, 7, 31, 32]
 """MediaPipe's body landmark for each of Wan's 20 body points. The neck is later computed from the shoulders."""
@@ -25,7 +34,13 @@ _BODY_FACE_INDICES = [0, 2, 5, 9, 10]
 """The body model's landmarks of the nose, the eyes and the mouth."""
 _BODY_HAND_INDICES = ([15, 17, 19], [16, 18, 20])
 """The body model's landmarks of the wrist, the little finger and the index finger, for the left and the right hand."""
-_HEAD_MESH_PAIRS = [[4, 4], [33, 133], [263, 362], [234, 234], [454, 454]]
+_HEAD_MESH_PAIRS = [
+    [NOSE_TIP, NOSE_TIP],
+    [RIGHT_EYE_OUTER_CORNER, RIGHT_EYE_INNER_CORNER],
+    [LEFT_EYE_OUTER_CORNER, LEFT_EYE_INNER_CORNER],
+    [RIGHT_EAR, RIGHT_EAR],
+    [LEFT_EAR, LEFT_EAR],
+]
 """For each point of ``HEAD``, the two face mesh landmarks between which it lies."""
 
 _MIN_FACE_PX = 128

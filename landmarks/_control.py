@@ -12,9 +12,7 @@ from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.drawing import _draw_in_place
-
-_OUTER_LIPS = [61, 146, 91, 181, 84, 17, 314, 405, 321, 375, 291, 409, 270, 269, 267, 0, 37, 39, 40, 185]
-"""The landmarks along the outer edge of the lips, in order around the mouth."""
+from faceloom.landmarks.topology import MOUTH_OUTLINE
 
 
 def choose_thickness(sizes: Iterable[tuple[int, int]]) -> int:
@@ -44,7 +42,7 @@ def draw_control(kind: str, points_px: Floats, size: tuple[int, int], thickness:
         return drawing
     if kind == "keep_mask":
         return ~draw_control("face_mask", points, size)
-    points = {"face_mask": points, "lip_mask": points[_OUTER_LIPS]}[kind]
+    points = {"face_mask": points, "lip_mask": points[list(MOUTH_OUTLINE)]}[kind]
     pixels = np.floor(points[np.isfinite(points).all(axis=1)]).astype(np.int32)
     mask = np.zeros((height, width, 3), np.uint8)
     if len(pixels):

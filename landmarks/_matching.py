@@ -12,13 +12,12 @@ from numpy.typing import NDArray
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.geometry import pieces
 from faceloom.landmarks.mouth import lip_gap_cm
-from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
+from faceloom.landmarks.topology import EYES, MOUTH_CORNERS, SMILE_BLENDSHAPES, find_blendshapes
 
-_EYE_BLENDSHAPES = [*range(1, 6), 9, 10, *range(19, 23)]
+_EYE_BLENDSHAPES = find_blendshapes("brow", "eyeBlink", "eyeSquint", "eyeWide")
 """The blendshapes of the brows and lids, without those of the gaze."""
-_MOUTH_BLENDSHAPES = [*range(23, 44), *range(46, 50)]
+_MOUTH_BLENDSHAPES = [index for index in find_blendshapes("jaw", "mouth") if index not in SMILE_BLENDSHAPES]
 """The blendshapes of the jaw and the mouth that are compared, without those of the smile."""
-_SMILE_BLENDSHAPES = [44, 45]
 _SOFTNESS = 0.15
 """The temperature with which frames are weighted, as a fraction of the mean squared distance beyond the nearest frame's."""
 _SMILE_WEIGHT = 7.0
@@ -72,8 +71,8 @@ def match_expression(
     if not distance.all():
         return face
 
-    driving_smiles = blendshapes[usable_frames][:, _SMILE_BLENDSHAPES].mean(axis=1).clip(0)
-    target_smile = float(target_blendshapes[_SMILE_BLENDSHAPES].mean().clip(0))
+    driving_smiles = blendshapes[usable_frames][:, list(SMILE_BLENDSHAPES)].mean(axis=1).clip(0)
+    target_smile = float(target_blendshapes[list(SMILE_BLENDSHAPES)].mean().clip(0))
     excess_smile = driving_smiles.min() - target_smile
     gap_differences = np.zeros(len(usable_frames))
     if reference is not None:

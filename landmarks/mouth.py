@@ -9,14 +9,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats
+from faceloom.landmarks.topology import INNER_LIP_MIDDLES, INNER_LIP_PAIRS, INNER_MOUTH_CORNERS, JAW_OPEN_BLENDSHAPE
 
-JAW_OPEN = 25
+JAW_OPEN = JAW_OPEN_BLENDSHAPE
 """The index of jawOpen among MediaPipe's 52 blendshapes. Index 0 is ``_neutral``."""
-_CORNERS = (78, 308)
-"""The landmarks at the corners of the inner lips."""
-_LIP_MIDDLES = (13, 14)
-_LIP_PAIRS = ((82, 87), _LIP_MIDDLES, (312, 317))
-"""Three (upper, lower) pairs of landmarks on the inner lips."""
+_LIP_PAIRS = INNER_LIP_PAIRS[3:6]
+"""The three middle (upper, lower) pairs of landmarks on the inner lips."""
 
 
 def mouth_aspect_ratio(points: Floats, width: int, height: int) -> NDArray[np.float64]:
@@ -26,7 +24,9 @@ def mouth_aspect_ratio(points: Floats, width: int, height: int) -> NDArray[np.fl
     width.
     """
     size = np.array([width, height, width], dtype=np.float64)
-    mouth_width, *gaps = (_distance(points.take(pair, axis=1) * size, 0, 1) for pair in (_CORNERS, *_LIP_PAIRS))
+    mouth_width, *gaps = (
+        _distance(points.take(pair, axis=1) * size, 0, 1) for pair in (INNER_MOUTH_CORNERS, *_LIP_PAIRS)
+    )
     return np.asarray(np.mean(gaps, axis=0) / mouth_width)
 
 
@@ -35,7 +35,7 @@ def lip_gap_cm(metric: Floats) -> NDArray[np.float64]:
 
     ``metric[T, 478, 3]`` are the aligned points of :func:`faceloom.landmarks.geometry.metric_landmarks`.
     """
-    return _distance(metric, *_LIP_MIDDLES)
+    return _distance(metric, *INNER_LIP_MIDDLES)
 
 
 def jaw_open(blendshapes: Floats) -> NDArray[np.float64]:

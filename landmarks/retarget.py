@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD
 from faceloom.landmarks._matching import match_expression
 from faceloom.landmarks.angles import Floats
-from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS, Eye
+from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES, LIPS, MOUTH_CORNERS, Eye
 
 _SHUT_BLINK = 0.5
 """A blink blendshape above this hides how far the eye can open."""
@@ -151,7 +151,7 @@ def _move_jaw(points: NDArray[np.float64], driving: Floats, reference: Floats, s
     That function moves both lips equally. After this shift, the upper lip ends up nearly where it was, and the jaw does
     most of the opening. ``scale`` is the factor from the driving face's lip gap to the reference's.
     """
-    upper, lower = (column[-1] for column in LIPS[0])
+    upper, lower = INNER_LIP_MIDDLES
     gap_deficit = scale * (driving[:, upper] - driving[:, lower]) - (points[:, upper] - points[:, lower])
     weights = np.interp(reference[upper, 1] - reference[:, 1:2], (-1, 0), (0, 1))  # The nose does not move.
     weights[[*np.ravel(LIPS), *MOUTH_CORNERS]] = 1

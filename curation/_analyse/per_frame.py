@@ -23,7 +23,8 @@ from faceloom.landmarks.geometry import (
     pieces,
 )
 from faceloom.landmarks.landmarker import Region
-from faceloom.landmarks.mouth import _LIP_MIDDLES, _distance, mouth_aspect_ratio
+from faceloom.landmarks.mouth import _distance, mouth_aspect_ratio
+from faceloom.landmarks.topology import INNER_LIP_MIDDLES
 
 Span = tuple[int, int]
 """A half-open range ``(start, stop)`` of sampled frames."""
@@ -85,7 +86,9 @@ class PerFrameValues:
     def lip_gaps_cm(self) -> np.ndarray:
         """The gap between the lips as the camera of the whole frame sees it, ``[T]``."""
         record = self._record
-        lips = metric_landmarks(record.points, record.width, record.height, self._canonical, only=_LIP_MIDDLES).points
+        lips = metric_landmarks(
+            record.points, record.width, record.height, self._canonical, only=INNER_LIP_MIDDLES
+        ).points
         return _distance(lips, 0, 1)
 
     @cached_property
@@ -166,4 +169,4 @@ class PerFrameValues:
         for chunk in pieces(len(record)):
             z = record.points[chunk, :MESH_POINTS, 2].astype(np.float64) * (record.width / w)
             depth[chunk] = _mean_depth(z, w, h)
-        return record.points.take([*self._canonical.basis, *_LIP_MIDDLES], axis=1), depth
+        return record.points.take([*self._canonical.basis, *INNER_LIP_MIDDLES], axis=1), depth

@@ -16,6 +16,7 @@ import numpy as np
 from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, INNER_MOUTH_CORNERS
 from faceloom.weights._own import locate_weights
 
 STEPS_PER_S = 50
@@ -29,12 +30,6 @@ LEAST_GAIN = 0.2
 MARK = rb'\{"made_from": '
 """A regular expression that matches the beginning of a file written from :meth:`LipSync.to_json`."""
 
-_INNER_LIP_LANDMARKS = (13, 14)
-"""The landmarks in the middle of the inner edge of each lip."""
-_MOUTH_CORNER_LANDMARKS = (78, 308)
-"""The landmarks at the inner corners of the mouth."""
-_NOSE_AND_CHIN_LANDMARKS = (1, 152)
-"""The landmarks at the tip of the nose and at the chin."""
 _MIN_LIP_STD_CM = np.array([0.147, 0.122, 0.099])
 """The smallest standard deviation by which each value of the lip shape is divided, so that slight motion is not scaled
 up.
@@ -192,7 +187,7 @@ def lip_shape(metric: np.ndarray) -> np.ndarray:
         metric: Landmarks in cm in canonical space, ``[T, 478, 3]``; NaN where there is no face.
     """
     endpoint_indices = (
-        np.array([pair[end] for pair in (_INNER_LIP_LANDMARKS, _MOUTH_CORNER_LANDMARKS, _NOSE_AND_CHIN_LANDMARKS)])
+        np.array([pair[end] for pair in (INNER_LIP_MIDDLES, INNER_MOUTH_CORNERS, (BELOW_NOSE_TIP, CHIN))])
         for end in (0, 1)
     )
     first_points, second_points = (metric[:, points] for points in endpoint_indices)

@@ -12,10 +12,43 @@ import cv2
 import numpy as np
 import scipy
 
+from faceloom.landmarks.topology import (
+    INNER_LIP_MIDDLES,
+    LEFT_EYE_INNER_CORNER,
+    LEFT_EYE_OUTER_CORNER,
+    LEFT_PUPIL,
+    MOUTH_CORNERS,
+    NOSE_TIP,
+    OUTER_LIP_MIDDLES,
+    OUTER_LOWER_LIP,
+    OUTER_UPPER_LIP,
+    RIGHT_EYE_INNER_CORNER,
+    RIGHT_EYE_OUTER_CORNER,
+    RIGHT_PUPIL,
+)
+
 DINO_FILE = "dinov2-small"
 """The name of the DINOv2 model in ``faceloom/weights/models.toml``."""
-PARTS = {"mouth": [61, 291, 0, 17, 13, 14, 40, 270, 91, 321], "eyes": [33, 133, 468, 263, 362, 473]}
-"""The indices of the landmarks that are checked for each part of the face."""
+PARTS = {
+    "mouth": [
+        *MOUTH_CORNERS,
+        *OUTER_LIP_MIDDLES,
+        *INNER_LIP_MIDDLES,
+        OUTER_UPPER_LIP[1],
+        OUTER_UPPER_LIP[-2],
+        OUTER_LOWER_LIP[1],
+        OUTER_LOWER_LIP[-2],
+    ],
+    "eyes": [
+        RIGHT_EYE_OUTER_CORNER,
+        RIGHT_EYE_INNER_CORNER,
+        RIGHT_PUPIL,
+        LEFT_EYE_OUTER_CORNER,
+        LEFT_EYE_INNER_CORNER,
+        LEFT_PUPIL,
+    ],
+}
+"""The indices of the landmarks that are checked for each part of the face. :func:`_measure_spots` needs this order."""
 
 _TURNED_NOSE_OFFSET = 0.3
 """A face counts as turned if the tip of the nose is further than this from the middle, as a fraction of the eyes' span."""
@@ -84,8 +117,8 @@ def _measure_spots(points: np.ndarray, mouth: np.ndarray, eyes: np.ndarray) -> n
         An array ``[2]``: how hidden the middle of the lips is, and how much more hidden one eye is than the other. In a
         turned face, the first is 0, and the second is negative if the far eye is the more hidden one.
     """
-    eye_axis = points[263] - points[33]
-    nose_offset = (points[4] - points[33]) @ eye_axis / (eye_axis @ eye_axis) - 0.5
+    eye_axis = points[LEFT_EYE_OUTER_CORNER] - points[RIGHT_EYE_OUTER_CORNER]
+    nose_offset = (points[NOSE_TIP] - points[RIGHT_EYE_OUTER_CORNER]) @ eye_axis / (eye_axis @ eye_axis) - 0.5
     eye_difference = eyes[:3].mean() - eyes[3:].mean()
     if abs(nose_offset) > _TURNED_NOSE_OFFSET:  # the nose hides the far eye, and the lips border on the background
         return np.array([0, np.sign(nose_offset) * eye_difference])
@@ -94,7 +127,7 @@ def _measure_spots(points: np.ndarray, mouth: np.ndarray, eyes: np.ndarray) -> n
 
 def _crop_upright_face(image: np.ndarray, points: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return the upright square crop of the face that the model sees, and the landmarks as fractions of its side."""
-    eye_axis = points[263] - points[33]  # the outer corners of the eyes
+    eye_axis = points[LEFT_EYE_OUTER_CORNER] - points[RIGHT_EYE_OUTER_CORNER]
     linear_map = np.array([eye_axis, [-eye_axis[1], eye_axis[0]]], np.float64)
     linear_map /= _CROP_FRACTION * np.ptp(points @ linear_map.T, axis=0).max()
     mapped_points = points @ linear_map.T

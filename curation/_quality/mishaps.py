@@ -12,6 +12,17 @@ import numpy as np
 
 from faceloom.curation.character._faces import FaceFinder, _detect_in_regions
 from faceloom.landmarks.landmarker import Face
+from faceloom.landmarks.topology import (
+    BELOW_NOSE_TIP,
+    CHEEK_CENTRES,
+    CHEEK_PATCHES,
+    CHEEKBONES,
+    EYE_HEXAGONS,
+    FOREHEAD_PATCH,
+    MOUTH_HEXAGON,
+    NOSE_BASE,
+    NOSE_WINGS,
+)
 
 CONVERSION_ERROR_NAMES = ("sideways", "swapped_colours")
 """The keys of the result of :func:`find_conversion_errors`. ``sideways`` includes upside down."""
@@ -26,11 +37,9 @@ _SURELY_UPRIGHT_SCORE = 0.88
 _MIN_SCORE_GAIN = 0.04
 """A rotation must raise the detector's score by more than this."""
 # The following regions of the face are given by their outlines in the face mesh.
-_SKIN = (117, 101, 205, 187), (346, 330, 425, 411), (109, 338, 336, 107)
-_EYES = (33, 160, 158, 133, 153, 144), (263, 387, 385, 362, 380, 373)
-_MOUTH = (61, 37, 267, 291, 314, 84)
-_NOSTRILS = (98, 327, 1, 2)
-_MIDDLE = (117, 346, 425, 205, 2)
+_SKIN = (*CHEEK_PATCHES, FOREHEAD_PATCH)
+_NOSTRILS = (*NOSE_WINGS, BELOW_NOSE_TIP, NOSE_BASE)
+_MIDDLE = (*CHEEKBONES, *reversed(CHEEK_CENTRES), NOSE_BASE)
 _MIN_SKIN_BLUENESS = 0.12
 """The minimum logarithm of blue over red in skin whose channels are swapped."""
 _MIN_BLUENESS_LEAD = 0.04
@@ -113,8 +122,8 @@ def is_swapped(frame: np.ndarray, face: Face) -> bool:
     red, green, blue = np.median(read_log_colours(*_SKIN), axis=0)
     if (skin_blueness := blue - red) < _MIN_SKIN_BLUENESS or blue < max(green + _MIN_BLUENESS_LEAD, _MIN_LOG_BLUE):
         return False
-    eyes = read_log_colours(*_EYES)
-    mouth = read_log_colours(_MOUTH)
+    eyes = read_log_colours(*EYE_HEXAGONS)
+    mouth = read_log_colours(MOUTH_HEXAGON)
     nostrils = read_log_colours(_NOSTRILS)
     middle = read_log_colours(_MIDDLE)
     blood_index = mouth @ [1, -2, 1]  # red plus blue over green, which a swap does not change

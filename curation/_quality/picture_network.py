@@ -12,6 +12,8 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from PIL import Image
 
+from faceloom.landmarks.topology import LEFT_EYE, MOUTH_CORNERS, RIGHT_EYE
+
 STRIDES = 2, 2, 2, 1
 """The strides of the model's four convolutions."""
 SIDE = 112
@@ -20,9 +22,9 @@ COARSE_PX = 160
 """The height to which a face is scaled for the coarse patch, which shows the eyes and the mouth."""
 FINE_PX = 400
 """The height to which a face is scaled for a fine patch, which shows one eye."""
-EYES = ([33, 133], [362, 263])
+EYES = (list(RIGHT_EYE.corners), list(LEFT_EYE.corners))
 """The landmarks of the two corners of each eye."""
-MOUTH_CORNER_INDICES = [61, 291]
+MOUTH_CORNER_INDICES = list(MOUTH_CORNERS)
 """The landmarks of the corners of the mouth."""
 
 

@@ -16,6 +16,7 @@ from faceloom.errors import UserError
 from faceloom.host._defects import describe_broken_install
 from faceloom.host.installation import version
 from faceloom.landmarks.landmarker import Landmarker
+from faceloom.landmarks.topology import LEFT_PUPIL, RIGHT_PUPIL
 from faceloom.shards.video import decode_video
 
 _SIDE_PX = 192
@@ -24,8 +25,6 @@ _NUM_FRAMES = 3
 _FPS = 12
 _EYES_PX = [(77, 89), (115, 89)]
 """The centres (x, y) of the drawn eyes."""
-_IRIS_LANDMARKS = [468, 473]
-"""The indices of the two iris centres among MediaPipe's face landmarks."""
 _DARK_RGB = (50, 35, 25)
 _ELLIPSES = [
     ((96, 84), (52, 60), _DARK_RGB),  # hair
@@ -82,7 +81,7 @@ def check_face_model(task_file: Path) -> None:
         with closing(Landmarker(task_file)) as landmarker:
             faces = landmarker.faces(image, (0, 0, _SIDE_PX, _SIDE_PX))
         if not faces or not np.allclose(
-            faces[0].points[_IRIS_LANDMARKS, :2] * _SIDE_PX, _EYES_PX, atol=_MAX_IRIS_ERROR_PX
+            faces[0].points[[RIGHT_PUPIL, LEFT_PUPIL], :2] * _SIDE_PX, _EYES_PX, atol=_MAX_IRIS_ERROR_PX
         ):
             raise ValueError("it misses the face in a test picture")
 

@@ -27,9 +27,10 @@ from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure._loading.own import LoadedMeasure
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Shot, SourceWindow
+from faceloom.landmarks.topology import BELOW_NOSE_TIP
 from faceloom.weights._own import WeightsConfig, list_measure_weights
 
-_NOSE_LANDMARK = 1
+_NOSE_LANDMARK = BELOW_NOSE_TIP
 """The index of the landmark on the nose, whose position tells the faces in a frame apart."""
 _MAX_NOSE_DISTANCE = 0.05
 """Two results belong to the same face if their noses are at most this far apart in x and y, as a fraction of the frame."""

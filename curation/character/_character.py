@@ -18,6 +18,7 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.curation._frames.spans import runs_of
 from faceloom.landmarks.landmarker import Box, Face
+from faceloom.landmarks.topology import CHIN, FOREHEAD
 
 
 class CharacterConfig(Section):
@@ -230,10 +231,10 @@ def clear_frames(times_s: np.ndarray, cast: Cast, contest: np.ndarray) -> np.nda
 
 
 def face_height_px(points: np.ndarray, width: int, height: int) -> np.ndarray:
-    """Return the distance from the forehead (landmark 10) to the chin (landmark 152) in source px.
+    """Return the distance from the top of the forehead to the bottom of the chin in source px.
 
     Args:
         points: Landmarks ``[..., 478, 3]``, normalised to a source frame of ``width`` × ``height`` px.
     """
-    span = (points[..., 10, :2] - points[..., 152, :2]) * np.array([width, height])
+    span = (points[..., FOREHEAD, :2] - points[..., CHIN, :2]) * np.array([width, height])
     return np.asarray(np.linalg.norm(span, axis=-1))

@@ -8,9 +8,17 @@ multiplication rotates and scales them.
 import cv2
 import numpy as np
 
+from faceloom.landmarks.topology import (
+    LEFT_EYE_INNER_CORNER,
+    LEFT_EYE_OUTER_CORNER,
+    NOSE_BASE,
+    RIGHT_EYE_INNER_CORNER,
+    RIGHT_EYE_OUTER_CORNER,
+)
+
 CHIP_SIDE = 150
 """The width and height of a chip in px."""
-CHIP_POINTS = [263, 362, 33, 133, 2]
+CHIP_POINTS = [LEFT_EYE_OUTER_CORNER, LEFT_EYE_INNER_CORNER, RIGHT_EYE_OUTER_CORNER, RIGHT_EYE_INNER_CORNER, NOSE_BASE]
 """The MediaPipe landmarks that stand for dlib's five: the outer and inner corner of each eye, and the base of the nose."""
 
 _UNIT_TEMPLATE = np.array(

@@ -16,6 +16,7 @@ from faceloom.curation.face_tokens._face_tokens import five_points
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.landmarks.topology import find_blendshapes
 from faceloom.shards._side_tables.signatures import FREQUENCIES, LOOKS_PER_S, LOST, Signature
 
 _HASH_SIDE = 32
@@ -33,10 +34,13 @@ _FADE = np.minimum(1, np.minimum(np.arange(0.5, _HASH_SIDE), np.arange(0.5, _HAS
 """The weights along one axis, which fall linearly over the outer fifth at each end."""
 _PIXEL_WEIGHTS = np.outer(_FADE, _FADE)
 """The weight of each pixel in the hash. It is low near the edge, where hair and background are."""
-_BLENDSHAPE_PAIRS = ((25, 25), (38, 38), (44, 45), (34, 35), (9, 10), (3, 3))
-"""The left and right blendshape index of each stored expression: jaw open, pucker, smile, lower lip down, blink, brows
-up.
-"""
+_BLENDSHAPE_PAIRS = tuple(
+    (indices[0], indices[-1])
+    for indices in map(
+        find_blendshapes, ("jawOpen", "mouthPucker", "mouthSmile", "mouthLowerDown", "eyeBlink", "browInnerUp")
+    )
+)
+"""The left and right blendshape index of each stored expression. One that has no sides has the same index twice."""
 _STEPS_PER_DEG = 2
 """The number of int8 steps per degree of head pose in the stored motion."""
 _STEPS_PER_EXPRESSION = 100

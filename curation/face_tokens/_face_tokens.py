@@ -28,7 +28,7 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.device import Device, repeatable_inference, torch_device
 from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD, select_open_eye_frames
-from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
+from faceloom.landmarks.topology import BELOW_NOSE_TIP, EYES, MOUTH_CORNERS
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FACE_DIM, FACE_SIZE, FACE_TOKENS
 from faceloom.weights import hub
@@ -55,11 +55,11 @@ The order is eye, eye, nose, mouth corner, mouth corner, with the image's left f
 ``FaceRestoreHelper``, which took it from FFHQ.
 """
 
-NOSE = 1
+NOSE = BELOW_NOSE_TIP
 """The landmark that is aligned with the template's nose.
 
-It is not landmark 4, the tip itself, because the template's nose lies lower. In SkyReels-A1's eight published driving
-videos, landmark 1 is a median 1 px from the template's height after alignment, and landmark 4 is 10 px above it.
+It is not the tip itself, because the template's nose lies lower. In SkyReels-A1's eight published driving
+videos, this landmark is a median 1 px from the template's height after alignment, and the tip is 10 px above it.
 """
 BORDER_RGB = (132, 133, 135)
 """The colour of everything outside the frame. facexlib writes (135, 133, 132) into a BGR image."""

@@ -23,14 +23,13 @@ from faceloom.curation._audio.voices import LipTrack, VoiceStates
 from faceloom.curation.measure._turns import find_shot_turns
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SOUND_RATE, SourceWindow, Window
+from faceloom.landmarks.topology import LEFT_EYE_OUTER_CORNER, RIGHT_EYE_OUTER_CORNER
 from faceloom.weights.models import model_path
 
 _MIN_SPEECH_S = 0.5
 """A window with less speech than this counts as having none."""
 _MIN_ROLE_FRACTION = 2 / 3
 """The fraction of the speech during which the person must speak, or listen, to be given that role."""
-_EYE_CORNERS = (33, 263)
-"""The landmark indices of the outer corners of the eyes."""
 _EYE_CORNER_DISTANCE_CM = 8.9
 """The distance between the outer corners of the eyes in the canonical face."""
 
@@ -99,7 +98,7 @@ class Speaker(Measure):
         """
         audio = window.audio()
         points = window.landmarks(None)
-        eye_distances_px = np.linalg.norm(points[:, _EYE_CORNERS[0]] - points[:, _EYE_CORNERS[1]], axis=1)
+        eye_distances_px = np.linalg.norm(points[:, RIGHT_EYE_OUTER_CORNER] - points[:, LEFT_EYE_OUTER_CORNER], axis=1)
         lips = LipTrack(
             np.arange(len(points)) / window.fps,
             lip_shape(points * (_EYE_CORNER_DISTANCE_CM / eye_distances_px)[:, None, None]),

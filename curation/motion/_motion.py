@@ -16,6 +16,7 @@ from faceloom.config import Section
 from faceloom.landmarks._ranks import median, percentile
 from faceloom.landmarks.angles import angular_speed_deg_s, geodesic_range_deg, head_pose_deg
 from faceloom.landmarks.mouth import expression_activity, jaw_open, lip_gap_cm, mouth_aspect_ratio
+from faceloom.landmarks.topology import BLENDSHAPE_NAMES, find_blendshapes
 
 
 class MotionConfig(Section):
@@ -84,12 +85,12 @@ _STILL_EXPRESSION = 0.022
 
 It is 1.5 times the noise.
 """
-_STRENGTH_WEIGHTS = np.ones(52)
+_STRENGTH_WEIGHTS = np.ones(len(BLENDSHAPE_NAMES))
 """The weight of each of MediaPipe's blendshapes in the strength of an expression. See ``bench.strength``."""
-_STRENGTH_WEIGHTS[np.r_[0, 9:19]] = 0  # _neutral, blinks and gaze
+_STRENGTH_WEIGHTS[find_blendshapes("_neutral", "eyeBlink", "eyeLook")] = 0
 # Full lips, high brows and narrow eyes activate the following blendshapes even in a face at rest.
-_STRENGTH_WEIGHTS[np.r_[36:39, 40:44]] = 0  # lips that press, pucker, roll or shrug
-_STRENGTH_WEIGHTS[np.r_[3:6, 19:21]] = 0.5  # raised brows and squints
+_STRENGTH_WEIGHTS[find_blendshapes("mouthPress", "mouthPucker", "mouthRoll", "mouthShrug")] = 0
+_STRENGTH_WEIGHTS[find_blendshapes("browInnerUp", "browOuterUp", "eyeSquint")] = 0.5
 
 MOTION_STATISTICS = (
     "yaw_range_deg",

@@ -5,16 +5,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.record import dequantise
+from faceloom.landmarks.topology import BROWS, JAWLINE
 
 SIDE = 512
 """The width and height of a face crop, in pixels."""
 _BOX_AREA_RATIO = 1.3
 """The area of the cropped box, divided by that of the tight box around the face."""
-
-# Wan-Animate fits its box to 68 points from the eyebrows to the chin. These are the outermost of them on MediaPipe's
-# mesh.
-_JAW = (234, 93, 132, 58, 172, 136, 150, 149, 176, 148, 152, 377, 400, 378, 379, 365, 397, 288, 361, 323, 454)
-_BROWS = (70, 63, 105, 66, 107, 336, 296, 334, 293, 300)
 
 Boxes = NDArray[np.float64]
 """An array of boxes, each (x0, y0, x1, y1) in pixels. The alias is also used for arrays of times."""
@@ -31,7 +27,9 @@ def face_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_
         times_s: The time of each frame of landmarks, ``[T]``.
         at_s: The times to which the boxes are interpolated, ``[N]``.
     """
-    points = dequantise(landmarks)[:, [*_JAW, *_BROWS], :2] * source_wh
+    # Wan-Animate fits its box to 68 points from the eyebrows to the chin. These are the outermost of them on
+    # MediaPipe's mesh.
+    points = dequantise(landmarks)[:, [*JAWLINE, *BROWS], :2] * source_wh
     top_left = points.min(axis=1)
     bottom_right = points.max(axis=1)
     growth = (np.sqrt(_BOX_AREA_RATIO) - 1) * (bottom_right - top_left)

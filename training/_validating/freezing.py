@@ -6,13 +6,11 @@
 
 import numpy as np
 
-from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
+from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES, INNER_MOUTH_CORNERS, LIPS, MOUTH_CORNERS, NOSE_TIP
 
-_NOSE_TIP = 4
-_INNER_MOUTH_CORNERS = (78, 308)
-MOUTH_LANDMARKS = [*MOUTH_CORNERS, *_INNER_MOUTH_CORNERS, *np.ravel(LIPS)]
+MOUTH_LANDMARKS = [*MOUTH_CORNERS, *INNER_MOUTH_CORNERS, *np.ravel(LIPS)]
 """The indices of the landmarks of the lips and the corners of the mouth."""
-_ANCHORS = [*(corner for eye in EYES for corner in eye.corners), _NOSE_TIP, *MOUTH_CORNERS]
+_ANCHORS = [*(corner for eye in EYES for corner in eye.corners), NOSE_TIP, *MOUTH_CORNERS]
 """The landmarks to which the head's motion is fitted. Eyes and nose alone would misplace the mouth, and a model that
 only follows its position would then seem to read lips.
 """
@@ -20,7 +18,7 @@ only follows its position would then seem to read lips.
 
 def freeze_lips(points_px: np.ndarray, depth: np.ndarray) -> np.ndarray:
     """Return the landmarks with the lips fixed in the shape of their most closed frame, while the head still moves."""
-    upper, lower = (column[-1] for column in LIPS[0])
+    upper, lower = INNER_LIP_MIDDLES
     closed_frame = int(np.linalg.norm(points_px[:, upper] - points_px[:, lower], axis=1).argmin())
     frozen_points = points_px.copy()
     frozen_points[:, MOUTH_LANDMARKS] = _move_rigidly(points_px, depth, closed_frame)[:, MOUTH_LANDMARKS]

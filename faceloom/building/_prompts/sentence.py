@@ -8,11 +8,10 @@ import numpy as np
 
 from faceloom.building._prompts.voice import VoiceOwner
 from faceloom.landmarks.angles import Floats, head_pose_deg
+from faceloom.landmarks.topology import BLINK_BLENDSHAPES, SMILE_BLENDSHAPES
 from faceloom.managing.captions._claims import MIN_SMILE_SCORE, find_head_move, is_smile, smooth_by_median
 from faceloom.managing.captions.measured import (
-    _BLINK_BLENDSHAPES,
     _MAX_HEAD_TRAVEL,
-    _SMILE_BLENDSHAPES,
     _FaceMotion,
     _join_with_and,
 )
@@ -78,7 +77,7 @@ def _describe_facing(yaw: Floats, pitch: Floats) -> list[str]:
 
 def _describe_smile(motion: _FaceMotion) -> list[str]:
     """Return a phrase for how the person smiles, or an empty list if they do not."""
-    smile, blink = (motion.blendshapes[:, pair].mean(axis=1) for pair in (_SMILE_BLENDSHAPES, _BLINK_BLENDSHAPES))
+    smile, blink = (motion.blendshapes[:, pair].mean(axis=1) for pair in (SMILE_BLENDSHAPES, BLINK_BLENDSHAPES))
     if not is_smile(smile, blink, motion.fps):
         return []
     smile = smooth_by_median(smile, motion.fps)

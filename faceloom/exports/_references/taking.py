@@ -42,6 +42,7 @@ from faceloom.exports._references.origins import (
 from faceloom.exports._targets.sizes import Size
 from faceloom.landmarks._eyes import measure_eye_opening, select_open_eye_frames
 from faceloom.landmarks.record import dequantise
+from faceloom.landmarks.topology import BLINK_BLENDSHAPES, JAW_OPEN_BLENDSHAPE
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
@@ -49,10 +50,6 @@ from faceloom.shards.schema import _EYES_OPEN_KEY, decode_field
 from faceloom.storage.transfers import StorageConfig
 
 _MAX_OPEN_SOURCES = 6
-_BLINK_BLENDSHAPES = [9, 10]
-"""The indices of the two eyes' blinks among the blendshapes."""
-_JAW_OPEN_BLENDSHAPE = 25
-"""The index of the jaw's opening among the blendshapes."""
 _FACE_MARGIN = 0.2
 """The margin that must remain on each side of the face when a crop gets another aspect ratio, as a fraction of the
 face's size.
@@ -271,8 +268,8 @@ def _choose_good_frame(
     A good frame has open eyes, a head that faces the camera, and a mouth that is not wide open.
     """
     flaws = (
-        blendshapes[:, _BLINK_BLENDSHAPES].max(axis=1)
-        + blendshapes[:, _JAW_OPEN_BLENDSHAPE] / 2
+        blendshapes[:, list(BLINK_BLENDSHAPES)].max(axis=1)
+        + blendshapes[:, JAW_OPEN_BLENDSHAPE] / 2
         + 3 * (1 - pose[:, 2, 2])
     )
     usable_frames = np.flatnonzero(is_usable)

@@ -11,24 +11,16 @@ import numpy as np
 
 from faceloom.landmarks.angles import Floats, head_pose_deg
 from faceloom.landmarks.record import dequantise
+from faceloom.landmarks.topology import BLINK_BLENDSHAPES, CHIN, INNER_LIP_MIDDLES, OUTER_EYE_CORNERS, SMILE_BLENDSHAPES
 from faceloom.managing.captions._claims import classify_framing, find_head_move, is_smile, smooth_by_median
 
 FIELDS = ("meta.json", "landmarks.u16.npy", "blendshapes.npy", "pose.npy")
 """The fields of a sample that :func:`describe` reads."""
 
-_BLINK_BLENDSHAPES = (9, 10)
-"""The indices of MediaPipe's left and right blink blendshapes."""
-_SMILE_BLENDSHAPES = (44, 45)
-"""The indices of MediaPipe's left and right smile blendshapes."""
 _MIN_MEDIAN_SMILE = 0.5
 """The median that the smile blendshape must reach over the whole sample, for the person to be called smiling."""
 _EYES_CLOSED_SCORE = 0.7
 """The minimum blink blendshape for closed eyes. It is high because eyes that look down score as half closed."""
-_CHIN_LANDMARK = 152
-_LIP_LANDMARKS = (13, 14)
-"""The inner edges of the upper and the lower lip."""
-_EYE_LANDMARKS = (33, 263)
-"""The outer corners of the eyes."""
 _MIN_TALKING_HZ = 1.25
 """How often per second the lips must open for a person to count as talking.
 
@@ -79,7 +71,7 @@ class _FaceMotion(NamedTuple):
         """How many times per second the lips open."""
         lip_gaps, eye_distances = (
             np.linalg.norm(self.points_px[:, a] - self.points_px[:, b], axis=1)
-            for a, b in (_LIP_LANDMARKS, _EYE_LANDMARKS)
+            for a, b in (INNER_LIP_MIDDLES, OUTER_EYE_CORNERS)
         )
         return _count_lip_openings(lip_gaps / eye_distances) / (len(lip_gaps) / self.fps)
 
@@ -89,7 +81,7 @@ class _FaceMotion(NamedTuple):
         eyes.
         """
         eye_distances = np.linalg.norm(
-            self.points_px[:, _EYE_LANDMARKS[0]] - self.points_px[:, _EYE_LANDMARKS[1]], axis=1
+            self.points_px[:, OUTER_EYE_CORNERS[0]] - self.points_px[:, OUTER_EYE_CORNERS[1]], axis=1
         )
         return float(np.ptp(self.points_px.mean(axis=1), axis=0).max() / max(1.0, float(np.median(eye_distances))))
 
@@ -102,7 +94,7 @@ class _FaceMotion(NamedTuple):
         """
         _, top, _, height = crop_xywh
         return classify_framing(
-            face_px / height, (top + height - float(np.median(self.points_px[:, _CHIN_LANDMARK, 1]))) / face_px
+            face_px / height, (top + height - float(np.median(self.points_px[:, CHIN, 1]))) / face_px
         )
 
 
@@ -120,7 +112,7 @@ def describe(field: Callable[[str], Any]) -> str:
     blendshapes = motion.blendshapes
     fps = motion.fps
     yaw, pitch, _ = (smooth_by_median(angle, fps) for angle in head_pose_deg(motion.pose).T)
-    smile, blink = (blendshapes[:, pair].mean(axis=1) for pair in (_SMILE_BLENDSHAPES, _BLINK_BLENDSHAPES))
+    smile, blink = (blendshapes[:, pair].mean(axis=1) for pair in (SMILE_BLENDSHAPES, BLINK_BLENDSHAPES))
     has_speech = statistics.get("speech_share", 1.0) >= _MIN_SPEECH_FRACTION
 
     actions = [

@@ -14,7 +14,7 @@ from torch import Tensor
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
 from faceloom.landmarks.drawing import draw_clip
-from faceloom.landmarks.topology import EYES, LIPS
+from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES
 from faceloom.managing._next_steps import fits_preview
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.training._stand_ins.preview.model import SHAPE, VIEWS_PER_SAMPLE, pack_views
@@ -23,7 +23,7 @@ from faceloom.training.config import Layout, RenderConfig
 from faceloom.training.encoding.latents import STRIDE
 from faceloom.training.encoding.pixels import QUARTER, _decode_quarters
 
-_OPENING_LANDMARKS = np.array([(LIPS[0][0][-1], LIPS[0][1][-1]), *(eye.lids[0] for eye in EYES)])
+_OPENING_LANDMARKS = np.array([INNER_LIP_MIDDLES, *(eye.lids[0] for eye in EYES)])
 """The landmarks above and below the opening of the mouth, and of each eye."""
 _FEATURE_WEIGHT = 30
 """The extra loss weight near the drawn eyes and the inner lower lip."""
