@@ -1,1 +1,1 @@
-"""``faceloom review``: a local web page on which a person sees, hears and corrects what goes into training."""
+"""The server behind ``faceloom review``: a local web page on which a person watches and corrects the training data."""

@@ -1,4 +1,12 @@
-"""Turns what a reviewer does on the page into a decision, and a decision into words."""
+"""Turn a reviewer's action on the page into saved decisions, and describe these in a message for the reviewer.
+
+A *decision* is one line of the dataset's ``decisions.jsonl``, such as a drop or a new caption. It identifies its
+subject by *places*: time spans of a face in a source video. The subject is a clip (the video of one sample), a shot, a
+person, a *still* (a single training image), or a *stretch* (here, a time span of footage that gave no sample). A *lane*
+is one face tracked through one shot, and a person is a group of lanes.
+
+One request can make several decisions. They form a *batch*, which is saved and undone as a whole.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Any
@@ -24,12 +32,17 @@ from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
 from faceloom.shards._decisions.stills import get_still_span
 
 MAX_BATCH_DECISIONS = 10_000
-"""Decisions of one wish. Every reader of the dataset applies each of them."""
-_MOST_OTHERS = 2_000
+"""The maximum number of clips or stills that one request may change. Every reader of the dataset applies each decision."""
+_MAX_OTHER_PEOPLE = 2_000
+"""The maximum number of people that a request to keep only one person may drop."""
 
 
 class Conflict(UserError):
-    """Somebody else has changed what the reviewer was editing. ``now`` is what it has become."""
+    """Somebody else has changed the caption that the reviewer was editing.
+
+    Attributes:
+        now: The current caption.
+    """
 
     def __init__(self, now: str) -> None:
         super().__init__(f"the caption was changed elsewhere, to “{now}”; save again to replace it with yours")
@@ -37,12 +50,22 @@ class Conflict(UserError):
 
 
 class DecisionRequest(BaseModel):
-    """What the page sends. The page chooses the ``id``, so a wish that is sent twice counts once.
+    """One action of the reviewer, as the page sends it.
 
-    ``target`` is the id of a clip (also for its shot), a person or a stretch, or of the decision to undo; without one, the
-    newest is undone. A person may be given by a ``lane`` instead, which stays right if the page has not yet heard of a
-    split. ``other`` is the person to merge with, and ``lanes`` are the faces to split off. ``was`` is the caption
-    that the reviewer began with. To keep ``only`` a person drops all others.
+    Attributes:
+        id: The id of the request. The page chooses it, so a request that is sent twice counts once.
+        edition: The ``ReviewState.edition`` that the page showed. It is checked for stretches, whose ids are row numbers.
+        of: The kind of thing that the action applies to. None for an undo.
+        target: The id of a clip (also for an action on its shot), a still, a person or a stretch. For an undo, it is
+            the id of the decision, or empty to undo the newest one.
+        text: The new caption or name.
+        was: The caption that the reviewer started editing, which serves to detect a :class:`Conflict`.
+        lane: The id of a lane that identifies the person, instead of ``target``. It stays correct even if the page does
+            not yet know that the person was split.
+        only: When keeping a person, also drop everybody else.
+        other: The id of the person to merge with.
+        lanes: The ids of the lanes to split off from the person.
+        cut: The time span and crop that the reviewer chose for a new clip.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -61,164 +84,230 @@ class DecisionRequest(BaseModel):
     cut: CutRequest | None = None
 
 
-def apply_decision_request(state: ReviewState, wish: DecisionRequest) -> str:
-    """Save and apply what is wished, and say what that was. Raises :class:`UserError`, and ``OSError`` if saving fails."""
-    return save_decisions(state, wish.id, lambda: _make(state, wish))
+def apply_decision_request(state: ReviewState, request: DecisionRequest) -> str:
+    """Save and apply the decisions for a request, and return a message that says what was done.
 
-
-def save_decisions(state: ReviewState, name: str, make: Callable[[], Iterable[ReviewDecision]]) -> str:
-    """Save the decisions of the wish ``name``, unless it is known, and say what they were.
-
-    Their ids are ``name``, ``name+1`` and so on, by which one undo finds them all.
+    Raises:
+        UserError: If the request cannot be carried out.
+        OSError: If saving fails.
     """
-    if not (batch := _find_batch(state, name)):
-        batch = [each.model_copy(update={"id": f"{name}+{at}" if at else name}) for at, each in enumerate(make())]
+    return save_decisions(state, request.id, lambda: _make_decisions(state, request))
+
+
+def save_decisions(state: ReviewState, request_id: str, make_decisions: Callable[[], Iterable[ReviewDecision]]) -> str:
+    """Save and apply a batch of decisions unless it was saved before, and return a message that describes it.
+
+    The decisions get the ids ``ID``, ``ID+1`` and so on, by which a single undo finds them all.
+
+    Args:
+        request_id: The id of the page's request, which becomes ``ID``.
+        make_decisions: Creates the decisions. It is not called for a repeated request.
+    """
+    if not (batch := _find_batch(state, request_id)):
+        batch = [
+            decision.model_copy(update={"id": f"{request_id}+{index}" if index else request_id})
+            for index, decision in enumerate(make_decisions())
+        ]
         if not batch:
             raise UserError("there is no clip or still to change")
         state.add(*batch)
-    return _tell(state, batch)
+    return _describe_batch(state, batch)
 
 
-def _find_batch(state: ReviewState, member: str) -> list[ReviewDecision]:
-    name = member.partition("+")[0]
-    return [each for each in state.decisions if each.id.partition("+")[0] == name]
+def _find_batch(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
+    """Return the saved decisions, undone or not, that come from the same request as the one with ``decision_id``."""
+    request_id = decision_id.partition("+")[0]
+    return [decision for decision in state.decisions if decision.id.partition("+")[0] == request_id]
 
 
-def _make(state: ReviewState, wish: DecisionRequest) -> Iterator[ReviewDecision]:
-    if wish.action == "undo":
-        yield from (ReviewDecision(action="undo", undoes=each.id) for each in _to_undo(state, wish.target))
+def _make_decisions(state: ReviewState, request: DecisionRequest) -> Iterator[ReviewDecision]:
+    """Yield the decisions that carry out a request. Raise :class:`UserError` if it is invalid or out of date."""
+    if request.action == "undo":
+        yield from (
+            ReviewDecision(action="undo", undoes=decision.id) for decision in _find_batch_to_undo(state, request.target)
+        )
         return
-    if wish.only and (wish.action, wish.of) == ("keep", "person"):
+
+    if request.only and (request.action, request.of) == ("keep", "person"):
         # The keep comes last, so that it holds if one of the others is merged with this person later.
-        yield from _drop_others(state, _find_person(state, wish))
-    if wish.of == "stretch" and wish.edition != state.edition:
+        yield from _drop_others(state, _find_person(state, request))
+
+    if request.of == "stretch" and request.edition != state.edition:
         raise UserError("the dataset has changed; reload the page")
-    if len(wish.text) > MAX_TEXT_CHARACTERS:
-        raise UserError(f"the text has {len(wish.text):,} characters; shorten it to {MAX_TEXT_CHARACTERS:,}")
+    if len(request.text) > MAX_TEXT_CHARACTERS:
+        raise UserError(f"the text has {len(request.text):,} characters; shorten it to {MAX_TEXT_CHARACTERS:,}")
+
     try:
-        if wish.action == "cut" and wish.of in ("clip", "stretch"):
-            yield from CutTarget.find(state, str(wish.of), wish.target).make_decisions(wish.cut)
-        elif wish.action in ("keep", "drop") and wish.of == "stretch":
-            yield from mark_stretch(state, wish.target, wish.action == "keep")
+        if request.action == "cut" and request.of in ("clip", "stretch"):
+            yield from CutTarget.find(state, str(request.of), request.target).make_decisions(request.cut)
+        elif request.action in ("keep", "drop") and request.of == "stretch":
+            yield from mark_stretch(state, request.target, request.action == "keep")
         else:
-            yield ReviewDecision(action=wish.action, of=wish.of, **_details(state, wish))
+            yield ReviewDecision(action=request.action, of=request.of, **_make_decision_fields(state, request))
     except ValidationError as error:
         raise UserError(error.errors()[0]["msg"]) from None
 
 
-def _details(state: ReviewState, wish: DecisionRequest) -> dict[str, Any]:
-    if wish.of == "still":
-        return _of_still(state, wish)
-    if wish.of == "person":
-        return _of_person(state, wish)
-    row = state.clips.find_row(wish.target)
-    if wish.of == "shot":
-        return {"places": _shot(state, row, wish)}
+def _make_decision_fields(state: ReviewState, request: DecisionRequest) -> dict[str, Any]:
+    """Return the fields of a request's decision other than ``action`` and ``of``: its ``places``, and any ``text`` or
+    ``others``.
+
+    Raises:
+        Conflict: If the request edits a caption that has been changed elsewhere.
+    """
+    if request.of == "still":
+        return _make_still_fields(state, request)
+    if request.of == "person":
+        return _make_person_fields(state, request)
+    row = state.clips.find_row(request.target)
+    if request.of == "shot":
+        return {"places": _find_shot_places(state, row, request)}
+
     if (
-        wish.action == "caption"
-        and wish.was is not None
-        and state.get_caption(row) not in (wish.was, wish.text.strip())
+        request.action == "caption"
+        and request.was is not None
+        and state.get_caption(row) not in (request.was, request.text.strip())
     ):
         raise Conflict(state.get_caption(row))
     (sample,) = state.clips.samples.slice(row, 1).to_pylist()
-    return {"places": [get_face_span(sample, wish.target)], "text": wish.text.strip() or None}
+    return {"places": [get_face_span(sample, request.target)], "text": request.text.strip() or None}
 
 
-def _shot(state: ReviewState, row: int, wish: DecisionRequest) -> list[FaceSpan]:
-    """To restore a shot, it is taken as it was dropped; the clip at hand may know of another span."""
-    if wish.target in state.clips.replaced.restored:
+def _find_shot_places(state: ReviewState, row: int, request: DecisionRequest) -> list[FaceSpan]:
+    """Return the places for a decision to drop or restore the shot that contains the sample at ``row``.
+
+    A shot is restored with the places by which it was dropped, because this sample may give another span for the shot.
+    """
+    if request.target in state.clips.replaced.restored:
         raise UserError("the video of this clip was overwritten; keep or drop its clips one by one")
-    dropped = [place for each in state.verdicts.drops.get(row, ()) if each.of == "shot" for place in each.places]
-    return dropped if dropped and wish.action == "keep" else state.people.find_shot_spans(row)
+    dropped_places = [place for drop in state.verdicts.drops.get(row, ()) if drop.of == "shot" for place in drop.places]
+    return dropped_places if dropped_places and request.action == "keep" else state.people.find_shot_spans(row)
 
 
-def _of_still(state: ReviewState, wish: DecisionRequest) -> dict[str, Any]:
-    still = state.stills.find(wish.target)
+def _make_still_fields(state: ReviewState, request: DecisionRequest) -> dict[str, Any]:
+    """Return the ``places`` and ``text`` of a decision about a still, or of one that keeps a rejected photo.
+
+    Raises:
+        Conflict: If the request edits a caption that has been changed elsewhere.
+        UserError: If the still is unknown, or if it was rejected and the request does not or cannot keep it.
+    """
+    still = state.stills.find(request.target)
     if still["status"] == "rejected":
-        if wish.action != "keep":
+        if request.action != "keep":
             raise UserError("this photo gave no still")
         still = state.stills.find_face(still)
-    now = still["caption"] or ""
-    if wish.action == "caption" and wish.was is not None and now not in (wish.was, wish.text.strip()):
-        raise Conflict(now)
-    return {"places": [get_still_span(still)], "text": wish.text.strip() or None}
+    current_caption = still["caption"] or ""
+    if (
+        request.action == "caption"
+        and request.was is not None
+        and current_caption not in (request.was, request.text.strip())
+    ):
+        raise Conflict(current_caption)
+    return {"places": [get_still_span(still)], "text": request.text.strip() or None}
 
 
-def _find_person(state: ReviewState, wish: DecisionRequest) -> int:
+def _find_person(state: ReviewState, request: DecisionRequest) -> int:
+    """Return the row of the person whom a request names, by its ``lane`` if it has one, and otherwise by its ``target``."""
     people = state.people
-    return int(people.of_lane[people.find_lane_row(wish.lane)]) if wish.lane else people.find_row(wish.target)
+    return int(people.of_lane[people.find_lane_row(request.lane)]) if request.lane else people.find_row(request.target)
 
 
-def _drop_others(state: ReviewState, person: int) -> Iterator[ReviewDecision]:
+def _drop_others(state: ReviewState, kept_person_row: int) -> Iterator[ReviewDecision]:
+    """Yield a drop decision for every person except one. Raise :class:`UserError` if there are no others, or too many."""
     people = state.people
-    others = [row for row in range(len(people.ids)) if row != person]
-    if not others:
+    other_rows = [row for row in range(len(people.ids)) if row != kept_person_row]
+    if not other_rows:
         raise UserError("the dataset shows nobody else")
-    if len(others) > _MOST_OTHERS:
-        raise UserError(f"there are over {_MOST_OTHERS:,} others; give build --person {people.ids[person]} instead")
-    for row in others:
+    if len(other_rows) > _MAX_OTHER_PEOPLE:
+        raise UserError(
+            f"there are over {_MAX_OTHER_PEOPLE:,} others; give build --person {people.ids[kept_person_row]} instead"
+        )
+    for row in other_rows:
         yield ReviewDecision(
             action="drop", of="person", places=choose_anchor_spans(people.lanes.take(people.find_person_lanes(row)))
         )
 
 
-def _of_person(state: ReviewState, wish: DecisionRequest) -> dict[str, Any]:
+def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[str, Any]:
+    """Return the ``places``, and any ``text`` or ``others``, of a decision to name, merge, split, keep or drop a person."""
     people = state.people
-    row = _find_person(state, wish)
+    row = _find_person(state, request)
     lanes = people.lanes.take(people.find_person_lanes(row))
-    if wish.action == "name":
-        return {"places": choose_anchor_spans(lanes), "text": validate_person_name(wish.text) or None}
-    if wish.action == "merge":
-        other = people.find_row(wish.other)
-        if other == row:
+    if request.action == "name":
+        return {"places": choose_anchor_spans(lanes), "text": validate_person_name(request.text) or None}
+
+    if request.action == "merge":
+        other_row = people.find_row(request.other)
+        if other_row == row:
             raise UserError("choose another person to merge with")
-        # The first keeps its name and id.
-        first, second = sorted((row, other), key=lambda at: (not people.names[at].is_valid, -people.seen_s[at]))
+        # The merged person gets the name and id of the first. So prefer a person with a name, and then the one who is
+        # seen for longer.
+        first, second = sorted(
+            (row, other_row), key=lambda person_row: (not people.names[person_row].is_valid, -people.seen_s[person_row])
+        )
         places, others = (
-            choose_anchor_spans(people.lanes.take(people.find_person_lanes(at))) for at in (first, second)
+            choose_anchor_spans(people.lanes.take(people.find_person_lanes(person_row)))
+            for person_row in (first, second)
         )
         return {"places": places, "others": others}
-    if wish.action == "split":
-        leaves = pc.field("lane_id").isin(wish.lanes or [""])
-        leaving = lanes.filter(leaves)
-        staying = lanes.filter(~leaves)
-        if not len(leaving) or len(leaving) != len(set(wish.lanes)):
+
+    if request.action == "split":
+        is_leaving = pc.field("lane_id").isin(request.lanes or [""])
+        leaving_lanes = lanes.filter(is_leaving)
+        staying_lanes = lanes.filter(~is_leaving)
+        if not len(leaving_lanes) or len(leaving_lanes) != len(set(request.lanes)):
             raise UserError("choose faces of this person to split off")
-        if not len(staying):
+        if not len(staying_lanes):
             raise UserError("this person has no other face, so there is nothing to split")
-        return {"places": [get_face_span(lane) for lane in leaving.to_pylist()], "others": choose_anchor_spans(staying)}
+        return {
+            "places": [get_face_span(lane) for lane in leaving_lanes.to_pylist()],
+            "others": choose_anchor_spans(staying_lanes),
+        }
     return {"places": choose_anchor_spans(lanes)}
 
 
-def _to_undo(state: ReviewState, target: str) -> list[ReviewDecision]:
-    # Nobody must bring a doubtful track back by taking back what they think is their own last step.
-    newest = next((each.id for each in reversed(state.in_force) if each.rule != TAKEDOWN_DOUBT_RULE), "")
-    if not (batch := _find_batch(state, target or newest)):
+def _find_batch_to_undo(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
+    """Return the batch that contains a decision, or that of the newest active decision if ``decision_id`` is empty.
+
+    Raises:
+        UserError: If there is no such batch.
+    """
+    # A takedown (the removal of a person on request) drops the samples that may show that person. Skip these drops, so
+    # that a reviewer who means to undo their own last step does not bring the samples back.
+    newest_id = next((decision.id for decision in reversed(state.in_force) if decision.rule != TAKEDOWN_DOUBT_RULE), "")
+    if not (batch := _find_batch(state, decision_id or newest_id)):
         raise UserError("there is nothing to undo")
     return batch
 
 
-def _tell(state: ReviewState, batch: list[ReviewDecision]) -> str:
-    first = batch[0]
-    if first.undoes:
-        words = _tell(state, undone) if (undone := _find_batch(state, first.undoes)) else "a decision"
-        return words.removeprefix("undone: ") if words.startswith("undone: ") else f"undone: {words}"
-    if len(batch) == 1 or first.action == "cut" or first.of == "stretch":
-        return _in_words(first)
-    if first.of == "person":
+def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
+    """Return the message that tells the reviewer what a batch of decisions did, such as "dropped 3 clips"."""
+    first_decision = batch[0]
+    if first_decision.undoes:
+        message = (
+            _describe_batch(state, undone_batch)
+            if (undone_batch := _find_batch(state, first_decision.undoes))
+            else "a decision"
+        )
+        # Undoing an undo restores the original decision, so the two prefixes cancel out.
+        return message.removeprefix("undone: ") if message.startswith("undone: ") else f"undone: {message}"
+    if len(batch) == 1 or first_decision.action == "cut" or first_decision.of == "stretch":
+        return _describe_decision(first_decision)
+    if first_decision.of == "person":
         return f"kept only one person, and dropped {pluralize(len(batch) - 1, 'other')}"
-    verb = {"drop": "dropped", "keep": "kept"}.get(first.action, "changed the captions of")
-    return f"{verb} {pluralize(len(batch), str(first.of))}"
+    verb = {"drop": "dropped", "keep": "kept"}.get(first_decision.action, "changed the captions of")
+    return f"{verb} {pluralize(len(batch), str(first_decision.of))}"
 
 
-def _in_words(decision: ReviewDecision) -> str:
+def _describe_decision(decision: ReviewDecision) -> str:
+    """Return a message that says what a single decision did, and where in the footage. It must not be an undo."""
     place = decision.places[0]
-    where = f"{place.source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else place.source
+    location = f"{place.source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else place.source
     if decision.action == "cut":
         return f"cut a clip from {place.source}, {' to '.join(map(format_video_time, place.span_s))}"
     if decision.of == "stretch":
-        but = f"; it gives no clip, because {decision.text}" if decision.text else ""
-        return f"marked {where} as {'rightly' if decision.action == 'drop' else 'wrongly'} rejected{but}"
+        no_clip_note = f"; it gives no clip, because {decision.text}" if decision.text else ""
+        return f"marked {location} as {'rightly' if decision.action == 'drop' else 'wrongly'} rejected{no_clip_note}"
     verbs = {
         "drop": "dropped",
         "keep": "kept" if decision.of in ("clip", "still") else "restored",
@@ -227,4 +316,4 @@ def _in_words(decision: ReviewDecision) -> str:
         "merge": "merged another person with",
         "split": "split off",
     }
-    return f"{verbs[decision.action]} the {decision.of} in {where}"
+    return f"{verbs[decision.action]} the {decision.of} in {location}"

@@ -1,4 +1,8 @@
-"""Tells a user in the terminal that an export lacks decisions."""
+"""Write the terminal note that says when an export is behind the reviewers' decisions.
+
+An export is the folder of clips that a build cuts for another trainer. Decisions, such as drops and new captions, reach
+it only when it is updated.
+"""
 
 from contextlib import suppress
 from pathlib import Path
@@ -11,18 +15,26 @@ from faceloom.host._plural import pluralize
 
 
 def describe_unexported_decisions(state: ReviewState) -> str | None:
-    """None if the export is up to date, or if there is none."""
+    """Return a note that counts the clips and stills on which the export is out of date, with the command that updates
+    it.
+
+    Returns None if the export is up to date, or if there is no export.
+    """
     counts = {"clip": state.count_unexported(), "still": len(state.stills.behind)}
-    if not (behind := " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)):
+    if not (counts_text := " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)):
         return None
     command = format_command("review", state.dataset.parent, "--update-export")
-    return f"the export lacks your decisions about {behind}; run: {command}"
+    return f"the export lacks your decisions about {counts_text}; run: {command}"
 
 
 def describe_stale_export(export: Path) -> str | None:
-    """The same for a folder that may be the export of a build."""
+    """Return a note if the folder ``export`` lacks decisions about the dataset beside it.
+
+    Returns None if it is up to date, if it is not that dataset's export, or if reading the dataset raises
+    :class:`UserError`.
+    """
     dataset = export.parent / "dataset"
-    with suppress(UserError):  # an export is valid without its dataset
+    with suppress(UserError):  # An export is valid without its dataset.
         if BuildOutputs.from_dataset(dataset).export == export:
             return describe_unexported_decisions(ReviewState(dataset, export))
     return None

@@ -1,4 +1,14 @@
-"""What the page is told about the dataset, and about each clip, still, person and rejected stretch, as JSON."""
+"""Build the JSON that the review page displays: the summary in its header, the filter suggestions, and the cards.
+
+A *card* is one tile in the page's grid. Depending on the view, it describes one of these:
+
+- a *clip*, which is the video of one sample;
+- a *still*, which is a single training image;
+- a *person*, which is a group of *lanes* (a lane is one face tracked through one shot);
+- a rejected *stretch*, which is a time span of footage that gave no sample.
+
+A *cut* is a clip whose time span a reviewer has chosen. The *export* is the folder of clips for another trainer.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -24,92 +34,131 @@ from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import FLOW_LAYER
 
 Card = dict[str, Any]
+"""A JSON object for the page."""
 
-_MOST_SUGGESTIONS = 500
-_MOST_SIMILAR = 12
-_LEAST_SEEN_S = 0.5  # photos add up to less
+_MAX_SUGGESTIONS = 500
+"""The maximum number of people, and of sources, that the filters suggest."""
+_MAX_SIMILAR_PEOPLE = 12
+_MIN_SHOWN_SCREEN_TIME_S = 0.5
+"""A person's screen time is not shown if it is shorter than this. The lanes of photos add up to less."""
 FACES_AT_ONCE = 60
+"""The number of a person's lanes that one request returns."""
 
 
 def make_summary(state: ReviewState) -> Card:
-    """The counts in the page's header."""
-    counts = np.bincount(state.status[~state.only_exported], minlength=len(STATUSES))
-    record = state.exported and state.exported.record
-    behind = state.count_unexported() + len(state.stills.behind)
+    """Return the data for the page's header: the counts by status, the state of the export, and the limits of requests."""
+    status_counts = np.bincount(state.status[~state.only_exported], minlength=len(STATUSES))
+    export_record = state.exported and state.exported.record
+    num_unexported = state.count_unexported() + len(state.stills.behind)
     return {
         "edition": state.edition,
         "revision": state.revision,
-        "counts": dict(zip(STATUSES, counts.tolist(), strict=True)),
+        "counts": dict(zip(STATUSES, status_counts.tolist(), strict=True)),
         "differences": {NOT_EXPORTED: int(state.not_exported.sum()), ONLY_EXPORTED: int(state.only_exported.sum())},
         "stills": Counter(still["status"] for still in state.stills.kept) if state.stills.wanted else None,
         "most_at_once": MAX_BATCH_DECISIONS,
         "most_conditions": MAX_CONDITIONS,
-        "export": record and {"trainer": record.trainer, "behind": behind, "complete": record.complete},
+        "export": export_record
+        and {"trainer": export_record.trainer, "behind": num_unexported, "complete": export_record.complete},
     }
 
 
 def list_filter_choices(state: ReviewState) -> Card:
-    """What the filters suggest: the columns, and the people and sources with most clips."""
+    """Return the suggestions for the filters: the columns, the people with most clips and stills, and the sources with
+    most clips.
+    """
     people = state.people
-    clips = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(state.stills.found)
-    largest = np.argsort(-clips, kind="stable")[: min(_MOST_SUGGESTIONS, np.count_nonzero(clips))]
-    sources = pc.value_counts(state.clips.samples["source_key"])
-    commonest = pc.array_sort_indices(sources.field("counts"), order="descending")[:_MOST_SUGGESTIONS]
+    counts_per_person = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(
+        state.stills.found
+    )
+    top_person_rows = np.argsort(-counts_per_person, kind="stable")[
+        : min(_MAX_SUGGESTIONS, np.count_nonzero(counts_per_person))
+    ]
+    source_counts = pc.value_counts(state.clips.samples["source_key"])
+    top_source_indices = pc.array_sort_indices(source_counts.field("counts"), order="descending")[:_MAX_SUGGESTIONS]
     return {
         "columns": state.columns.list_columns(),
-        "people": [people.get_label(person) for person in largest.tolist()],
-        "sources": sorted(sources.field("values").take(commonest).to_pylist()),
+        "people": [people.get_label(person) for person in top_person_rows.tolist()],
+        "sources": sorted(source_counts.field("values").take(top_source_indices).to_pylist()),
     }
 
 
 def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> list[Card]:
-    """One for each of these ``rows`` of the view."""
+    """Return one card for each of ``rows``, which are row numbers in the view that ``query`` names.
+
+    A clip's card also lists, under ``values``, its search score and its values in the columns that the query filters or
+    sorts by.
+    """
     if query.view == "people":
-        return _people(state, rows)
+        return _make_people_cards(state, rows)
     if query.view == "stills":
-        return [_still(state, state.stills.get_row(row)) for row in rows.tolist()]
+        return [_make_still_card(state, state.stills.get_row(row)) for row in rows.tolist()]
     if query.view == "rejected":
-        return [_stretch(state, row) for row in rows.tolist()]
+        return [_make_stretch_card(state, row) for row in rows.tolist()]
+
+    # Read the captions and the export's rows for all cards together, rather than once per card.
     state.clips.texts.fetch(rows.tolist())
     if state.exported:
         state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
     samples = state.clips.samples.take(rows)
-    lanes = state.people.find_lanes(samples["track"]).tolist()
-    found = [_clip(state, *each) for each in zip(rows.tolist(), samples.to_pylist(), lanes, strict=True)]
+    lane_rows = state.people.find_lanes(samples["track"]).tolist()
+    clip_cards = [
+        _make_clip_card(state, *card_args)
+        for card_args in zip(rows.tolist(), samples.to_pylist(), lane_rows, strict=True)
+    ]
+
     if query.is_search:
         scores = state.columns.matches.score(query.search, query.like).take(rows)
-        for card, score in zip(found, scores.to_pylist(), strict=True):
+        for card, score in zip(clip_cards, scores.to_pylist(), strict=True):
             card["values"].append([SCORE_COLUMN, score])
-    asked = [*(each.column for each in query.list_conditions()), "" if query.is_search else query.sort]
-    for name in dict.fromkeys(name for name in asked if name not in ("", "doubt", "time", "caption")):
-        for card, value in zip(found, read_sample_column(state, name).take(rows).to_pylist(), strict=True):
+    column_names = [*(condition.column for condition in query.list_conditions()), "" if query.is_search else query.sort]
+
+    # JSON cannot represent NaN or infinity, so these are sent as null.
+    for name in dict.fromkeys(name for name in column_names if name not in ("", "doubt", "time", "caption")):
+        for card, value in zip(clip_cards, read_sample_column(state, name).take(rows).to_pylist(), strict=True):
             card["values"].append([name, value if not isinstance(value, float) or np.isfinite(value) else None])
-    return found
+    return clip_cards
 
 
 def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
-    """Some lanes of a person from ``start`` on, the most doubtful first, and the people whom they resemble most."""
+    """Return one page of a person's lanes, the most doubtful first, and the people whom this person resembles most.
+
+    Args:
+        start: The position of the first lane to return. At most :data:`FACES_AT_ONCE` are returned.
+
+    Returns:
+        The number of all of the person's lanes (``total``), the page of lanes (``faces``), and the cards of the people
+        who are most often confused with this person (``similar``).
+    """
     people = state.people
-    rows = people.find_person_lanes(person := people.find_row(person_id))[::-1]
-    others, counts = np.unique(people.doubts[people.doubts[:, 0] == person, 1], return_counts=True)
-    lanes = people.lanes.take(rows[start : start + FACES_AT_ONCE]).to_pylist()
+    lane_rows = people.find_person_lanes(person_row := people.find_row(person_id))[::-1]
+    similar_rows, doubt_counts = np.unique(people.doubts[people.doubts[:, 0] == person_row, 1], return_counts=True)
+    lanes = people.lanes.take(lane_rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
-        "total": len(rows),
-        "faces": [{"id": lane["lane_id"], "sure": lane["sure"], **_where(lane)} for lane in lanes],
-        "similar": _people(state, others[np.argsort(-counts, kind="stable")[:_MOST_SIMILAR]]),
+        "total": len(lane_rows),
+        "faces": [{"id": lane["lane_id"], "sure": lane["sure"], **_describe_location(lane)} for lane in lanes],
+        "similar": _make_people_cards(
+            state, similar_rows[np.argsort(-doubt_counts, kind="stable")[:_MAX_SIMILAR_PEOPLE]]
+        ),
     }
 
 
-def _clip(state: ReviewState, row: int, sample: Mapping[str, Any], lane: int) -> Card:
+def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lane_row: int) -> Card:
+    """Return the card of the sample at ``row``.
+
+    Args:
+        sample: The sample's row of ``state.clips.samples``.
+        lane_row: The row of the sample's lane in ``state.people.lanes``, or -1 if it is unknown.
+    """
     people = state.people
     exported = state.exported
-    person = -1 if lane < 0 else int(people.of_lane[lane])
+    person_row = -1 if lane_row < 0 else int(people.of_lane[lane_row])
     caption = state.get_caption(row)
     cut = state.cuts.describe("clip", sample)
     return {
         "id": sample["clip_id"],
         "status": STATUSES[state.status[row]],
-        "dropped_with": sorted({str(each.of) for each in state.verdicts.drops.get(row, ())}),
+        "dropped_with": sorted({str(drop.of) for drop in state.verdicts.drops.get(row, ())}),
         "withheld": get_withheld_reason(state.verdicts.drops.get(row, ())),
         "left_out": state.left_out[row].as_py() if state.status[row] == LEFT_OUT else None,
         "difference": _describe_difference(state, row),
@@ -118,86 +167,102 @@ def _clip(state: ReviewState, row: int, sample: Mapping[str, Any], lane: int) ->
         "behind": bool(state.get_unexported_mask()[row]),
         "cut": cut,
         "words": state.clips.texts.read(row)[1],
-        "person": None if person < 0 else _person(state, person) | {"lane": people.lanes["lane_id"][lane].as_py()},
-        "doubt": None if cut else state.clips.doubts.describe_sample(row),  # no limit holds for a cut
+        "person": None
+        if person_row < 0
+        else _describe_person(state, person_row) | {"lane": people.lanes["lane_id"][lane_row].as_py()},
+        "doubt": None if cut else state.clips.doubts.describe_sample(row),  # No filter applies to a cut.
         "values": [],
-        **_where(sample),
+        **_describe_location(sample),
     }
 
 
 def _describe_difference(state: ReviewState, row: int) -> tuple[str, str] | None:
-    """The mark of a clip on which training and the export differ, and the reason."""
+    """Return a label and a reason if only one of training and the export gets the sample at ``row``, and otherwise None."""
     if state.exported and state.not_exported[row]:
         return NOT_EXPORTED, state.exported.unfit[row].as_py() or AWAITS_UPDATE_MESSAGE
     return (ONLY_EXPORTED, STANDS_IN_MESSAGE) if state.only_exported[row] else None
 
 
-def _still(state: ReviewState, still: Mapping[str, Any]) -> Card:
-    name = still["still_id"]
-    person = pc.index(state.people.ids, still["person"] or "").as_py()
+def _make_still_card(state: ReviewState, still: Mapping[str, Any]) -> Card:
+    """Return the card of a still, or of a rejected photo or frame."""
+    still_id = still["still_id"]
+    person_row = pc.index(state.people.ids, still["person"] or "").as_py()
     return {
-        "id": name,
+        "id": still_id,
         "status": still["status"],
-        "dropped_with": sorted({str(each.of) for each in still.get("drops", ())}),
+        "dropped_with": sorted({str(drop.of) for drop in still.get("drops", ())}),
         "withheld": get_withheld_reason(still.get("drops", ())),
         "reason": still["left_out"] if still["status"] == STATUSES[LEFT_OUT] else still["reason"],
         "caption": still["caption"] or "",
-        "prompt": (state.stills.prompts or {}).get(name),
-        "behind": name in state.stills.behind,
-        "person": None if person < 0 else _person(state, person) | {"lane": still["lane_id"]},
+        "prompt": (state.stills.prompts or {}).get(still_id),
+        "behind": still_id in state.stills.behind,
+        "person": None if person_row < 0 else _describe_person(state, person_row) | {"lane": still["lane_id"]},
         "size": f"{still['width']} × {still['height']} px" if "width" in still else None,
         "source": still["source_key"],
         "time": None if still["time_s"] is None else format_video_time(still["time_s"]),
     }
 
 
-def _people(state: ReviewState, rows: RowIndices) -> list[Card]:
+def _make_people_cards(state: ReviewState, rows: RowIndices) -> list[Card]:
+    """Return a card for each of these rows of people, with the person's screen time and numbers of clips, stills and
+    lanes.
+    """
     people = state.people
-    used = people.count_clips_per_person(np.isin(state.status, (NEW, KEPT)))
-    unused = people.count_clips_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
+    used_clip_counts = people.count_clips_per_person(np.isin(state.status, (NEW, KEPT)))
+    unused_clip_counts = people.count_clips_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
     return [
-        _person(state, row)
+        _describe_person(state, row)
         | {
             "lane": people.lanes["lane_id"][people.find_person_lanes(row)[0]].as_py(),
-            "clips": int(used[row]),
+            "clips": int(used_clip_counts[row]),
             "stills": state.stills.used[people.ids[row].as_py()],
             "faces": len(people.find_person_lanes(row)),
-            "unused": int(unused[row]),
-            "seen": format_video_time(people.seen_s[row]) if people.seen_s[row] >= _LEAST_SEEN_S else None,
+            "unused": int(unused_clip_counts[row]),
+            "seen": format_video_time(people.seen_s[row]) if people.seen_s[row] >= _MIN_SHOWN_SCREEN_TIME_S else None,
         }
         for row in rows.tolist()
     ]
 
 
-def _person(state: ReviewState, row: int) -> Card:
+def _describe_person(state: ReviewState, row: int) -> Card:
+    """Return the ``id`` and ``name`` of the person at ``row``, and whether a reviewer has ``dropped`` them."""
     person_id = state.people.ids[row].as_py()
     return {"id": person_id, "name": state.people.names[row].as_py(), "dropped": person_id in state.dropped_people}
 
 
-def _stretch(state: ReviewState, number: int) -> Card:
-    row = state.rejected.get_row(number)
+def _make_stretch_card(state: ReviewState, row: int) -> Card:
+    """Return the card of a rejected stretch. Its row number serves as its id."""
+    stretch = state.rejected.get_row(row)
     config = state.clips.config
     return {
-        "id": str(number),
-        "label": label_outcome(row["outcome"], row["rule"], config),
-        "reason": describe_stretch_outcome(row, config),
-        "by_rule": row["outcome"] == "rejected",
-        "cut": state.cuts.describe("stretch", row),
-        "mark": state.marks.get(get_face_span(row, row["clip_id"])),
-        **_where(row),
+        "id": str(row),
+        "label": label_outcome(stretch["outcome"], stretch["rule"], config),
+        "reason": describe_stretch_outcome(stretch, config),
+        "by_rule": stretch["outcome"] == "rejected",
+        "cut": state.cuts.describe("stretch", stretch),
+        "mark": state.marks.get(get_face_span(stretch, stretch["clip_id"])),
+        **_describe_location(stretch),
     }
 
 
-def _where(row: Mapping[str, Any]) -> Card:
-    timed = row["t0_s"] is not None and not is_photo(row["source_key"])
+def _describe_location(row: Mapping[str, Any]) -> Card:
+    """Return the ``source`` and the formatted ``time`` span of a sample, lane or stretch. The time is None if unknown,
+    or for a photo.
+    """
+    has_time = row["t0_s"] is not None and not is_photo(row["source_key"])
     return {
         "source": row["source_key"],
-        "time": f"{format_video_time(row['t0_s'])} to {format_video_time(row['t1_s'])}" if timed else None,
+        "time": f"{format_video_time(row['t0_s'])} to {format_video_time(row['t1_s'])}" if has_time else None,
     }
 
 
 def list_signals(state: ReviewState) -> list[str]:
-    """What can be laid over the clips. Faceloom's own trainer makes its drawing from the landmarks."""
+    """Return the names of the overlays that can be drawn on the clips: ``landmarks``, and perhaps ``control`` and
+    ``flow``.
+
+    The control drawing is offered if the export has control videos, or if there is no export. In the latter case the
+    clips are for Faceloom's own trainer, which makes that drawing from the landmarks.
+    """
     has_control = state.export is None or "control" in read_record(state.export).target.parts
     config = recorded_config(DatasetRecord.load(state.dataset).config)
     has_flow = config.flow.model != "none" or FLOW_LAYER in layer_names(state.dataset)

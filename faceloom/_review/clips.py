@@ -1,4 +1,7 @@
-"""The kept samples of a dataset, with what the page shows of each. Row numbers are the same in all that is built on them."""
+"""The table of a dataset's samples, which the review page shows as clips.
+
+The other parts of the review identify a sample by its row number in this table.
+"""
 
 import numpy as np
 import pyarrow as pa
@@ -13,38 +16,61 @@ from faceloom.errors import UserError
 
 
 class ReviewClips:
-    """``samples`` has the columns ``SAMPLES``, and ``order`` their rows by doubt. ``default`` is the export's caption.
+    """The samples that curation kept and that were neither replaced nor taken down, with their order and their texts.
 
-    Raises :class:`UserError` if the dataset is damaged.
+    Creating it raises :class:`UserError` if the dataset is damaged.
+
+    Args:
+        overview: Reads the tables about all samples, from a cache if the dataset is large.
+        default_caption: The export's caption for samples that have none.
+
+    Attributes:
+        samples: The id and the place in the footage of each sample, in ``SAMPLE_SPANS_SCHEMA``.
+        order: The row numbers of the samples, starting with the one that is closest to a filter's threshold.
+        doubts: For each sample, the filter whose threshold it comes closest to.
+        texts: The captions and transcripts of the samples.
+        config: The settings with which the dataset was curated.
+        replaced: The dataset's record of the rows that were replaced when their footage was processed again.
     """
 
-    def __init__(self, overview: ReviewOverview, default: str) -> None:
+    def __init__(self, overview: ReviewOverview, default_caption: str) -> None:
         self.overview = overview
         table = overview.table
         self.config = recorded_config(table.record.config)
         self.replaced = table.sources.replaced
-        stored = overview.read_samples()
-        ranking = overview.read_ranking(lambda: stored)
-        self._rows = ranking["row"]
+        stored_samples = overview.read_samples()
+        ranking = overview.read_ranking(lambda: stored_samples)
+        self._stored_indices = ranking["row"]
         self.order = np.asarray(ranking["order"], np.intp)
-        self.samples = self.select(stored)
+        self.samples = self.select(stored_samples)
         self.doubts = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
-        self.texts = SampleTexts(table, self.samples, default)
+        self.texts = SampleTexts(table, self.samples, default_caption)
         if not overview.is_large:
             self.texts.read_all()
 
-    def select(self, stored: pa.Table) -> pa.Table:
-        """Of a table with a row for each stored sample, those of :attr:`samples`."""
-        return stored if len(stored) == len(self._rows) else stored.take(self._rows).combine_chunks()
+    def select(self, stored_rows: pa.Table) -> pa.Table:
+        """Reduce a table that has one row per stored sample to the rows that correspond to :attr:`samples`."""
+        return (
+            stored_rows
+            if len(stored_rows) == len(self._stored_indices)
+            else stored_rows.take(self._stored_indices).combine_chunks()
+        )
 
     def find_row(self, clip_id: str) -> int:
-        """Raises :class:`UserError` if there is no such sample."""
+        """Return the row number of the sample with this id. Raise :class:`UserError` if there is no such sample."""
         row: int = pc.index(self.samples["clip_id"], clip_id).as_py()
         if row < 0:
             raise UserError("this clip is no longer in the dataset; reload the page")
         return row
 
     def align_columns(self, rows: pa.Table) -> list[pa.Array]:
-        """For each column of ``rows`` after ``clip_id``, the value of each sample; null if it has none."""
-        at = pc.index_in(self.samples["clip_id"], rows["clip_id"]).combine_chunks()
-        return [column.combine_chunks().take(at) for column in rows.columns[1:]]
+        """Reorder the columns of a table so that they have one value per row of :attr:`samples`.
+
+        Args:
+            rows: A table whose first column is ``clip_id``.
+
+        Returns:
+            The other columns, with null for the samples that the table lacks.
+        """
+        indices = pc.index_in(self.samples["clip_id"], rows["clip_id"]).combine_chunks()
+        return [column.combine_chunks().take(indices) for column in rows.columns[1:]]

@@ -1,4 +1,7 @@
-"""The answers to the editor in which a reviewer cuts a clip."""
+"""Answer the requests of the cut editor, in which a reviewer chooses the time span and crop of a new clip.
+
+The editor is opened on an existing clip or on a *stretch*, which here is a time span of footage that gave no sample.
+"""
 
 from collections.abc import Awaitable, Callable
 
@@ -11,10 +14,18 @@ from faceloom._review.state import ReviewState
 from faceloom.errors import UserError
 
 CUT_ROUTE = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
+"""The URL pattern of the editor's requests. ``id`` names the clip or stretch, and ``form`` chooses between JSON and
+video.
+"""
 
 
-class _Asked(BaseModel):
-    """``at`` is the second of the source that is shown in the middle, by default the cut's middle."""
+class _EditorQuery(BaseModel):
+    """The query string of a request from the editor.
+
+    Attributes:
+        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed.
+        at: The time in the source, in seconds, around which footage is shown. By default, the middle of the proposed cut.
+    """
 
     edition: str
     at: FiniteFloat | None = None
@@ -25,17 +36,22 @@ async def handle_editor_request(
     with_state: Callable[[Callable[[ReviewState], CutTarget]], Awaitable[CutTarget]],
     media: MediaService,
 ) -> web.StreamResponse:
-    """The video around the clip or stretch of :data:`CUT_ROUTE`, or what the editor must know about it."""
-    asked = _Asked.model_validate(dict(request.query))
-    path = request.match_info
+    """Answer a request to :data:`CUT_ROUTE` with the video around a clip or stretch, or with the JSON that sets up the
+    editor.
 
-    def find(state: ReviewState) -> CutTarget:
-        if asked.edition != state.edition:
+    Args:
+        with_state: Runs a function on the review's state, in the thread that owns that state.
+    """
+    query = _EditorQuery.model_validate(dict(request.query))
+    path_params = request.match_info
+
+    def find_target(state: ReviewState) -> CutTarget:
+        if query.edition != state.edition:
             raise UserError("the dataset has changed; reload the page")
-        return CutTarget.find(state, path["of"], path["id"])
+        return CutTarget.find(state, path_params["of"], path_params["id"])
 
-    subject = await with_state(find)
-    item = subject.get_surrounding_footage(asked.at)
-    if path["form"] == "video":
-        return web.FileResponse(await media.get_editor_video(item), headers={"Content-Type": "video/mp4"})
-    return web.json_response(subject.describe(await media.get_scene(item)))
+    target = await with_state(find_target)
+    footage = target.get_surrounding_footage(query.at)
+    if path_params["form"] == "video":
+        return web.FileResponse(await media.get_editor_video(footage), headers={"Content-Type": "video/mp4"})
+    return web.json_response(target.describe(await media.get_scene(footage)))

@@ -1,4 +1,4 @@
-"""What the export of a build holds of each sample."""
+"""Look up what the export, which is the folder of clips for another trainer, contains of each sample in a review."""
 
 from functools import partial
 from pathlib import Path
@@ -12,25 +12,32 @@ from faceloom.exports.plan import ExportRecord
 
 
 class ExportedClips:
-    """For each sample, whether it is ``listed`` for the trainer, and its one of the export's ``rows``.
+    """The state of each sample in the export. Creating and using it raises :class:`UserError` if a file is damaged.
 
-    ``unfit`` says why the export itself has left a sample out, or is null. Raises :class:`UserError` for damage.
+    Attributes:
+        record: The export's record of its settings.
+        listed: Whether each sample is in the trainer's list of clips, ``[N]``.
+        unfit: For each sample, the export's own reason for omitting it, or null. A reviewer's drop does not count.
+        rows: Each sample's row in the export's table of outcomes, which is read on demand.
     """
 
     def __init__(self, export: Path, record: ExportRecord, clips: ReviewClips) -> None:
-        fates = clips.select(clips.overview.read_export_outcomes(export, record))
+        outcomes = clips.select(clips.overview.read_export_outcomes(export, record))
         self.record = record
-        self.listed = to_numpy_mask(fates["listed"])
-        self.unfit = fates["unfit"].combine_chunks()
+        self.listed = to_numpy_mask(outcomes["listed"])
+        self.unfit = outcomes["unfit"].combine_chunks()
         samples = clips.samples.select(["part", "clip_id"])
-        twins = fates["twin"]
+        # A sample that was processed again may be exported under the id of its earlier version, its "twin".
+        twins = outcomes["twin"]
 
         def locate(row: int) -> tuple[int, str]:
-            found = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]
-            return found["part"], found["clip_id"]
+            sample = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]
+            return sample["part"], sample["clip_id"]
 
         self.rows = SampleDetailCache(export, locate, partial(_find_fragment, export))
 
     def has_caption(self, row: int, caption: str) -> bool:
-        """Whether the prompt of the listed sample ``row`` was made from ``caption``."""
-        return bool(own := self.rows[row]) and has_caption(self.record.target, own, caption)
+        """Return whether the exported prompt of the sample at ``row`` was made from ``caption``. The sample must be
+        listed.
+        """
+        return bool(outcome_row := self.rows[row]) and has_caption(self.record.target, outcome_row, caption)

@@ -1,4 +1,7 @@
-"""How well each sample fits a phrase or an example, and the order that follows."""
+"""Score and rank the samples of a review by their similarity to a search phrase or to an example clip.
+
+The scores come from the image embeddings that ``faceloom add ... search`` has stored for the samples.
+"""
 
 from functools import cached_property, lru_cache
 from pathlib import Path
@@ -12,44 +15,63 @@ from faceloom._opening.searching import SCORE_COLUMN, get_query_vector, score_sa
 from faceloom._review.clips import ReviewClips
 from faceloom.shards._decisions.places import RowIndices
 
-_REMEMBERED = 4
+_MAX_CACHED_SEARCHES = 4
 
 
 class SearchRanker:
-    """For the ``clips`` of ``dataset``."""
+    """Scores the samples of a review for a search, and orders them by their scores.
+
+    Attributes:
+        score: :meth:`_compute_scores` with a cache of the most recent searches.
+    """
 
     def __init__(self, dataset: Path, clips: ReviewClips) -> None:
         self._dataset = dataset
         self._clips = clips
-        self.score = lru_cache(_REMEMBERED)(self._score)
+        self.score = lru_cache(_MAX_CACHED_SEARCHES)(self._compute_scores)
 
-    def _score(self, phrase: str, like: str) -> pa.Array:
-        """A float for each sample, or null if it has no vector. Raises :class:`UserError`."""
-        scores = score_samples(self._dataset, get_query_vector(self._dataset, phrase or None, like or None))
+    def _compute_scores(self, phrase: str, example_clip_id: str) -> pa.Array:
+        """Return each sample's similarity to a phrase or to an example clip, or null if it has no embedding. Higher is
+        better.
+
+        Exactly one of the two arguments must be non-empty.
+
+        Raises:
+            UserError: If the dataset cannot be searched, or the arguments are invalid.
+        """
+        scores = score_samples(self._dataset, get_query_vector(self._dataset, phrase or None, example_clip_id or None))
         if scores["clip_id"].equals(self._clips.samples["clip_id"]):
             return scores[SCORE_COLUMN].combine_chunks()
         return self._clips.align_columns(scores.select(["clip_id", SCORE_COLUMN]))[0]
 
-    def rank(self, scores: pa.Array, shown: Flags, *, by_source: bool, reverse: bool) -> RowIndices:
-        """The rows that are ``shown``, best first, and those without a score last. A source goes where its first is."""
-        rows = np.flatnonzero(shown)
-        keys = scores.to_numpy(zero_copy_only=False)[rows]
-        rows = rows[np.argsort(keys if reverse else -keys, kind="stable")]
+    def rank(self, scores: pa.Array, is_shown: Flags, *, by_source: bool, reverse: bool) -> RowIndices:
+        """Return the row numbers where ``is_shown`` is true, with the best score first and the samples without a score
+        last.
+
+        Args:
+            by_source: Keep the clips of each source together, ordering the sources by their first clip in the ranking.
+            reverse: Put the worst score first.
+        """
+        rows = np.flatnonzero(is_shown)
+        shown_scores = scores.to_numpy(zero_copy_only=False)[rows]
+        rows = rows[np.argsort(shown_scores if reverse else -shown_scores, kind="stable")]
         if not by_source:
             return rows
-        # A dictionary numbers its values as they first appear.
-        ranked: RowIndices = rows[
+        # Dictionary encoding numbers the sources in the order of their first appearance, and the sort is stable.
+        grouped_rows: RowIndices = rows[
             np.asarray(pc.sort_indices(pa.array(self._sources[rows]).dictionary_encode().indices))
         ]
-        return ranked
+        return grouped_rows
 
     def find_groups(self, rows: RowIndices, positions: range) -> list[tuple[int, int]]:
-        """For each of these ``positions`` in ``rows``, where the clips of its source start and stop."""
+        """Return, for each of these positions in ``rows``, the ``(start, stop)`` of the surrounding run of clips from
+        one source.
+        """
         edges = np.flatnonzero(np.diff(self._sources[rows], prepend=-1, append=-1))
-        return [(int(edges[at - 1]), int(edges[at])) for at in edges.searchsorted(positions, "right")]
+        return [(int(edges[index - 1]), int(edges[index])) for index in edges.searchsorted(positions, "right")]
 
     @cached_property
     def _sources(self) -> RowIndices:
-        """A number for the source of each sample."""
+        """An integer for each sample that identifies its source video, ``[N]``."""
         names = pc.binary_join_element_wise(self._clips.samples["dataset"], self._clips.samples["source_key"], "\0")
         return np.asarray(names.combine_chunks().dictionary_encode().indices, np.intp)

@@ -1,4 +1,9 @@
-"""The cuts of reviewers, by the clip or stretch on whose card they are shown."""
+"""Match the reviewers' cuts to the clips and stretches on which the review page shows them.
+
+A *cut* is a reviewer's decision to make a clip from a chosen time span. It starts from an existing clip, or from a
+*stretch*, which here is a time span of footage that gave no sample. A cut *waits* until the next update of the dataset,
+which either makes its clip or refuses it.
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -11,40 +16,66 @@ from faceloom.shards._decisions.places import get_face_span, is_same_face
 
 
 class ReviewerCuts:
-    """``behind`` counts the cuts that wait to be made or undone. Raises :class:`UserError` if the ledger is damaged."""
+    """The state of the reviewers' cuts in a dataset.
+
+    Creating it raises :class:`UserError` if the ledger (the table of per-clip results) is damaged.
+
+    Attributes:
+        in_force: The active cuts, oldest first.
+        waiting: The active cuts that have not been tried yet.
+        behind: The number of cuts that wait to be made, or that were undone but are still in the dataset.
+    """
 
     def __init__(self, dataset: Path, decisions: Sequence[ReviewDecision]) -> None:
         self.in_force = list_cuts(decisions)
-        self._cuts = read_cuts(dataset, decisions)
-        self.behind = len(self._cuts.waiting) + len(self._cuts.undone)
-        self.waiting = [cut for cut in self.in_force if cut.id in self._cuts.waiting]
-        self._unmade = [cut for cut in self.in_force if cut.id in self._cuts.waiting or cut.id in self._cuts.refused]
+        self._cut_states = read_cuts(dataset, decisions)
+        self.behind = len(self._cut_states.waiting) + len(self._cut_states.undone)
+        self.waiting = [cut for cut in self.in_force if cut.id in self._cut_states.waiting]
+        self._pending_cuts = [
+            cut for cut in self.in_force if cut.id in self._cut_states.waiting or cut.id in self._cut_states.refused
+        ]
 
-    def find_pending_cut(self, of: str, row: Mapping[str, Any]) -> ReviewDecision | None:
-        """The newest cut of the clip or stretch ``row`` that waits, or was refused."""
-        own = get_face_span(row, row["clip_id"])
-        for cut in reversed(self._unmade):
-            # By time, because ids change when a neighbour is cut.
-            for place in (cut.others or cut.places) if cut.of == of else ():
-                (start_s, end_s), (t0_s, t1_s) = place.span_s, own.span_s
-                is_there = t0_s <= (start_s + end_s) / 2 < t1_s or start_s <= (t0_s + t1_s) / 2 < end_s
-                is_same = (place.dataset, place.source) == (own.dataset, own.source)
-                if is_there and is_same and is_same_face(place.face, own.face):
+    def find_pending_cut(self, kind: str, row: Mapping[str, Any]) -> ReviewDecision | None:
+        """Return the newest cut of a clip or stretch that is waiting or was refused, or None.
+
+        Args:
+            kind: ``"clip"`` or ``"stretch"``.
+            row: Its row in the table of samples or of stretches.
+        """
+        row_place = get_face_span(row, row["clip_id"])
+        for cut in reversed(self._pending_cuts):
+            # Match by time, because ids change when a neighbour is cut. The cut of a clip names that clip in `others`.
+            for place in (cut.others or cut.places) if cut.of == kind else ():
+                start_s, end_s = place.span_s
+                t0_s, t1_s = row_place.span_s
+                is_same_time = t0_s <= (start_s + end_s) / 2 < t1_s or start_s <= (t0_s + t1_s) / 2 < end_s
+                is_same_source = (place.dataset, place.source) == (row_place.dataset, row_place.source)
+                if is_same_time and is_same_source and is_same_face(place.face, row_place.face):
                     return cut
         return None
 
-    def describe(self, of: str, row: Mapping[str, Any]) -> dict[str, str] | None:
-        """The ``id``, the ``state`` and a ``note`` of the cut of the clip or stretch ``row``, if it has one."""
-        unmade = self.find_pending_cut(of, row)
-        made = self._cuts.samples.get(row["clip_id"]) if of == "clip" else None
-        if (name := unmade.id if unmade else made) is None:
+    def describe(self, kind: str, row: Mapping[str, Any]) -> dict[str, str] | None:
+        """Describe the pending cut of a clip or stretch, or else the cut that made the clip. Return None if there is
+        neither.
+
+        Args:
+            kind: ``"clip"`` or ``"stretch"``.
+            row: Its row in the table of samples or of stretches.
+
+        Returns:
+            The cut's ``id``, its ``state`` (``refused``, ``waiting``, ``undone`` or ``made``), and a ``note``. The note
+            has the reason for a refusal or the time span of a waiting cut, and is otherwise empty.
+        """
+        pending_cut = self.find_pending_cut(kind, row)
+        made_cut_id = self._cut_states.samples.get(row["clip_id"]) if kind == "clip" else None
+        if (cut_id := pending_cut.id if pending_cut else made_cut_id) is None:
             return None
-        if name in self._cuts.refused:
-            return {"id": name, "state": "refused", "note": self._cuts.refused[name]}
-        if unmade:
+        if cut_id in self._cut_states.refused:
+            return {"id": cut_id, "state": "refused", "note": self._cut_states.refused[cut_id]}
+        if pending_cut:
             return {
-                "id": name,
+                "id": cut_id,
                 "state": "waiting",
-                "note": " to ".join(map(format_video_time, unmade.places[0].span_s)),
+                "note": " to ".join(map(format_video_time, pending_cut.places[0].span_s)),
             }
-        return {"id": name, "state": "undone" if name in self._cuts.undone else "made", "note": ""}
+        return {"id": cut_id, "state": "undone" if cut_id in self._cut_states.undone else "made", "note": ""}

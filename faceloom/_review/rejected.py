@@ -1,4 +1,8 @@
-"""The stretches of footage that gave no sample."""
+"""List the footage that gave no sample, for the review page's view of rejected stretches.
+
+A *stretch* is a time span with one outcome, such as being rejected by a *rule* (a curation filter). The stretches are
+read from the ledger, which is the dataset's table of per-clip results.
+"""
 
 from pathlib import Path
 from typing import Any
@@ -19,40 +23,55 @@ from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 
 
 class RejectedStretches:
-    """``rows`` are those stretches of ``dataset`` that are long enough to be played, with their ``part`` and ``doubt``."""
+    """The stretches of a dataset that were not kept, are long enough to be played, and were not removed by a takedown.
+
+    Attributes:
+        rows: The table of these stretches, with two added columns. ``part`` is the number of the ledger file that has
+            the stretch's clip, and ``doubt`` is near 1 if the stretch only just failed its rule.
+    """
 
     def __init__(self, dataset: Path, config: CurationConfig) -> None:
         self._config = config
-        found = [SCHEMA.empty_table()]
+        tables = [SCHEMA.empty_table()]
         for batch in iter_stretch_batches(dataset):
-            shown = (pc.field("outcome") != "kept") & (pc.field("t1_s") - pc.field("t0_s") >= MIN_PLAYED_STRETCH_S)
-            found.append(batch.filter(shown & ~pc.field("rule").isin([TAKEN_DOWN_RULE])))
-        rows = pa.concat_tables(found).combine_chunks()
-        clips = dict(ClipTable(dataset).iter_blocks(["clip_id"]))
-        parts = np.repeat(list(clips), [len(each) for each in clips.values()]).astype(np.int32)
-        ids = pa.chunked_array([each["clip_id"].combine_chunks() for each in clips.values()], pa.string())
-        rows = rows.append_column("part", pa.array(parts).take(pc.index_in(rows["clip_id"], ids)))
+            is_shown = (pc.field("outcome") != "kept") & (pc.field("t1_s") - pc.field("t0_s") >= MIN_PLAYED_STRETCH_S)
+            tables.append(batch.filter(is_shown & ~pc.field("rule").isin([TAKEN_DOWN_RULE])))
+        rows = pa.concat_tables(tables).combine_chunks()
+
+        # Look up the part of each stretch by its clip id.
+        clips_by_part = dict(ClipTable(dataset).iter_blocks(["clip_id"]))
+        parts = np.repeat(list(clips_by_part), [len(part_clips) for part_clips in clips_by_part.values()]).astype(
+            np.int32
+        )
+        clip_ids = pa.chunked_array(
+            [part_clips["clip_id"].combine_chunks() for part_clips in clips_by_part.values()], pa.string()
+        )
+        rows = rows.append_column("part", pa.array(parts).take(pc.index_in(rows["clip_id"], clip_ids)))
         self.rows = rows.append_column("doubt", [score_near_misses(rows)])
 
-    def get_row(self, number: int) -> dict[str, Any]:
-        """Raises :class:`UserError` if there is no such stretch."""
-        if not 0 <= number < len(self.rows):
+    def get_row(self, row: int) -> dict[str, Any]:
+        """Return the stretch with this row number. Raise :class:`UserError` if there is none."""
+        if not 0 <= row < len(self.rows):
             raise UserError("this stretch is no longer in the dataset; reload the page")
-        return dict(self.rows.slice(number, 1).to_pylist()[0])
+        return dict(self.rows.slice(row, 1).to_pylist()[0])
 
     def find(self, name: str) -> dict[str, Any]:
-        """The same for the id of a card."""
+        """Return the stretch that the page shows under this id, which is its row number. Raise :class:`UserError` if
+        there is none.
+        """
         return self.get_row(int(name) if name.isdecimal() and len(name) < 12 else -1)
 
     def list_reasons(self) -> list[dict[str, Any]]:
-        """Each rule with its words and its number of stretches, the costliest first."""
+        """Return each ``rule`` with its ``label`` and its ``count`` of stretches, starting with the rule that lost most
+        footage.
+        """
         rows = self.rows.append_column("full", count_full_seconds(self.rows))
-        sums = rows.group_by("rule").aggregate([("full", "sum"), ("outcome", "min"), ([], "count_all")])
+        totals_by_rule = rows.group_by("rule").aggregate([("full", "sum"), ("outcome", "min"), ([], "count_all")])
         return [
             {
-                "rule": each["rule"],
-                "label": label_outcome(each["outcome_min"], each["rule"], self._config),
-                "count": each["count_all"],
+                "rule": totals["rule"],
+                "label": label_outcome(totals["outcome_min"], totals["rule"], self._config),
+                "count": totals["count_all"],
             }
-            for each in sums.drop_null().sort_by([("full_sum", "descending")]).to_pylist()
+            for totals in totals_by_rule.drop_null().sort_by([("full_sum", "descending")]).to_pylist()
         ]

@@ -1,4 +1,11 @@
-"""Starts and ends a review."""
+"""Start the review's web server, and update the dataset's reports when it stops.
+
+The server offers either the review page or a *spot check*, in which the reviewer judges a random selection of kept and
+rejected footage. Both save *decisions*, which are lines of the dataset's ``decisions.jsonl``. While it runs, a server
+that can save holds the *lease* (lock file) on the decisions.
+
+A *build* is a folder with a ``dataset`` and perhaps an *export*, which holds clips for another trainer.
+"""
 
 import asyncio
 import errno
@@ -37,11 +44,19 @@ from faceloom.storage._whole_files import remove_files, write_atomic
 from faceloom.storage.location import is_remote
 
 HOST = "127.0.0.1"
-_LAST_REQUESTS_S = 2.0
+_SHUTDOWN_TIMEOUT_S = 2.0
+"""How long the requests that are in progress may take to finish when the server stops."""
 
 
 def find_dataset_and_export(folder: Path) -> tuple[Path, Path | None]:
-    """The dataset of ``folder``, a build or a dataset, and its export. Raises :class:`UserError` if it is being written."""
+    """Return the dataset that ``folder`` refers to, and its export or None.
+
+    Args:
+        folder: A build, a build's export, or a dataset.
+
+    Raises:
+        UserError: If the folder is on a web server, or a command is writing to the dataset or its export.
+    """
     if str(folder).startswith(("http://", "https://")):
         raise UserError(f"{folder} is on a web server; review needs a folder, or a storage such as s3://")
     folder = find_build(folder)
@@ -66,59 +81,79 @@ def serve_review(
     host: str = HOST,
     spot_check: int | None = None,
 ) -> None:
-    """Serve the page of ``folder`` until Ctrl-C or SIGTERM. Tables of ``marks`` become decisions first.
+    """Serve the review page until Ctrl-C, SIGTERM or SIGHUP, and then update the dataset's reports if necessary.
 
-    With ``spot_check``, the page is a check of so many clips.
-    A proxy may show the page at the address ``origin``, and reach the server at ``host``.
-    Raises :class:`UserError` if the dataset cannot be read, is being written or reviewed, or if the port is taken.
+    A dataset that cannot be written is served read-only.
+
+    Args:
+        folder: A build, a build's export, or a dataset.
+        port: The port to listen on, or 0 for any free one.
+        marks: Tables of a reviewer's marks, which are imported as decisions first.
+        say: Prints a message for the user.
+        origin: The address at which a proxy shows the page.
+        host: The address to listen on. Any but the default is for a proxy, and requires ``origin``.
+        spot_check: If set, serve a spot check of this many clips instead of the review page.
+
+    Raises:
+        UserError: If the dataset cannot be read, is being written or reviewed, or if the port is taken.
     """
     proxy = None if origin is None else ProxyAddress.from_url(origin)
     if host != HOST and proxy is None:
         raise UserError("--host is for a proxy on another machine; name its address with --origin")
     dataset, export = find_dataset_and_export(folder)
-    read_only = None
+    read_only_reason = None
     if not _is_writable(dataset):
-        read_only = f"{dataset} is read-only, so you can look, but not decide; make it writable, or review a copy"
-    with ExitStack() as held:
-        if read_only is None:
+        read_only_reason = (
+            f"{dataset} is read-only, so you can look, but not decide; make it writable, or review a copy"
+        )
+
+    with ExitStack() as exit_stack:
+        if read_only_reason is None:
             lease = lease_for_decisions(dataset, "review")
-            if (other := read_holder(lease.path)) is not None and other.doing == "review" and other.alive:
+            if (holder := read_holder(lease.path)) is not None and holder.doing == "review" and holder.alive:
                 raise UserError(
-                    f"{folder} is already served by {other}; open the address that it has printed, or stop it"
+                    f"{folder} is already served by {holder}; open the address that it has printed, or stop it"
                 )
-            held.enter_context(lease)
-        listener = held.enter_context(_listen(host, port))
-        if read_only is None:
+            exit_stack.enter_context(lease)
+        listener = exit_stack.enter_context(_listen(host, port))
+        if read_only_reason is None:
             if marks:
                 say(f"{pluralize(import_marks(dataset, marks, say), 'mark')} became decisions")
         elif marks or spot_check:
-            raise UserError(read_only)
+            raise UserError(read_only_reason)
         else:
-            say(f"note: {read_only}")
+            say(f"note: {read_only_reason}")
+
         name = find_build(folder).absolute().name
-        before = read_decisions(dataset)
+        decisions_before = read_decisions(dataset)
         if spot_check:
             begin_spot_check(dataset, spot_check, say)
             asyncio.run(_serve(partial(SpotCheckRoutes, dataset, export, name), None, listener, proxy, say))
-            after = read_decisions(dataset)
+            decisions_after = read_decisions(dataset)
             note = (
                 describe_unexported_decisions(ReviewState(dataset, export))
-                if export and list_active_decisions(after) != list_active_decisions(before)
+                if export and list_active_decisions(decisions_after) != list_active_decisions(decisions_before)
                 else None
             )
         else:
-            state = _read_state(dataset, export, writable=read_only is None)
-            asyncio.run(_serve(partial(ReviewRoutes, state, name, read_only), read_only, listener, proxy, say))
-            after, note = state.decisions, describe_unexported_decisions(state)
+            state = _read_state(dataset, export, writable=read_only_reason is None)
+            asyncio.run(
+                _serve(partial(ReviewRoutes, state, name, read_only_reason), read_only_reason, listener, proxy, say)
+            )
+            decisions_after = state.decisions
+            note = describe_unexported_decisions(state)
+
         if note:
             say(note)
-        if marks or spot_check or len(after) != len(before):
+        if marks or spot_check or len(decisions_after) != len(decisions_before):
             _update_card(dataset, say)
-            if list_spot_checks(after):  # the page has their figure, and says whether the dataset has changed since
-                _update_page(dataset, say)
+            # The audit page shows the results of spot checks, and says whether the dataset has changed since.
+            if list_spot_checks(decisions_after):
+                _update_audit_page(dataset, say)
 
 
 def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> ReviewState:
+    """Load the review's state. If the dataset is writable, first bring an outdated ``people.parquet`` up to date."""
     state = ReviewState(dataset, export, stores=writable)
     people = state.people.stored
     if writable and (
@@ -130,19 +165,23 @@ def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> Review
 
 
 def _is_writable(dataset: Path) -> bool:
+    """Return whether this process may write to the dataset. A remote one is tested by writing and removing an empty file."""
     if not is_remote(dataset):
         return os.access(dataset, os.W_OK)
-    trial = lease_path(dataset, f"trial-{secrets.token_hex(4)}")  # only writing tells
+    test_file = lease_path(dataset, f"trial-{secrets.token_hex(4)}")
     try:
-        write_atomic(trial, b"")
-        remove_files([trial])
+        write_atomic(test_file, b"")
+        remove_files([test_file])
     except PermissionError:
         return False
     return True
 
 
 def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
-    """The card says how many samples training gets."""
+    """Rewrite the dataset card, which says how many samples training gets, and the cards of an export in shards.
+
+    A :class:`UserError` is reported through ``say`` instead of being raised.
+    """
     try:
         with lease_for_writing(dataset, "review", "card"):
             update_card(dataset)
@@ -151,9 +190,13 @@ def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
         say(f"note: the card was not updated: {error}")
 
 
-def _update_page(dataset: Path, say: Callable[[str], None]) -> None:
+def _update_audit_page(dataset: Path, say: Callable[[str], None]) -> None:
+    """Rewrite the build's audit page if what it says about spot checks is out of date.
+
+    A :class:`UserError` is reported through ``say`` instead of being raised.
+    """
     from faceloom.audit.page.page import _has_current_spot_checks
-    from faceloom.building._finishing.audit_page import update_audit_page  # imports the decoders
+    from faceloom.building._finishing.audit_page import update_audit_page  # This imports the video decoders.
 
     try:
         if (page := BuildOutputs.from_dataset(dataset).audit) and not _has_current_spot_checks(page, dataset):
@@ -164,36 +207,48 @@ def _update_page(dataset: Path, say: Callable[[str], None]) -> None:
 
 
 def _listen(host: str, port: int) -> socket.socket:
+    """Open the server's listening socket. Raise :class:`UserError` with advice if the host or the port cannot be used."""
     try:
         return socket.create_server((host, port))
     except OSError as error:
         if host != HOST and error.errno not in (errno.EADDRINUSE, errno.EACCES):
             raise UserError(f"--host {host} is no IPv4 address of this machine; 0.0.0.0 means all of them") from None
-        why = "another program is using it" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
+        reason = "another program is using it" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
         raise UserError(
-            f"cannot listen on port {port}: {why}; choose another with --port, or any with --port 0"
+            f"cannot listen on port {port}: {reason}; choose another with --port, or any with --port 0"
         ) from None
 
 
 async def _serve(
     make_routes: Callable[[], ReviewRoutes | SpotCheckRoutes],
-    read_only: str | None,
+    read_only_reason: str | None,
     listener: socket.socket,
     proxy: ProxyAddress | None,
     say: Callable[[str], None],
 ) -> None:
+    """Run the web application under a new secret token, and print its address. Return after SIGINT, SIGTERM or SIGHUP.
+
+    Args:
+        make_routes: Creates the request handlers. It is called inside the event loop.
+        read_only_reason: Why no decision can be saved, or None. Here it only affects the printed message.
+    """
     token = secrets.token_hex(16)
     routes = make_routes()
-    stopped = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-            asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+    stop_event = asyncio.Event()
+    for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(signal_number) != signal.SIG_IGN:  # An ignored signal, as under nohup, stays ignored.
+            asyncio.get_running_loop().add_signal_handler(signal_number, stop_event.set)
+
     application = web.Application(middlewares=[make_guard_middleware(token, proxy), error_middleware])
-    application.add_routes(routes.list_routes(f"/{{prefix:.*}}{token}"))  # the guard has checked the prefix
+    application.add_routes(routes.list_routes(f"/{{prefix:.*}}{token}"))  # The guard checks the prefix.
     application.on_response_prepare.append(add_security_headers)
-    # The paths have the token, so they are not logged. A picture that was scrolled past is not made.
-    runner = web.AppRunner(application, access_log=None, handler_cancellation=True, shutdown_timeout=_LAST_REQUESTS_S)
+    # Requests are not logged, because their paths contain the token. Handlers are cancelled when the browser
+    # disconnects, so an image that the reviewer has scrolled past is not made.
+    runner = web.AppRunner(
+        application, access_log=None, handler_cancellation=True, shutdown_timeout=_SHUTDOWN_TIMEOUT_S
+    )
     await runner.setup()
+
     try:
         await web.SockSite(runner, listener).start()
         port = listener.getsockname()[1]
@@ -205,10 +260,10 @@ async def _serve(
             say(f"From your own computer, first run: ssh -N -L {port}:{HOST}:{port} {socket.gethostname()}")
         say(
             "Every decision is saved at once. Ctrl-C ends the review."
-            if read_only is None
+            if read_only_reason is None
             else "Ctrl-C ends the review."
         )
-        await stopped.wait()
+        await stop_event.wait()
     finally:
         await runner.cleanup()
         await routes.close()

@@ -1,4 +1,12 @@
-"""Serves a spot check in place of the review's page, which would give the verdicts away."""
+"""Serve a spot check, in which a reviewer judges random footage to estimate how well curation has chosen.
+
+The *items* of a check are randomly drawn kept clips and rejected moments. The reviewer first sees an item's source
+footage, without knowing whether it was kept, and *marks* it as fit or unfit, or skips it. Unless it is unfit, a clip
+then gets a second mark for its cropped version. The check replaces the normal review page, which would give curation's
+verdicts away.
+
+The items and the marks are stored as lines of the dataset's ``decisions.jsonl``.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -30,135 +38,177 @@ from faceloom.shards._decisions.spot_checks import SpotCheckItem, describe_spot_
 from faceloom.shards.dataset import DatasetRecord
 
 
-class _Press(BaseModel):
-    """What a key does, and the ``turn`` that the page showed. So no mark lands on another item than the one that was seen."""
+class _KeyPress(BaseModel):
+    """A key that the reviewer pressed on the page.
+
+    Attributes:
+        action: A mark for the current item, ``undo`` to take back the last mark, or ``drop`` to drop the clips that
+            were marked unfit.
+        turn: The number of decision lines when the page was last updated. The key is ignored if that has changed, so
+            that no mark lands on another item than the one that was seen.
+    """
 
     action: SpotCheckMark | Literal["undo", "drop"]
     turn: int
 
 
-def begin_spot_check(dataset: Path, clips: int, say: Callable[[str], None]) -> None:
-    """Draw a check of so many ``clips``, unless the newest one can go on. The caller holds the lease ``deciding``."""
+def begin_spot_check(dataset: Path, num_clips: int, say: Callable[[str], None]) -> None:
+    """Draw and save a spot check of ``num_clips`` clips, unless the newest check can be resumed.
+
+    It is resumed if it is unfinished, and was drawn with the same size from the same version of the dataset. The caller
+    must hold the lease (lock file) from ``lease_for_decisions``.
+    """
     table = SampleTable(dataset, DatasetRecord.load_complete(dataset))
     decisions = read_decisions(dataset)
     for check in list_spot_checks(decisions)[-1:]:
-        if not check.is_finished and (check.draw.asked, check.draw.dataset) == (clips, table.record.checksum):
+        if not check.is_finished and (check.draw.asked, check.draw.dataset) == (num_clips, table.record.checksum):
             say(f"Resuming the spot check at {check.position + 1:,} of {len(check.items):,}.")
             return
     say("Drawing a new spot check.")
-    write_decisions(dataset, [*decisions, *sample_spot_check(table, clips, np.random.default_rng())])
+    write_decisions(dataset, [*decisions, *sample_spot_check(table, num_clips, np.random.default_rng())])
 
 
 class SpotCheckRoutes:
-    """Serves the newest check of ``dataset`` under the title ``name``. The page knows an item only by its position."""
+    """The request handlers for the dataset's newest spot check. The page knows an item only by its position.
+
+    Creating it starts the media worker processes, so it must be closed.
+
+    Args:
+        name: The name that the page shows in its title.
+    """
 
     def __init__(self, dataset: Path, export: Path | None, name: str) -> None:
         self._dataset = dataset
         self._name = name
         self._config = recorded_config(DatasetRecord.load(dataset).config)
         self._media = MediaService(dataset, export)
-        self._busy = asyncio.Lock()
+        self._check_lock = asyncio.Lock()
         self._media.start()
         self._load_check()
 
     def list_routes(self, base: str) -> list[web.RouteDef]:
-        """All routes, below the path ``base``."""
+        """Return the routes of the page and its API, below the URL path ``base``."""
         return [
-            web.get(base, self._to_page),
-            web.get(f"{base}/", self._page),
-            web.get(f"{base}/check", self._answer),
-            web.post(f"{base}/check", self._answer),
-            web.get(f"{base}/{{form:footage|crop}}/{{at:\\d{{1,9}}}}", self._video),
+            web.get(base, self._redirect_to_page),
+            web.get(f"{base}/", self._serve_page),
+            web.get(f"{base}/check", self._handle_check_request),
+            web.post(f"{base}/check", self._handle_check_request),
+            web.get(f"{base}/{{form:footage|crop}}/{{at:\\d{{1,9}}}}", self._serve_video),
         ]
 
     async def close(self) -> None:
-        """End what was started."""
+        """Stop the media workers, and remove their temporary files."""
         await self._media.close()
 
-    async def _to_page(self, request: web.Request) -> web.Response:
+    async def _redirect_to_page(self, request: web.Request) -> web.Response:
+        """Redirect to the same address with a trailing slash."""
         raise web.HTTPFound(f"{request.rel_url.name}/")
 
-    async def _page(self, _: web.Request) -> web.Response:
+    async def _serve_page(self, _: web.Request) -> web.Response:
+        """Respond with the HTML of the spot check's page."""
         assets = files("faceloom._review") / "assets"
         scripts = ("server.js", "player.js", "spot_check.js")
         page = assemble("Faceloom spot check", assets, scripts, {"name": self._name}, served=True)
         return web.Response(body=page, content_type="text/html", charset="utf-8")
 
-    async def _video(self, request: web.Request) -> web.StreamResponse:
-        at = int(request.match_info["at"])
+    async def _serve_video(self, request: web.Request) -> web.StreamResponse:
+        """Respond with an item's source footage, or with its cropped clip, which is available once the item has a mark."""
+        position = int(request.match_info["at"])
         is_crop = request.match_info["form"] == "crop"
         items = self._check.items
-        if at >= len(items) or (is_crop and not (items[at].is_clip and items[at].marks)):
+        if position >= len(items) or (is_crop and not (items[position].is_clip and items[position].marks)):
             raise UserError("there is no such video yet; reload the page")
-        question = items[at].question
-        clip = items[at].line.places[0].sample or ""
+
+        question = items[position].question
+        clip_id = items[position].line.places[0].sample or ""
         if is_crop:
-            video = await self._media.get_video(MediaItem(question.part, clip))
-        elif question.shown_s:  # without a box, which only footage with a face would have
-            video = await self._media.get_editor_video(MediaItem(question.part, clip, *question.shown_s))
+            video = await self._media.get_video(MediaItem(question.part, clip_id))
+        elif question.shown_s:  # Draw no face box, since only footage with a face would have one.
+            video = await self._media.get_editor_video(MediaItem(question.part, clip_id, *question.shown_s))
         else:
             raise UserError("the ledger does not say where this lies in its source")
         return web.FileResponse(video, headers={"Content-Type": "video/mp4"})
 
-    async def _answer(self, request: web.Request) -> web.Response:
-        press = _Press.model_validate_json(await request.read()) if request.method == "POST" else None
+    async def _handle_check_request(self, request: web.Request) -> web.Response:
+        """Save the key press of a POST request. For GET and POST, respond with the check's progress and a message
+        (``said``).
+        """
+        press = _KeyPress.model_validate_json(await request.read()) if request.method == "POST" else None
 
-        async def answer() -> dict[str, Any]:
-            async with self._busy:
-                said = await asyncio.to_thread(self._save, press) if press else ""
-                return await asyncio.to_thread(self._describe) | {"said": said}
+        async def make_response() -> dict[str, Any]:
+            async with self._check_lock:
+                message = await asyncio.to_thread(self._save_key_press, press) if press else ""
+                return await asyncio.to_thread(self._describe) | {"said": message}
 
-        # A tab that is closed at once must not take its mark along.
-        return web.json_response(await asyncio.shield(answer()))
+        # Closing the tab cancels this handler. Shield the work, so that the mark is saved anyway.
+        return web.json_response(await asyncio.shield(make_response()))
 
     def _load_check(self) -> None:
+        """Read the decisions from disk, and select the newest spot check in them."""
         self._decisions = read_decisions(self._dataset)
         self._check = list_spot_checks(self._decisions)[-1]
 
     def _describe(self) -> dict[str, Any]:
+        """Return the check's progress for the page, with the ``form`` of video to play next or, at the end, the
+        ``result``.
+        """
         check = self._check
-        at = self._check.position
-        state = {"turn": len(self._decisions), "at": at, "total": len(check.items)}
-        if check.is_finished:  # no sooner, because a running figure tempts one to stop when it looks good
-            return state | {
-                "result": list(describe_spot_check(check, self._name_rule)),
+        position = self._check.position
+        progress = {"turn": len(self._decisions), "at": position, "total": len(check.items)}
+        # Show the result only at the end, because a running figure tempts the reviewer to stop when it looks good.
+        if check.is_finished:
+            return progress | {
+                "result": list(describe_spot_check(check, self._get_rule_label)),
                 "unfit": len(self._list_drops()),
             }
-        return state | {"form": "crop" if check.items[at].marks else "footage"}
+        return progress | {"form": "crop" if check.items[position].marks else "footage"}
 
-    def _save(self, press: _Press) -> str:
-        """Save what ``press`` means, and say what that was."""
+    def _save_key_press(self, press: _KeyPress) -> str:
+        """Save the mark, undo or drops for a key press, and return the message for the reviewer, which may be empty.
+
+        Raises:
+            UserError: If there is nothing that can be undone here, or a mark arrives after the check has finished.
+        """
         check = self._check
         if press.turn != len(self._decisions):
             return "not saved: the check had moved on, perhaps in another tab"
+
         if press.action == "drop":
             drops = self._list_drops()
             write_decisions(self._dataset, [*read_decisions(self._dataset), *drops])
             self._load_check()
             return f"dropped {pluralize(len(drops), 'clip')}; the figure stays as it is"
+
         if press.action == "undo":
             if check.is_finished and self._decisions[-1].action == "drop":
                 raise UserError("to take the drops back, press U in a review without --spot-check")
-            if not (marks := [name for item in check.items for name in item.marks]):
+            if not (mark_ids := [mark_id for item in check.items for mark_id in item.marks]):
                 raise UserError("there is nothing to undo")
-            self._append(ReviewDecision(action="undo", undoes=marks[-1]))
+            self._append_decision(ReviewDecision(action="undo", undoes=mark_ids[-1]))
             return "undone"
         if check.is_finished:
             raise UserError("the check is finished")
-        asked = check.items[check.position].line
-        # With the same places, a takedown removes question and answer together.
-        answer = SpotCheckAnswer(question=asked.id, mark=press.action)
-        self._append(ReviewDecision(action="check", of=asked.of, places=asked.places, check=answer))
-        return self._tell_verdict(self._check.items[check.position])
+        question_line = check.items[check.position].line
+        # The answer gets the question's places in the footage, so that a takedown of that footage removes both
+        # together.
+        answer = SpotCheckAnswer(question=question_line.id, mark=press.action)
+        self._append_decision(
+            ReviewDecision(action="check", of=question_line.of, places=question_line.places, check=answer)
+        )
+        return self._describe_verdict(self._check.items[check.position])
 
-    def _append(self, line: ReviewDecision) -> None:
+    def _append_decision(self, line: ReviewDecision) -> None:
+        """Append a line to ``decisions.jsonl``, and update the check in memory."""
         append_decisions(self._dataset, [line])
         self._decisions.append(line)
         self._check = list_spot_checks(self._decisions)[-1]
 
     def _list_drops(self) -> list[ReviewDecision]:
-        """A drop for each unfit clip that has had none. Their ids make them one step for the review's undo."""
-        known = {line.id for line in self._decisions}
+        """Return a drop decision for each clip that was marked unfit, unless this check has already saved one for it.
+
+        Their ids share a prefix, so that a single undo on the review page takes them all back.
+        """
+        saved_ids = {line.id for line in self._decisions}
         drops = (
             ReviewDecision(
                 action="drop", of="clip", places=item.line.places, id=f"drop-{item.question.draw}+{item.line.id}"
@@ -166,14 +216,18 @@ class SpotCheckRoutes:
             for item in self._check.items
             if item.is_clip and item.mark == "unfit"
         )
-        return [drop for drop in drops if drop.id not in known]
+        return [drop for drop in drops if drop.id not in saved_ids]
 
-    def _tell_verdict(self, item: SpotCheckItem) -> str:
+    def _describe_verdict(self, item: SpotCheckItem) -> str:
+        """Return a message with the reviewer's and curation's verdicts on an item, or an empty one if it still needs a
+        mark.
+        """
         if item.mark is None:
             return ""
-        yours = "you skipped the last one" if item.mark == "skip" else f"you found the last one {item.mark}"
-        ours = "kept it" if item.is_clip else f"rejected it: {self._name_rule(str(item.line.rule))}"
-        return f"{yours}; Faceloom {ours} ({item.line.places[0].source})"
+        reviewer_verdict = "you skipped the last one" if item.mark == "skip" else f"you found the last one {item.mark}"
+        curation_verdict = "kept it" if item.is_clip else f"rejected it: {self._get_rule_label(str(item.line.rule))}"
+        return f"{reviewer_verdict}; Faceloom {curation_verdict} ({item.line.places[0].source})"
 
-    def _name_rule(self, rule: str) -> str:
+    def _get_rule_label(self, rule: str) -> str:
+        """Return the display name of the filter with this name."""
         return label_outcome("rejected", rule, self._config)

@@ -1,4 +1,10 @@
-"""The stills of a dataset, and the photos and frames that gave none."""
+"""List the stills of a dataset for the review page, together with the photos and video frames that gave none.
+
+A *still* is a single training image of a person, cut from a photo or a frame. ``stills.parquet`` has a row for each
+candidate, in which ``time_s`` is null for a photo. Each belongs to a *lane*, which is one face tracked through one shot
+or found in one photo. A lane is *chosen* unless the user's choice of people excludes it. The *ledger* is the dataset's
+table of per-clip results, in which each photo has a row too.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -31,14 +37,22 @@ from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards._side_tables.prompts import read_prompts
 from faceloom.shards._side_tables.trigger import add_trigger_word
 
-_OF_LEDGER = ["clip_id", "of_clip", "dataset", "source_key", "path", "outcome", "rule", "message"]
+_LEDGER_COLUMNS = ["clip_id", "of_clip", "dataset", "source_key", "path", "outcome", "rule", "message"]
 
 
 class ReviewStills:
-    """Rows count the ``kept`` stills, and then the photos and frames that are ``rejected``. Each has a ``status``.
+    """The rows of the page's view of stills: first :attr:`kept`, and then :attr:`rejected`. Each row has a ``status``.
 
-    ``kept`` is what :func:`resolve_still_decisions` gives. ``used`` counts by person the stills that are trained on, and ``found`` all.
-    ``behind`` has the ids that must enter the ``export``, leave it, or get another prompt.
+    Call :meth:`apply` before using it.
+
+    Attributes:
+        wanted: The number of stills per person that the build was asked for, or 0.
+        prompts: The prompt of each still in the export by id, or None if there is no export.
+        kept: The stills that curation kept, as :func:`resolve_still_decisions` returns them. Dropped ones are included.
+        used: The number of stills that are trained on, by person id.
+        found: The number of all rows of ``kept``, by person id.
+        behind: The ids of the stills that must enter the export, leave it, or get another prompt. It also has the ids
+            of rejected photos that a reviewer has kept.
     """
 
     def __init__(self, dataset: Path, export: Path | None, clips: ReviewClips, people: ReviewPeople) -> None:
@@ -47,29 +61,48 @@ class ReviewStills:
         self._people = people
         self._table = read_stills(dataset)
         self.wanted = get_stills_per_person(self._table)
-        self.prompts = None if export is None else {each.still_id: each.prompt for each in list_stills(export)}
+        self.prompts = None if export is None else {still.still_id: still.prompt for still in list_stills(export)}
         self._trigger = prompts.trigger if self.wanted and (prompts := read_prompts(dataset)) else None
-        self._applied: list[ReviewDecision] | None = None
+        self._applied_decisions: list[ReviewDecision] | None = None
 
     def apply(self, in_force: Sequence[ReviewDecision]) -> None:
-        """Follow the decisions. No row gets another number."""
-        decisions = [each for each in in_force if each.of in ("still", "shot", "person")]
-        if decisions == self._applied:
+        """Update the statuses, the counts and :attr:`behind` for the reviewers' decisions. No row gets another number.
+
+        Args:
+            in_force: The active decisions, oldest first.
+        """
+        decisions = [decision for decision in in_force if decision.of in ("still", "shot", "person")]
+        if decisions == self._applied_decisions:
             return
+
         self.kept = resolve_still_decisions(self._dataset, decisions, self._people.stored, self._table)
         for still in self.kept:
             statuses = {None: "kept" if still["fine"] else "new", DROPPED_REASON: "dropped"}
             still["status"] = statuses.get(still["left_out"], "left out")
-        used = [still for still in self.kept if not still["left_out"]]
-        self.used, self.found = (Counter(still["person"] for still in stills) for stills in (used, self.kept))
-        due = {still["still_id"]: add_trigger_word(still["caption"] or "", self._trigger) for still in used}
-        self.behind = set[str]() if self.prompts is None else {name for name, _ in due.items() ^ self.prompts.items()}
-        self._faces, approved = self._list_rejected_faces(decisions), list_approved_stills(decisions)
-        self.behind |= {face["clip_id"] for face in self._faces if face["still_id"] in approved}
-        self._applied = decisions
+        used_stills = [still for still in self.kept if not still["left_out"]]
+        self.used, self.found = (Counter(still["person"] for still in stills) for stills in (used_stills, self.kept))
+
+        # Compare the pairs of id and prompt that the export should have with those that it has.
+        expected_prompts = {
+            still["still_id"]: add_trigger_word(still["caption"] or "", self._trigger) for still in used_stills
+        }
+        self.behind = (
+            set[str]()
+            if self.prompts is None
+            else {still_id for still_id, _ in expected_prompts.items() ^ self.prompts.items()}
+        )
+        self._faces = self._list_rejected_faces(decisions)
+        approved_ids = list_approved_stills(decisions)
+        self.behind |= {face["clip_id"] for face in self._faces if face["still_id"] in approved_ids}
+        self._applied_decisions = decisions
 
     def find_face(self, photo: StillRow) -> StillRow:
-        """The row of the table by which a rejected ``photo`` is kept: its largest face. Raises :class:`UserError`."""
+        """Return the row of ``stills.parquet`` that a decision to keep a rejected photo refers to: that of its tallest
+        eligible face.
+
+        Raises:
+            UserError: If the photo has no rejected face of a person who is chosen and not dropped.
+        """
         if not (faces := [face for face in self._faces if face["clip_id"] == photo["clip_id"]]):
             raise UserError(
                 "a photo can be kept only if a rule has rejected it, and its person is chosen and not dropped"
@@ -77,40 +110,64 @@ class ReviewStills:
         return max(faces, key=lambda row: row["face"][3] - row["face"][1])
 
     def _list_rejected_faces(self, decisions: Sequence[ReviewDecision]) -> list[StillRow]:
-        """Those in photos of people who are trained on, with the ``clip_id`` of the photo."""
-        if not len(rows := self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") == "rejected"))):
+        """Return the rows of the rejected faces in photos whose lanes are chosen and not dropped, each with its photo's
+        ``clip_id``.
+        """
+        if not len(
+            rejected_rows := self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") == "rejected"))
+        ):
             return []
         people = self._people.stored
-        lanes = people.filter(pc.and_(people["chosen"], pc.is_in(people["lane_id"], rows["lane_id"])))
+        lanes = people.filter(pc.and_(people["chosen"], pc.is_in(people["lane_id"], rejected_rows["lane_id"])))
         drops = resolve_lane_decisions(lanes, people, decisions).drops
-        clips = {lane["lane_id"]: lane["clip_id"] for at, lane in enumerate(lanes.to_pylist()) if at not in drops}
-        return [row | {"clip_id": clips[row["lane_id"]]} for row in rows.to_pylist() if row["lane_id"] in clips]
+        photo_id_by_lane = {
+            lane["lane_id"]: lane["clip_id"] for index, lane in enumerate(lanes.to_pylist()) if index not in drops
+        }
+        return [
+            row | {"clip_id": photo_id_by_lane[row["lane_id"]]}
+            for row in rejected_rows.to_pylist()
+            if row["lane_id"] in photo_id_by_lane
+        ]
 
     @cached_property
     def rejected(self) -> list[StillRow]:
-        """Rows of the ledger with their ``reason``, by name, and then frames. They are read when they are first needed."""
+        """The photos that gave no still, sorted by source, followed by rejected video frames. They are read on first use.
+
+        Each row has a ``reason``. Photos that were taken down are omitted, and the list is empty if no stills were
+        asked for.
+        """
         if not self.wanted:
             return []
-        lanes: dict[str, list[StillRow]] = {}
+
+        lanes_by_photo: dict[str, list[StillRow]] = {}
         for lane in self._people.lanes.filter(are_photos(self._people.lanes["source_key"])).to_pylist():
-            lanes.setdefault(lane["clip_id"], []).append(lane)
-        photos = self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") != UNUSED_OUTCOME))
-        tries = {row["lane_id"]: row for row in photos.to_pylist()}
-        found = []
-        for part, rows in ClipTable(self._dataset).iter_blocks(_OF_LEDGER):
+            lanes_by_photo.setdefault(lane["clip_id"], []).append(lane)
+        tried_photos = self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") != UNUSED_OUTCOME))
+        attempt_by_lane = {row["lane_id"]: row for row in tried_photos.to_pylist()}
+
+        # Go through the photos in the ledger, and give each that has no kept face the keys of a still.
+        rejected_photos = []
+        for part, rows in ClipTable(self._dataset).iter_blocks(_LEDGER_COLUMNS):
             for row in rows.filter(are_photos(rows["source_key"])).to_pylist():
-                faces = sorted(lanes.get(row["clip_id"], ()), key=lambda lane: not lane["chosen"])
-                tried = [tries[lane["lane_id"]] for lane in faces if lane["lane_id"] in tries]
-                if row["rule"] != TAKEN_DOWN_RULE and all(each["outcome"] != "kept" for each in tried):
+                faces = sorted(lanes_by_photo.get(row["clip_id"], ()), key=lambda lane: not lane["chosen"])
+                attempts = [attempt_by_lane[lane["lane_id"]] for lane in faces if lane["lane_id"] in attempt_by_lane]
+                if row["rule"] != TAKEN_DOWN_RULE and all(attempt["outcome"] != "kept" for attempt in attempts):
                     row |= {name: faces[0][name] if faces else None for name in ("person", "lane_id")}
                     row |= {"still_id": row["clip_id"], "part": part, "time_s": None, "caption": None}
-                    found.append(row | {"status": "rejected", "reason": _explain(row, faces, tried)})
-        return sorted(found, key=lambda row: row["source_key"]) + self._list_rejected_frames()
+                    rejected_photos.append(
+                        row | {"status": "rejected", "reason": _explain_rejected_photo(row, faces, attempts)}
+                    )
+        return sorted(rejected_photos, key=lambda row: row["source_key"]) + self._list_rejected_frames()
 
     def _list_rejected_frames(self) -> list[StillRow]:
-        """Only those of people with too few stills, because rejected frames are the usual way to good ones."""
-        served = pa.array([person for person, number in self.found.items() if number >= self.wanted], pa.string())
-        lanes = self._people.lanes.filter(pc.field("chosen") & ~pc.field("person").isin(served))
+        """Return the rejected video frames of the chosen people who have too few stills, sorted by source and time.
+
+        Other people's frames are omitted, because it is normal for some frames to be rejected before good ones are found.
+        """
+        people_with_enough = pa.array(
+            [person for person, num_stills in self.found.items() if num_stills >= self.wanted], pa.string()
+        )
+        lanes = self._people.lanes.filter(pc.field("chosen") & ~pc.field("person").isin(people_with_enough))
         rows = self._table.filter(pc.field("time_s").is_valid() & (pc.field("outcome") == "rejected"))
         rows = rows.select(["still_id", "lane_id", "source_key", "time_s", "reason", "caption"])
         rows = rows.join(lanes.select(["lane_id", "person", "part", "clip_id"]), "lane_id", join_type="inner")
@@ -119,31 +176,42 @@ class ReviewStills:
 
     @cached_property
     def ids(self) -> pa.Array:
-        """For each row."""
+        """The ``still_id`` of each row, for :attr:`kept` followed by :attr:`rejected`."""
         return pa.array([still["still_id"] for still in self.kept + self.rejected], pa.string())
 
-    def get_row(self, number: int) -> StillRow:
-        """That still, or rejected photo or frame."""
-        return self.kept[number] if number < len(self.kept) else self.rejected[number - len(self.kept)]
+    def get_row(self, row: int) -> StillRow:
+        """Return the still, rejected photo or rejected frame with this row number."""
+        return self.kept[row] if row < len(self.kept) else self.rejected[row - len(self.kept)]
 
     def find(self, still_id: str) -> StillRow:
-        """Raises :class:`UserError` if no row has this id."""
-        if (number := pc.index(self.ids, still_id).as_py()) < 0:
+        """Return the still, rejected photo or rejected frame with this id. Raise :class:`UserError` if there is none."""
+        if (row := pc.index(self.ids, still_id).as_py()) < 0:
             raise UserError("this still is no longer in the dataset; reload the page")
-        return self.get_row(number)
+        return self.get_row(row)
 
     def find_item(self, still_id: str) -> MediaItem:
-        """What shows that row. Raises like :meth:`find`."""
+        """Return the media item that shows the row with this id: a still's file, or else the source of a rejected photo
+        or frame.
+
+        Raises:
+            UserError: If no row has this id.
+        """
         still = self.find(still_id)
         if still["status"] == "rejected":
             return MediaItem(still["part"], still["clip_id"], still["time_s"], still["time_s"])
         lanes = self._people.stored
-        at = pc.index(lanes["lane_id"], still["lane_id"]).as_py()
-        return MediaItem(lanes["part"][at].as_py(), lanes["clip_id"][at].as_py(), file=still["file"])
+        lane_row = pc.index(lanes["lane_id"], still["lane_id"]).as_py()
+        return MediaItem(lanes["part"][lane_row].as_py(), lanes["clip_id"][lane_row].as_py(), file=still["file"])
 
 
-def _explain(photo: StillRow, faces: Sequence[StillRow], tried: Sequence[StillRow]) -> str:
-    """Why a row of the ledger gave no still. The ``faces`` of chosen people come first."""
+def _explain_rejected_photo(photo: StillRow, faces: Sequence[StillRow], attempts: Sequence[StillRow]) -> str:
+    """Return the reason why a photo gave no still.
+
+    Args:
+        photo: The photo's row of the ledger.
+        faces: The lanes in the photo, with the chosen ones first.
+        attempts: The rows of ``stills.parquet`` for those lanes that were tried.
+    """
     if photo["rule"] != PHOTO_RULE:
         return str(photo.get("message") or label_outcome(photo["outcome"], photo["rule"])).removeprefix(
             f"{photo['path']} "
@@ -152,6 +220,6 @@ def _explain(photo: StillRow, faces: Sequence[StillRow], tried: Sequence[StillRo
         return "no face was found"
     if not faces[0]["chosen"]:
         return OTHER_PERSON_REASON
-    if not tried:
+    if not attempts:
         return "was not tried: its person had enough stills, or was dropped"
-    return "; ".join(dict.fromkeys(each["reason"] for each in tried))
+    return "; ".join(dict.fromkeys(attempt["reason"] for attempt in attempts))
