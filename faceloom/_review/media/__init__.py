@@ -1,1 +1,4 @@
-"""The videos and pictures of the review page."""
+"""Make and cache the videos and images that the review page shows.
+
+The server uses ``media.py``, which hands requests to worker processes. These run ``making.py``.
+"""

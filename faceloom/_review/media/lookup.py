@@ -1,4 +1,15 @@
-"""Finds the files behind an item of the review page, and refuses what must not be shown. It runs in a worker."""
+"""Find the files behind an item of the review page, and refuse what must not be shown. This runs in a worker process.
+
+An item is a sample, a *still* (a single training image), or a time span of a source, such as a *lane* (one face tracked
+through one shot). Every item belongs to a row of the *ledger*, the dataset's table of per-clip results, which has one
+file (*fragment*) for each *part* or *block* of the dataset. The *export* is the folder of clips for another trainer.
+
+A *takedown* removes a person's footage from the dataset, and leaves a *receipt*. Since a source frame shows everybody
+in it, no frames are shown of a source that has lost samples.
+
+The lookup records the *version* (a value that changes with a file) of the files that a result depends on, so that the
+server can tell when its cached result is out of date.
+"""
 
 import math
 from contextlib import ExitStack, suppress
@@ -45,294 +56,410 @@ from faceloom.shards.schema import FRAMES
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import StorageConfig, download
 
-_COLUMNS = [
+_LEDGER_COLUMNS = [
     *dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *SPAN_LEDGER_COLUMNS, *judged.COLUMNS, "combed_share"])
 ]
 SAMPLE_FILE = "sample.mp4"
-_COPIES = 2
-_SAME_PLACE = 0.002  # of the frame; boxes are rounded
+"""The name of the copy of a sample's video in the request's folder."""
+_MAX_SOURCE_COPIES = 2
+"""The number of recently used remote sources of which a worker keeps a local copy."""
+_FACE_BOX_TOLERANCE = 0.002
+"""How much two boxes of the same face may differ, as a fraction of the frame. Boxes are rounded."""
 
 
 class MediaLookup:
-    """The item of a ``job``, with its ``row`` of the ledger. ``versions`` has the files that were looked at so far.
+    """Finds and opens the files for one media request. It reaches them only through the item's row of the ledger.
 
-    Only the ledger leads to files. Raises :class:`UserError` if it does not have the item, or if that was taken down.
-    Close it before a result is used.
+    Close it before using a result, because that checks that the source has not changed while it was read.
+
+    Attributes:
+        job: The request, which names the item.
+        row: The item's row of the ledger.
+        versions: The versions of the files and folders that were recorded so far.
+
+    Raises:
+        UserError: If the ledger does not have the item, or if it was taken down.
     """
 
     def __init__(self, job: MediaRequest) -> None:
         self._reading = ExitStack()
-        self._opened: tuple[Clip, _LastSourceCache] | None = None
+        self._opened_source: tuple[Clip, _LastSourceCache] | None = None
         self.job = job
         self.versions = dict[Path, FileVersion]()
         root = job.dataset
         item = job.item
-        self._version = self._record_version(ledger_path(root, item.part))
-        self._takedowns = self._record_version(root / receipts.RECEIPTS_FOLDER)
-        self._kept_out = _kept_out(root, self._takedowns)
-        at = -1
-        if self._version is not None:
-            self._rows = _fragment(root, item.part, self._version)
-            at = pc.index(self._rows["clip_id"], item.clip_id).as_py()
-        if at < 0:
+        self._ledger_version = self._record_version(ledger_path(root, item.part))
+        self._receipts_version = self._record_version(root / receipts.RECEIPTS_FOLDER)
+        self._kept_out = _read_kept_out(root, self._receipts_version)
+
+        row_index = -1
+        if self._ledger_version is not None:
+            self._ledger_rows = _read_ledger_fragment(root, item.part, self._ledger_version)
+            row_index = pc.index(self._ledger_rows["clip_id"], item.clip_id).as_py()
+        if row_index < 0:
             raise UserError("the dataset does not have this clip; reload the page")
-        self.row: dict[str, Any] = self._rows.slice(at, 1).to_pylist()[0]
+        self.row: dict[str, Any] = self._ledger_rows.slice(row_index, 1).to_pylist()[0]
         if self._kept_out.has(self.row):
             raise UserError("it was taken down")
 
     @property
     def is_sample(self) -> bool:
-        """Whether the item is a sample. If not, it is a time in the source."""
+        """Whether the item names a kept sample and has no time span of its own."""
         return self.job.item.t0_s is None and self.row["outcome"] == "kept"
 
     @property
     def span(self) -> tuple[float, float | None]:
-        """The time of an item that is no sample, counted from the source's first frame. None is the end."""
+        """The start and end of an item that is not a sample, in seconds from the source's first frame.
+
+        An item without times has those of its ledger row. An end of None stands for the end of the source.
+        """
         item = self.job.item
         return (self.row["t0_s"], self.row["t1_s"]) if item.t0_s is None else (item.t0_s, item.t1_s)
 
-    def read_sample_field(self, name: str, sample: str | None = None) -> bytes:
-        """A field of the item's sample, or of another ``sample`` of its part. Raises :class:`DamageError`."""
+    def read_sample_field(self, name: str, sample_id: str | None = None) -> bytes:
+        """Read one field, such as ``meta.json``, of the item's sample.
+
+        Args:
+            sample_id: The id of another sample in the same part, to read from instead.
+
+        Raises:
+            UserError: If the sample lacks the field.
+            DamageError: If the tar or its index is missing or damaged.
+        """
         root = self.job.dataset
         part = self.job.item.part
-        index = _index(index_path(root, part), self._record_version(index_path(root, part)))
+        index = _read_tar_index(index_path(root, part), self._record_version(index_path(root, part)))
         try:
-            return read_field(tar_path(root, part), index.entry(sample or self.row["clip_id"], name))
+            return read_field(tar_path(root, part), index.entry(sample_id or self.row["clip_id"], name))
         except KeyError:
             raise UserError(
                 f"its sample has no {name}; see what is damaged: faceloom verify {quote_path(root)}"
             ) from None
 
     def read_added_field(self, layer: str, name: str) -> bytes:
-        """The same from ``layer``, if ``faceloom add`` has made that."""
+        """Read a field of the item's sample from a layer that ``faceloom add`` has made, or else from the sample itself.
+
+        A layer is a group of fields with its own tars.
+        """
         root = self.job.dataset
         part = self.job.item.part
-        if (version := self._record_version(index := index_path(root, part, layer))) is not None:
+        if (version := self._record_version(layer_index_path := index_path(root, part, layer))) is not None:
             with suppress(KeyError):
-                return read_field(tar_path(root, part, layer), _index(index, version).entry(self.row["clip_id"], name))
+                return read_field(
+                    tar_path(root, part, layer),
+                    _read_tar_index(layer_index_path, version).entry(self.row["clip_id"], name),
+                )
         return self.read_sample_field(name)
 
     def copy_sample_video(self) -> Path:
-        """The video of the item's sample, copied into the job's folder."""
+        """Copy the video of the item's sample into the request's folder, and return its path."""
         path = self.job.folder / SAMPLE_FILE
         path.write_bytes(self.read_sample_field("video.mp4"))
         return path
 
     def find_still_file(self, name: str) -> Path:
-        """The picture of a still. Raises :class:`UserError` for a name or a link that leads out of the dataset."""
+        """Return the local path of a still's image, downloading it if the dataset is remote.
+
+        Raises:
+            UserError: If the name or a link leads out of the dataset, or a remote dataset lacks the file.
+        """
         file = self.job.dataset / STILLS_FOLDER / name
         if is_remote(file):
-            if not STILL_FILE.fullmatch(name) or (copy := self._download(file)) is None:
+            if not STILL_FILE.fullmatch(name) or (local_copy := self._download(file)) is None:
                 raise UserError(f"the dataset has no still {name}; run `build` again, which cuts it anew")
-            return copy
+            return local_copy
         self._record_version(file)
         if not file.resolve().is_relative_to(self.job.dataset.resolve()):
             raise UserError(f"{file} leads out of the dataset, so it is not shown")
         return file
 
     def find_overlapping_sample(self) -> str | None:
-        """A sample that shows the item's face during its time."""
-        samples = extract_sample_spans(self._kept_out.without(self._rows), self.job.item.part)
+        """Return the id of a sample in the item's part that shows the item's face during its time span, or None."""
+        samples = extract_sample_spans(self._kept_out.without(self._ledger_rows), self.job.item.part)
         t0_s, t1_s = self.span
         source = {"dataset": self.row["dataset"], "source": self.row["source_key"]}
-        found = FaceSpanIndex(samples).find_overlapping(
+        overlapping_rows = FaceSpanIndex(samples).find_overlapping(
             FaceSpan(**source, t0_s=t0_s, t1_s=t1_s, face=self.job.item.face)
         )
-        return samples["clip_id"][int(found[len(found) // 2])].as_py() if len(found) else None
+        return (
+            samples["clip_id"][int(overlapping_rows[len(overlapping_rows) // 2])].as_py()
+            if len(overlapping_rows)
+            else None
+        )
 
     def find_best_look(self) -> tuple[float, list[float]] | None:
-        """When and where the stored analysis saw the item's face best, if that was during the item's time."""
+        """Return the time and the face box at which curation saw the item's face best, according to the stored analysis.
+
+        Returns None if the analysis has no such moment within the item's time span.
+        """
         item = self.job.item
         (t0_s, t1_s) = self.span
-        for lane in _lanes(self.job.dataset, item.part, self._version).get(item.clip_id, ()):
-            is_own = item.face and lane["face"] and np.allclose(lane["face"], item.face, atol=_SAME_PLACE)
-            if is_own and lane["best_box"] and t0_s <= lane["best_s"] < (t1_s or math.inf):
+        for lane in _read_analysed_lanes(self.job.dataset, item.part, self._ledger_version).get(item.clip_id, ()):
+            is_same_face = item.face and lane["face"] and np.allclose(lane["face"], item.face, atol=_FACE_BOX_TOLERANCE)
+            if is_same_face and lane["best_box"] and t0_s <= lane["best_s"] < (t1_s or math.inf):
                 return lane["best_s"], lane["best_box"]
         return None
 
     def find_exported_video(self) -> Path | None:
-        """The sample's video in the export. Raises :class:`UserError` for a link that leads out of it."""
+        """Return a local path of the sample's exported video, or None. Raise :class:`UserError` if a link leads out of
+        the export.
+        """
         return self.find_exported("video")
 
     def find_exported_audio(self) -> Path | None:
-        """The same for its WAV file."""
+        """Return a local path of the sample's exported WAV file, or None. Raise :class:`UserError` if a link leads out
+        of the export.
+        """
         return self.find_exported("sound")
 
     def open_showable_source(self) -> Probe:
-        """As :meth:`open_source`, unless its frames may show somebody who was taken down."""
+        """Open the item's source in order to show its frames, and return its probe. A remote source is fetched if that
+        is allowed.
+
+        Raises:
+            UserError: If its frames may show somebody who was taken down, or if it is gone or cannot be fetched.
+            VideoError: If it has changed or is damaged.
+        """
         root = self.job.dataset
-        name = (self.row["dataset"], self.row["source_key"])
+        source_name = (self.row["dataset"], self.row["source_key"])
         if (
             self._kept_out.may_show(self.row)
-            or name in _with_losses(root, self.job.item.part, self._version)
-            or name in _with_unnamed_losses(root, self._takedowns)
+            or source_name in _find_sources_with_removals(root, self.job.item.part, self._ledger_version)
+            or source_name in _find_sources_with_legacy_removals(root, self._receipts_version)
         ):
             raise UserError(WITHHELD_NOTE)
         return self.open_source(fetch=True)
 
     def open_source(self, *, fetch: bool = False) -> Probe:
-        """The item's source. Raises :class:`UserError` if it is gone or remote, :class:`VideoError` if changed or damaged.
+        """Open the item's source and return its probe, without checking whether its frames may be shown.
 
-        A remote dataset can ``fetch`` one from its own kind of storage.
+        Args:
+            fetch: Allow a remote source, if the dataset is remote and in the same kind of storage.
+
+        Raises:
+            UserError: If the source is gone, or is remote and may not or cannot be fetched.
+            VideoError: If it has changed or is damaged.
         """
         root = self.job.dataset
-        opener = _opener(self.job.folder.parent)
-        (source,) = _finder(root, read_file_version(root / SOURCES_NAME)).find([self.row], [self.job.item.part])
-        if why := self._check_source(source.clip.path, fetch):
-            raise UserError(why)
+        opener = _get_source_opener(self.job.folder.parent)
+        (source,) = _get_source_finder(root, read_file_version(root / SOURCES_NAME)).find(
+            [self.row], [self.job.item.part]
+        )
+        if reason := self._explain_unreadable_source(source.clip.path, fetch):
+            raise UserError(reason)
         try:
-            probed, sources = self._reading.enter_context(opener.open(source))
+            probed, source_cache = self._reading.enter_context(opener.open(source))
         except FetchError as error:
             raise UserError(str(error)) from None
         except SourceChangedError:
-            opener.close()  # a copy would hide that the file is restored
+            opener.close()  # A cached copy would hide that the original file has been restored.
             raise
-        self._opened = source.clip, sources
+        self._opened_source = source.clip, source_cache
         return probed
 
     def with_audio_file(self, probed: Probe) -> Probe:
-        """The source ``probed`` with its audio file; as it is if it has none that is here, fits and was judged."""
-        assert self._opened is not None
-        clip, sources = self._opened
+        """Return the probe of the opened source with its separate audio file attached. :meth:`open_source` must be
+        called first.
+
+        The probe is returned unchanged if there is no audio file, or if that is unavailable, does not fit the video, or
+        is not the one that was curated.
+        """
+        assert self._opened_source is not None
+        clip, source_cache = self._opened_source
         if clip.audio_path:
             with suppress(UnpairedError, SourceChangedError, FetchError):
                 return (
                     probed
-                    if self._check_source(clip.audio_path, fetch=True)
-                    else sources.with_audio(clip, probed, StepClock())
+                    if self._explain_unreadable_source(clip.audio_path, fetch=True)
+                    else source_cache.with_audio(clip, probed, StepClock())
                 )
         return probed
 
     def decomb(self, probed: Probe, frames: np.ndarray) -> Probe:
-        """The source ``probed`` without combs in these ascending ``frames``, if curation has found any."""
+        """Return a probe that deinterlaces the ascending frame indices ``frames``, or ``probed`` itself if curation
+        found no interlacing.
+        """
         return detect_interlacing_around(probed, frames) if self.row.get("combed_share") else probed
 
     def close(self) -> None:
-        """Raise :class:`SourceChangedError` if the source has changed while it was read."""
+        """Release the source. Raise :class:`SourceChangedError` if it has changed while it was read."""
         self._reading.close()
 
-    def _check_source(self, path: str, fetch: bool) -> str:
-        """Why it cannot be read; empty if that is worth a try."""
-        holder = get_container_path(path)
+    def _explain_unreadable_source(self, path: str, fetch: bool) -> str:
+        """Return why a source cannot be read, or an empty string if it is worth trying.
+
+        Args:
+            fetch: Accept a remote source that has the same URL scheme as the remote dataset.
+        """
+        container_path = get_container_path(path)
         root = self.job.dataset
-        if fetch and is_remote(root) and holder.startswith("".join(str(root).partition("://")[:2])):
+        if fetch and is_remote(root) and container_path.startswith("".join(str(root).partition("://")[:2])):
             return ""
-        self._record_version(Path(holder))
+        self._record_version(Path(container_path))
         return explain_unreadable(path, f"its source {path}")
 
     def find_exported(self, part: Part) -> Path | None:
-        """As :meth:`find_exported_video`, for any file of the clip."""
+        """Return a local path of one of the sample's files in the export, or None if there is no such file or no export.
+
+        Args:
+            part: The kind of file, such as ``"video"`` or ``"control"``.
+
+        Raises:
+            UserError: If a link leads out of the export.
+        """
         if (export := self.job.export) is None:
             return None
-        clip: str = self.row["clip_id"]
-        target = _target(export, read_file_version(export / RECORD))
+        clip_id: str = self.row["clip_id"]
+        target = _read_export_target(export, read_file_version(export / RECORD))
         if target is not None and part not in target.parts:
             return None
-        if (file := self._open_exported(export, target, part, clip, self.job.item.part)) is None:
-            # The record is written again when clips have been added.
-            twin = _twins(self.job.dataset, export, self._record_version(export / RECORD)).get(clip)
-            return self._open_exported(export, target, part, twin["clip_id"], twin["part"]) if twin else None
+        if (file := self._fetch_exported_file(export, target, part, clip_id, self.job.item.part)) is None:
+            # The export may have the sample under the id of its earlier version, its "twin". The export's record is
+            # written again when clips have been added, so its version also shows when the missing file may have
+            # appeared.
+            twin = _read_exported_twins(self.job.dataset, export, self._record_version(export / RECORD)).get(clip_id)
+            return self._fetch_exported_file(export, target, part, twin["clip_id"], twin["part"]) if twin else None
         return file
 
-    def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str, block: int) -> Path | None:
+    def _fetch_exported_file(
+        self, export: Path, target: Target | None, part: Part, clip_id: str, block: int
+    ) -> Path | None:
+        """Return a local path of an exported file, or None. A file in a shard or a remote export is copied to the
+        request's folder.
+
+        Args:
+            target: The export's format, or None if the export has no record.
+            part: The kind of file, such as ``"video"``.
+            block: The part of the dataset that holds the sample, by which its shard is found.
+        """
         if target is not None and target._packed:
             self._record_version(export / RECORD)
-            if data := read_packed_video(export, block, clip, part):
-                (copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
-                return copy
+            if data := read_packed_video(export, block, clip_id, part):
+                (local_copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
+                return local_copy
         if not is_remote(export):
-            file = find_exported_file(export, part, clip)
+            file = find_exported_file(export, part, clip_id)
             return file and self._resolve_inside_export(export, file)
-        if target is None or Path(clip).name != clip:
+        if target is None or Path(clip_id).name != clip_id:
             return None
-        name = target.file(part, clip)
+        name = target.file(part, clip_id)
         return self._download(export / name) or self._download(export / ASIDE / name)
 
     def _download(self, file: Path) -> Path | None:
-        """A copy in the job's folder, which the server's cache limits; None if there is no such file."""
+        """Download a file into the request's folder and return the copy, or return None if the file does not exist.
+
+        The server's cache limits the total size of these folders.
+        """
         if self._record_version(file) is None:
             return None
-        download(file, copy := self.job.folder / f"fetched-{len(self.versions)}{file.suffix}")
-        return copy
+        download(file, local_copy := self.job.folder / f"fetched-{len(self.versions)}{file.suffix}")
+        return local_copy
 
     def _resolve_inside_export(self, export: Path, file: Path) -> Path:
+        """Record the version of an exported file, and return its real path. Raise :class:`UserError` if that is outside
+        the export.
+        """
         self._record_version(file)
-        if not (real := file.resolve()).is_relative_to(export.resolve()):
+        if not (real_path := file.resolve()).is_relative_to(export.resolve()):
             raise UserError(f"{file} is reached by a link that leads out of the export, so it is not shown")
-        return real
+        return real_path
 
     def _record_version(self, path: Path) -> FileVersion:
+        """Return the version of a path, reading it into :attr:`versions` the first time that it is asked for."""
         if path not in self.versions:
             self.versions[path] = read_file_version(path)
         return self.versions[path]
 
 
-# A version is an argument only so that a changed file is read again.
+# The following functions cache their results. Their version arguments are part of the cache key, so that a changed file
+# is read again.
 
 
 @lru_cache(maxsize=64)
-def _fragment(root: Path, part: int, _: FileVersion) -> pa.Table:
-    return next(iter_ledger_fragments(root, _COLUMNS, [part]))[1]
+def _read_ledger_fragment(root: Path, part: int, _: FileVersion) -> pa.Table:
+    """Read the ledger rows of one part."""
+    return next(iter_ledger_fragments(root, _LEDGER_COLUMNS, [part]))[1]
 
 
 @lru_cache(maxsize=1)
-def _target(export: Path, version: FileVersion) -> Target | None:
+def _read_export_target(export: Path, version: FileVersion) -> Target | None:
+    """Return the export's format, or None if ``version`` says that its record does not exist."""
     return None if version is None else read_record(export).target
 
 
 @lru_cache(maxsize=1)
-def _twins(root: Path, export: Path, _: FileVersion) -> dict[str, dict[str, Any]]:
+def _read_exported_twins(root: Path, export: Path, _: FileVersion) -> dict[str, dict[str, Any]]:
+    """Map the id of each sample that the export has under an earlier id to the row of that earlier sample."""
     return find_exported_twins(root, export)
 
 
 @lru_cache(maxsize=64)
-def _index(path: Path, _: FileVersion) -> LayerIndex:
+def _read_tar_index(path: Path, _: FileVersion) -> LayerIndex:
+    """Read the index of the fields in one tar of samples."""
     return read_index(path)
 
 
 @lru_cache(maxsize=64)
-def _lanes(root: Path, part: int, _: FileVersion) -> dict[str, list[dict[str, Any]]]:
-    """The lanes of the stored analysis by clip; none if it is missing or damaged."""
-    lanes: dict[str, list[dict[str, Any]]] = {}
+def _read_analysed_lanes(root: Path, part: int, _: FileVersion) -> dict[str, list[dict[str, Any]]]:
+    """Return the lanes in a part's stored analysis by clip id, or an empty mapping if it is missing or damaged."""
+    lanes_by_clip: dict[str, list[dict[str, Any]]] = {}
     with suppress(analysis.AnalysisError):
         if EMBEDDINGS_TABLE in (record := analysis.read_record(root, part)).tables:
             columns = ["clip_id", "face", "best_s", "best_box"]
             for lane in analysis.read_columns(root, EMBEDDINGS_TABLE, part, record, columns).to_pylist():
-                lanes.setdefault(lane["clip_id"], []).append(lane)
-    return lanes
+                lanes_by_clip.setdefault(lane["clip_id"], []).append(lane)
+    return lanes_by_clip
 
 
 @lru_cache(maxsize=1)
-def _kept_out(root: Path, _: FileVersion) -> receipts.KeptOut:
+def _read_kept_out(root: Path, _: FileVersion) -> receipts.KeptOut:
+    """Read from the takedown receipts which footage must stay out of the dataset."""
     return receipts.kept_out(root)
 
 
 @lru_cache(maxsize=64)
-def _with_losses(root: Path, part: int, version: FileVersion) -> set[tuple[str, str]]:
-    return _losing(_fragment(root, part, version))
+def _find_sources_with_removals(root: Path, part: int, version: FileVersion) -> set[tuple[str, str]]:
+    """Return the ``(dataset, source_key)`` of each source that has lost samples, according to one part of the ledger."""
+    return _list_sources_with_removals(_read_ledger_fragment(root, part, version))
 
 
 @lru_cache(maxsize=1)
-def _with_unnamed_losses(root: Path, _: FileVersion) -> set[tuple[str, str]]:
-    """Receipts of released versions name no files. Any part may then be the one that shows what a source has lost."""
-    if all(receipts.KeptOut(frozenset(each.keys)).knows("file") for each in receipts.read_receipts(root)):
+def _find_sources_with_legacy_removals(root: Path, _: FileVersion) -> set[tuple[str, str]]:
+    """Return the ``(dataset, source_key)`` of each source that has lost samples in any part, if some receipt names no
+    file.
+
+    Receipts of released versions name no files, so any part may be the one that shows what a source has lost. If all
+    receipts name files, the result is empty and the ledger is not read.
+    """
+    if all(receipts.KeptOut(frozenset(receipt.keys)).knows("file") for receipt in receipts.read_receipts(root)):
         return set()
-    return {name for _part, rows in iter_ledger_fragments(root, _COLUMNS) for name in _losing(rows)}
+    return {
+        source_name
+        for _part, rows in iter_ledger_fragments(root, _LEDGER_COLUMNS)
+        for source_name in _list_sources_with_removals(rows)
+    }
 
 
-def _losing(rows: pa.Table) -> set[tuple[str, str]]:
-    """Dataset and key of the sources that have lost samples in these ``rows`` of the ledger."""
+def _list_sources_with_removals(rows: pa.Table) -> set[tuple[str, str]]:
+    """Return the ``(dataset, source_key)`` of each source from which samples were removed, according to these ledger
+    rows.
+    """
     stretches = time_table.build_stretch_table(rows, FRAMES, {})
-    lost = stretches.filter(flag_removed_samples(stretches, rows))
-    return set(zip(lost["dataset"].to_pylist(), lost["source_key"].to_pylist(), strict=True))
+    removed_stretches = stretches.filter(flag_removed_samples(stretches, rows))
+    return set(zip(removed_stretches["dataset"].to_pylist(), removed_stretches["source_key"].to_pylist(), strict=True))
 
 
 @lru_cache(maxsize=1)
-def _finder(root: Path, _: FileVersion) -> judged.SourceFinder:
+def _get_source_finder(root: Path, _: FileVersion) -> judged.SourceFinder:
+    """Return the object that finds the current path of the source of a ledger row."""
     return judged.SourceFinder(root)
 
 
 @lru_cache(maxsize=1)
-def _opener(cache: Path) -> judged.SourceOpener:
-    """Its copies lie in the server's ``cache``, because a worker is killed at the end."""
-    return judged.SourceOpener(StorageConfig(scratch=str(cache)), _COPIES)
+def _get_source_opener(cache_folder: Path) -> judged.SourceOpener:
+    """Return this worker's opener of sources.
+
+    Its copies of remote sources go into the server's cache folder, because a worker is killed at the end and cannot
+    clean up.
+    """
+    return judged.SourceOpener(StorageConfig(scratch=str(cache_folder)), _MAX_SOURCE_COPIES)

@@ -1,4 +1,9 @@
-"""The videos and stills of the review page. They are made in other processes when they are first asked for."""
+"""Provide the videos and images of the review page, which worker processes make when they are first requested.
+
+An *item* is a sample, a *still* (a single training image), or a time span of a source, such as a *stretch* (footage
+with one outcome). Results are cached until a file that they depend on changes, and simultaneous requests for the same
+file share one job.
+"""
 
 import asyncio
 import json
@@ -14,133 +19,175 @@ from faceloom._review.media.worker import MediaWorker
 from faceloom.errors import UserError
 from faceloom.host.machine import cores
 
-_FEWEST_WORKERS, _MOST_WORKERS = 2, 4  # with one, a file that hangs would stop the page
-_CLOSED = "the review has ended"
+_MIN_WORKERS = 2
+"""The minimum number of worker processes. With a single one, a file that hangs its decoder would stall the page."""
+_MAX_WORKERS = 4
+"""The maximum number of worker processes, however many cores there are."""
+_CLOSED_MESSAGE = "the review has ended"
 
-_Key = tuple[Kind, MediaItem]
+_FileKey = tuple[Kind, MediaItem]
 
 
 @dataclass
-class _Order:
-    """A file that ``waiting`` requests ask for."""
+class _PendingFile:
+    """A file that is queued or is being made.
+
+    Attributes:
+        waiting: The number of requests that wait for it.
+        started: Whether a worker has taken it.
+        done: Is set when the job has ended, or the service is closed.
+        result: The file, or the reason why there is none.
+    """
 
     waiting: int = 0
     started: bool = False
     done: asyncio.Event = field(default_factory=asyncio.Event)
-    result: MediaFile | str = _CLOSED
+    result: MediaFile | str = _CLOSED_MESSAGE
 
 
 class MediaService:
-    """Shows the items of ``dataset``, and its samples as ``export`` has them. Use it in one event loop, and close it.
+    """Makes and caches the videos and images of a dataset's items. Samples are shown as the export has them, if it does.
 
-    Nothing starts before the first request, or :meth:`start`. Videos are made before pictures, and a request that is
-    cancelled before its turn costs nothing. Requests raise :class:`UserError` with the reason why an item cannot be
-    shown.
+    Use it within one event loop, and close it. No process starts before the first request or :meth:`start`. Videos are
+    made before images, and a request that is cancelled before its turn costs nothing. The ``get_`` methods raise
+    :class:`UserError` with the reason if an item cannot be shown.
+
+    Args:
+        export: The dataset's folder of clips for another trainer, or None.
     """
 
     def __init__(self, dataset: Path, export: Path | None) -> None:
         self._dataset = dataset.absolute()
         self._export = export and export.absolute()
         self._cache: MediaCache | None = None
-        self._orders: dict[_Key, _Order] = {}
-        self._workers = [MediaWorker() for _ in range(min(_MOST_WORKERS, max(_FEWEST_WORKERS, cores())))]
-        self._busy: dict[MediaWorker, asyncio.Task[None]] = {}
-        self._closed = False
+        self._pending_files: dict[_FileKey, _PendingFile] = {}
+        self._workers = [MediaWorker() for _ in range(min(_MAX_WORKERS, max(_MIN_WORKERS, cores())))]
+        self._tasks_by_busy_worker: dict[MediaWorker, asyncio.Task[None]] = {}
+        self._is_closed = False
 
     def start(self) -> None:
-        """Start the processes now, because they need seconds for their imports."""
+        """Start the worker processes ahead of the first request, because their imports take seconds."""
         for worker in self._workers:
             worker.start()
 
     async def get_video(self, item: MediaItem, signal: OverlaySignal | None = None) -> Path:
-        """An MP4 that browsers play and seek, with sound if there is any. Open it soon, because it may be temporary.
+        """Return an MP4 file that browsers can play and seek in, with audio if there is any. Open it soon, as it may be
+        temporary.
 
-        A stretch shows the whole frame with a box round its face; of a long one, the middle. A sample may have a ``signal``.
+        The video of a stretch shows the whole frame with a box around its face. Of a long stretch, it shows only the
+        middle.
+
+        Args:
+            signal: The overlay to draw on a sample's video, if any.
         """
         return await self._get_file(signal or "video", item)
 
     async def get_thumbnail(self, item: MediaItem) -> bytes:
-        """A JPEG of at most 400 px from :meth:`get_video`: the first frame of a sample, the middle one of a stretch."""
+        """Return a JPEG with sides of at most 400 px, which shows the first frame of a sample or the middle frame of a
+        stretch.
+        """
         return (await self._get_file("still", item)).read_bytes()
 
     async def get_portrait(self, item: MediaItem) -> bytes:
-        """A JPEG of 160×160 px of the item's face: where the stored analysis saw it best, or in the middle of its time.
+        """Return a 160×160 px JPEG of the item's face, from when curation saw it best, or else from the middle of its
+        time span.
 
-        If the source cannot be shown, the face of a sample stands in.
+        If the source is remote or cannot be shown, the stored face of an overlapping sample is used where there is one.
         """
         return (await self._get_file("portrait", item)).read_bytes()
 
     async def get_image(self, item: MediaItem, size: Literal["small", "large"]) -> bytes:
-        """A JPEG of the item's file, or else of the photo that is its source."""
+        """Return a JPEG of the still that the item's ``file`` names or, without a file, of its source photo or frame."""
         return (await self._get_file(size, item)).read_bytes()
 
     async def get_editor_video(self, item: MediaItem) -> Path:
-        """As :meth:`get_video` of a stretch, but to cut a clip from: larger and smoother."""
+        """Return an MP4 file of a time span for the cut editor. It is larger and smoother than the video from
+        :meth:`get_video`.
+        """
         return await self._get_file("footage", item)
 
     async def get_scene(self, item: MediaItem) -> dict[str, Any]:
-        """What :meth:`get_editor_video` shows: the time ``shown_s``, the size ``source_wh``, and the length of a frame, ``frame_s``.
+        """Return a description of the footage that :meth:`get_editor_video` shows for the item.
 
-        If the item's row is a sample, ``clip`` has the ``start`` of its exported clip, the ``seconds`` from there to
-        the last frame that it may have, and its ``crop``: x, y, width and height in pixels, or None.
+        Returns:
+            The time span ``shown_s``, the frame size ``source_wh``, and the duration of a frame, ``frame_s``. If the
+            item's ``clip_id`` names a sample, ``clip`` has the ``start`` of its exported clip, the ``seconds`` from
+            there to the last frame that it may have, and its ``crop``: x, y, width and height in source pixels, or
+            None.
         """
         return dict(json.loads((await self._get_file("scene", item)).read_bytes()))
 
     async def close(self) -> None:
-        """End the processes and remove the temporary files. Requests that still wait fail."""
-        self._closed = True
-        tasks = list(self._busy.values())
+        """Stop the worker processes, and remove the temporary files. Requests that are still waiting fail."""
+        self._is_closed = True
+        tasks = list(self._tasks_by_busy_worker.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        for order in self._orders.values():
-            order.done.set()
+        for pending_file in self._pending_files.values():
+            pending_file.done.set()
         await asyncio.gather(*(worker.close() for worker in self._workers))
         if self._cache is not None:
             self._cache.close()
             self._cache = None
 
     async def _get_file(self, kind: Kind, item: MediaItem) -> Path:
-        key = kind, item
-        if (known := self._cached(key)) is not None:
-            is_current = await asyncio.to_thread(known.is_current)
-            if is_current and self._cached(key) is known:  # it may have had to go meanwhile
-                return known.path
-        if self._closed:
-            raise UserError(_CLOSED)
-        cache = self._cache = self._cache or MediaCache()
-        order = self._orders.setdefault(key, _Order())
-        if not order.waiting and (idle := next((each for each in self._workers if each not in self._busy), None)):
-            self._busy[idle] = asyncio.create_task(self._process_queue(idle, cache))
-        order.waiting += 1
-        try:
-            await order.done.wait()
-        finally:
-            order.waiting -= 1
-            if not order.waiting and not order.started:
-                del self._orders[key]
-        if isinstance(order.result, str):
-            raise UserError(order.result)
-        return order.result.path
+        """Return the cached file for an item if it is current. Otherwise queue it, and wait until a worker has made it.
 
-    def _cached(self, key: _Key) -> MediaFile | None:
+        Raises:
+            UserError: If the file cannot be made, or the service is closed.
+        """
+        key = kind, item
+        if (cached_file := self._get_cached(key)) is not None:
+            is_current = await asyncio.to_thread(cached_file.is_current)
+            if is_current and self._get_cached(key) is cached_file:  # It may have been evicted during the check.
+                return cached_file.path
+        if self._is_closed:
+            raise UserError(_CLOSED_MESSAGE)
+
+        cache = self._cache = self._cache or MediaCache()
+        pending_file = self._pending_files.setdefault(key, _PendingFile())
+        if not pending_file.waiting and (
+            idle_worker := next((worker for worker in self._workers if worker not in self._tasks_by_busy_worker), None)
+        ):
+            self._tasks_by_busy_worker[idle_worker] = asyncio.create_task(self._process_queue(idle_worker, cache))
+        pending_file.waiting += 1
+
+        # If the last waiting request is cancelled before a worker has started, the file leaves the queue.
+        try:
+            await pending_file.done.wait()
+        finally:
+            pending_file.waiting -= 1
+            if not pending_file.waiting and not pending_file.started:
+                del self._pending_files[key]
+        if isinstance(pending_file.result, str):
+            raise UserError(pending_file.result)
+        return pending_file.result.path
+
+    def _get_cached(self, key: _FileKey) -> MediaFile | None:
+        """Return the cached result for ``key``, which may be out of date, or None."""
         return None if self._cache is None else self._cache.get(key)
 
     async def _process_queue(self, worker: MediaWorker, cache: MediaCache) -> None:
-        while queue := [key for key, order in self._orders.items() if not order.started]:
-            key = min(queue, key=lambda each: each[0] not in ("video", "footage", "scene", *get_args(OverlaySignal)))
-            order = self._orders[key]
-            order.started = True
+        """Have one worker make queued files, images last, until the queue is empty. Then mark the worker as idle."""
+        while queue := [key for key, pending_file in self._pending_files.items() if not pending_file.started]:
+            key = min(
+                queue,
+                key=lambda queued_key: queued_key[0] not in ("video", "footage", "scene", *get_args(OverlaySignal)),
+            )
+            pending_file = self._pending_files[key]
+            pending_file.started = True
             try:
-                order.result = await self._make_and_cache(worker, cache, key)
-            except Exception as error:  # such as a full disk; other requests wait for this worker
-                order.result = f"this machine cannot prepare it ({error})"
+                pending_file.result = await self._make_and_cache(worker, cache, key)
+            except Exception as error:  # For example, a full disk. Go on, as other requests wait for this worker.
+                pending_file.result = f"this machine cannot prepare it ({error})"
             finally:
-                del self._orders[key]
-                order.done.set()
-        del self._busy[worker]
+                del self._pending_files[key]
+                pending_file.done.set()
+        del self._tasks_by_busy_worker[worker]
 
-    async def _make_and_cache(self, worker: MediaWorker, cache: MediaCache, key: _Key) -> MediaFile | str:
+    async def _make_and_cache(self, worker: MediaWorker, cache: MediaCache, key: _FileKey) -> MediaFile | str:
+        """Have a worker make one file in a new folder, and cache it. Return the file, or the reason why there is none."""
         folder = cache.new_folder()
         result = await worker.run_request(MediaRequest(self._dataset, self._export, *key, folder))
         if isinstance(result, MediaFile):

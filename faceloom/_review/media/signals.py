@@ -1,6 +1,9 @@
-"""Lays what a trainer gets besides the pixels over a clip: its landmarks, its control drawing or its flow mask.
+"""Draw the *signals* that a trainer gets besides the pixels over a clip: its landmarks, its control drawing or its flow
+mask.
 
-The server draws them into the frames, so they stay in step with the picture, also in full screen.
+The control drawing is the rendering of the landmarks that conditions the model. The server draws the signals into the
+frames, so that they stay in step with the video, even in full screen. The *export* is the folder of clips for another
+trainer, whose crops and lengths may differ from those of the dataset's samples.
 """
 
 import json
@@ -24,80 +27,109 @@ from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, WIDTH, decode_field
 
-_DOT = (0, 255, 0)
-_DIMMED = 0.5  # below a drawing, whose lines are thin
+_LANDMARK_RGB = (0, 255, 0)
+_BACKGROUND_BRIGHTNESS = 0.5
+"""The factor by which a frame is darkened below a control drawing, whose thin lines would otherwise be hard to see."""
 
 
 def overlay_signal(lookup: MediaLookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]:
-    """A video of the item's sample, and its RGB frames with the ``signal``. Raises :class:`UserError` if it has none.
+    """Return the path of a video of the requested sample, and its RGB frames with a signal drawn on them.
 
-    That is the exported clip, unless only the sample's own video fits the signal.
+    The video is the exported clip, unless there is none or the signal fits only the sample's own video, as flow does.
+
+    Args:
+        signal: ``"landmarks"``, ``"control"`` or ``"flow"``.
+
+    Raises:
+        UserError: If the sample lacks the data for the signal.
     """
     if signal == "flow":
         flow = decode_field("flow.npy", lookup.read_added_field(FLOW_LAYER, "flow.npy"))
         video = lookup.copy_sample_video()
-        return video, _draw_flow(_decode(video), flow)
-    exported = lookup.find_exported_video()
-    if exported and signal == "control" and (control := lookup.find_exported("control")):
-        return exported, map(_cover, _decode(exported), _decode(control))
-    video, points = _find_points(lookup, exported)
-    return video, map(_draw_dots if signal == "landmarks" else _draw_control, _decode(video), points)
+        return video, _draw_flow(_decode_frames(video), flow)
+    exported_video = lookup.find_exported_video()
+    if exported_video and signal == "control" and (control_video := lookup.find_exported("control")):
+        return exported_video, map(_overlay_drawing, _decode_frames(exported_video), _decode_frames(control_video))
+    video, points = _find_video_and_landmarks(lookup, exported_video)
+    return video, map(_draw_dots if signal == "landmarks" else _draw_control, _decode_frames(video), points)
 
 
-def _find_points(lookup: MediaLookup, exported: Path | None) -> tuple[Path, np.ndarray]:
-    """A video, and the landmarks ``[T, 478, 2]`` in its px. They are NaN where a clip goes on beyond its sample."""
-    if exported and (own := lookup.find_exported("landmarks")):
-        with np.load(own, allow_pickle=False) as arrays:
-            return exported, arrays["landmarks"][..., :2]
+def _find_video_and_landmarks(lookup: MediaLookup, exported_video: Path | None) -> tuple[Path, np.ndarray]:
+    """Return a video of the sample, and the landmarks ``[T, 478, 2]`` in its pixels.
+
+    The video is the exported clip if the export has its landmarks, or if those of the sample can be mapped to its crop.
+    Mapped landmarks are NaN where the clip extends beyond the sample. Otherwise it is the sample's own video.
+    """
+    if exported_video and (landmarks_file := lookup.find_exported("landmarks")):
+        with np.load(landmarks_file, allow_pickle=False) as arrays:
+            return exported_video, arrays["landmarks"][..., :2]
+
     meta = json.loads(lookup.read_sample_field("meta.json"))
     points = dequantise(decode_field("landmarks.u16.npy", lookup.read_sample_field("landmarks.u16.npy")))
-    if exported and lookup.job.export:
+    if exported_video and lookup.job.export:
         record = read_record(lookup.job.export)
-        probed = probe(str(exported))
-        clip = long_enough(meta, record.target.fps, record.target.written(record.frames))
+        probed = probe(str(exported_video))
+        clip_meta = long_enough(meta, record.target.fps, record.target.written(record.frames))
         size = (probed.width, probed.height)
         config = recorded_config(DatasetRecord.load(lookup.job.dataset).config)
+
+        # The sample's metadata describes the exported crop, unless the export has cropped the clip anew.
         if not record.crops or (
-            ExportCrops(record.crops, config).matches_main_sizes and tuple(clip["framed"]["size"]) == size
+            ExportCrops(record.crops, config).matches_main_sizes and tuple(clip_meta["framed"]["size"]) == size
         ):
-            known_s = np.array(meta["pts_s"][: meta["n_valid"]])
-            at_s = clip["pts_s"][0] + np.arange(len(probed.pts_s)) / record.target.fps
-            placed = to_crop(
-                points[: len(known_s)], meta["source_wh"], (clip["framed"] if record.crops else clip)["crop_xywh"], size
+            sample_times_s = np.array(meta["pts_s"][: meta["n_valid"]])
+            clip_times_s = clip_meta["pts_s"][0] + np.arange(len(probed.pts_s)) / record.target.fps
+            points_px = to_crop(
+                points[: len(sample_times_s)],
+                meta["source_wh"],
+                (clip_meta["framed"] if record.crops else clip_meta)["crop_xywh"],
+                size,
             )
-            moved = np.apply_along_axis(partial(np.interp, at_s, known_s), 0, placed)
-            moved[np.abs(at_s - np.clip(at_s, known_s[0], known_s[-1])) > 1 / meta["fps"]] = np.nan
-            return exported, moved
+
+            # Interpolate to the clip's frame times, and hide the landmarks that are more than one frame outside the
+            # sample.
+            resampled_px = np.apply_along_axis(partial(np.interp, clip_times_s, sample_times_s), 0, points_px)
+            resampled_px[
+                np.abs(clip_times_s - np.clip(clip_times_s, sample_times_s[0], sample_times_s[-1])) > 1 / meta["fps"]
+            ] = np.nan
+            return exported_video, resampled_px
     return lookup.copy_sample_video(), to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
 
 
-def _decode(video: Path) -> Iterator[np.ndarray]:
+def _decode_frames(video: Path) -> Iterator[np.ndarray]:
+    """Return an iterator over all RGB frames of a video."""
     probed = probe(str(video))
     return FrameReader(probed).frames(np.arange(len(probed.pts_s)))
 
 
-def _dim(frame: np.ndarray) -> np.ndarray:
-    return np.asarray(frame * _DIMMED, np.uint8)
+def _dim_frame(frame: np.ndarray) -> np.ndarray:
+    """Return a darkened copy of a frame, as the background for a drawing."""
+    return np.asarray(frame * _BACKGROUND_BRIGHTNESS, np.uint8)
 
 
-def _cover(frame: np.ndarray, drawing: np.ndarray) -> np.ndarray:
-    return np.where(drawing.max(axis=2, keepdims=True) > 16, drawing, _dim(frame))
+def _overlay_drawing(frame: np.ndarray, drawing: np.ndarray) -> np.ndarray:
+    """Return a darkened frame with the pixels of ``drawing`` on top, except those that are nearly black."""
+    return np.where(drawing.max(axis=2, keepdims=True) > 16, drawing, _dim_frame(frame))
 
 
 def _draw_flow(frames: Iterator[np.ndarray], flow: np.ndarray) -> Iterator[np.ndarray]:
-    """Lay ``flow`` [13, 60, 90] over a sample's frames. The legend covers their top, where it hides no chin."""
-    fastest = max(1.0, float(np.percentile(flow.astype(np.float32), 99.5)))
-    legend = draw_legend(FLOW_TITLE, fastest)
-    for at, frame in enumerate(frames):
-        yield np.vstack([legend, overlay_heatmap(frame, flow[-(-at // STRIDE)], fastest)[len(legend) :]])
+    """Yield a sample's frames with ``flow[13, 60, 90]`` as a heat map. The legend covers the top, where it hides no chin."""
+    max_speed = max(1.0, float(np.percentile(flow.astype(np.float32), 99.5)))
+    legend = draw_legend(FLOW_TITLE, max_speed)
+
+    # The flow has one map per latent frame, and frame i belongs to latent frame ceil(i / STRIDE).
+    for frame_index, frame in enumerate(frames):
+        yield np.vstack([legend, overlay_heatmap(frame, flow[-(-frame_index // STRIDE)], max_speed)[len(legend) :]])
 
 
 def _draw_control(frame: np.ndarray, points: np.ndarray) -> np.ndarray:
-    return draw_on(_dim(frame), points)
+    """Return a darkened frame with the control drawing of the landmarks ``points[478, 2]``, which are in pixels."""
+    return draw_on(_dim_frame(frame), points)
 
 
 def _draw_dots(frame: np.ndarray, points: np.ndarray) -> np.ndarray:
-    marked = frame.copy()
+    """Return a copy of a frame with a dot at each finite landmark of ``points[478, 2]``, which are in pixels."""
+    canvas = frame.copy()
     for x, y in points[np.isfinite(points).all(axis=1)].astype(int).tolist():
-        cv2.circle(marked, (x, y), 1, _DOT, -1, cv2.LINE_AA)
-    return marked
+        cv2.circle(canvas, (x, y), 1, _LANDMARK_RGB, -1, cv2.LINE_AA)
+    return canvas

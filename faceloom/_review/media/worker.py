@@ -1,4 +1,4 @@
-"""A process that opens footage for the server, because a file can crash the decoder or hang it."""
+"""Make media files for the review's server in a separate process, because a file can crash or hang the decoder."""
 
 import asyncio
 import importlib
@@ -8,33 +8,37 @@ from faceloom._review.media.jobs import MediaFile, MediaRequest
 from faceloom.runtime.subprocesses import _SubprocessWorker
 
 DEADLINE_S = 120.0
+"""How many seconds one request may take before its process is killed."""
 _NICENESS = 5
-"""The browser may run on the same cores, and its scrolling comes first."""
+"""How much the worker's priority is lowered. The browser may run on the same cores, and smooth scrolling matters more."""
 
 
 class MediaWorker:
-    """Does one job at a time. Its process starts again after one that it did not survive."""
+    """A process that handles one request at a time. After a crash or a timeout, it is started again for the next request."""
 
     def __init__(self) -> None:
         self._process: _SubprocessWorker[MediaRequest, MediaFile | str] | None = None
 
     def start(self) -> _SubprocessWorker[MediaRequest, MediaFile | str]:
-        """Its process, which is started unless it runs."""
+        """Start the process unless it is running, and return it."""
         if self._process is None or not self._process.lives:
-            self._process = _SubprocessWorker(_make, _prepare)
+            self._process = _SubprocessWorker(_make_file, _prepare_process)
         return self._process
 
     async def run_request(self, job: MediaRequest) -> MediaFile | str:
-        """The result, or why there is none. If this is cancelled, close the worker."""
+        """Have the process make a file. Return that file, or a message that says why there is none.
+
+        If this call is cancelled, the caller must close the worker.
+        """
         process = self.start()
         loop = asyncio.get_running_loop()
-        answered = asyncio.Event()
+        result_ready = asyncio.Event()
         process.send_item(0, job)
         descriptor = process.connection.fileno()
-        loop.add_reader(descriptor, answered.set)
+        loop.add_reader(descriptor, result_ready.set)
         try:
             try:
-                await asyncio.wait_for(answered.wait(), DEADLINE_S)
+                await asyncio.wait_for(result_ready.wait(), DEADLINE_S)
             finally:
                 loop.remove_reader(descriptor)
         except TimeoutError:
@@ -43,21 +47,24 @@ class MediaWorker:
         return process.receive_result()[0] or "its decoder crashed"
 
     async def close(self) -> None:
-        """End the process, whatever it is doing."""
+        """Kill the process, even if it is in the middle of a request."""
         process = self._process
         self._process = None
         if process is not None:
-            await asyncio.to_thread(process.kill)  # one that waits for a disk takes long to die
+            await asyncio.to_thread(process.kill)  # A process that waits for a disk takes long to die.
 
 
-def _prepare() -> None:
-    # FFmpeg writes to stderr directly.
+def _prepare_process() -> None:
+    """Set up a new worker process: silence its stderr, lower its priority, and do its slow imports."""
+    # FFmpeg writes to stderr directly, so redirect the file descriptor itself.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     os.nice(_NICENESS)
     importlib.import_module("faceloom._review.media.making")
 
 
-def _make(job: MediaRequest) -> MediaFile | str:
-    from faceloom._review.media.making import make_media_file  # takes seconds, and the server does not need it
+def _make_file(job: MediaRequest) -> MediaFile | str:
+    """Make the file for a request in the worker process, and return it or the reason why there is none."""
+    # This import takes seconds, and the server process does not need it.
+    from faceloom._review.media.making import make_media_file
 
     return make_media_file(job)
