@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 MOST_BYTES = 2**31
-"""The host memory that the cache may use on each rank."""
+"""The bytes of host memory that the cache may use on each rank."""
 
 _SLAB_BYTES = 2**26
 """The size of one allocation, which many clips share. Pinned memory is allocated in powers of two, so a separate tensor

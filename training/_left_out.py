@@ -47,7 +47,7 @@ class LeftOutSamples:
         """
         held_out_roots = [] if job.held_out is None else [job.held_out]
         if not job.resume or RECORD not in file_names(job.out):
-            return cls(_now(job, job.data), _now(job, held_out_roots))
+            return cls(_read_current_lists(job, job.data), _read_current_lists(job, held_out_roots))
 
         stored_lists = read_record(job.out).get(LEFT_OUT_KEY, {})
         train_skipped = stored_lists.get("data", {})
@@ -59,7 +59,7 @@ class LeftOutSamples:
         )
         return cls(
             train_skipped,
-            val_skipped if is_same_held_out else _now(job, held_out_roots),
+            val_skipped if is_same_held_out else _read_current_lists(job, held_out_roots),
             _describe_data_changes(job, train_skipped),
         )
 
@@ -68,7 +68,7 @@ class LeftOutSamples:
         return {LEFT_OUT_KEY: {"data": self.data, "held_out": self.held_out}}
 
 
-def _now(job: Job, roots: Sequence[Path]) -> SkippedSamples:
+def _read_current_lists(job: Job, roots: Sequence[Path]) -> SkippedSamples:
     """Return the samples that a new run would leave out of the datasets at ``roots``."""
     left_out: SkippedSamples = {}
     for root in roots:
@@ -89,7 +89,7 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
         None if there is nothing to report, or if the datasets cannot be read.
     """
     try:
-        current_lists = _now(job, job.data) if initial_lists else {}
+        current_lists = _read_current_lists(job, job.data) if initial_lists else {}
         num_newly_left_out = 0
         has_grown = False
         for record in map(DatasetRecord.load, job.data if initial_lists else ()):

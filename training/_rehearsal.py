@@ -17,7 +17,7 @@ MARK = "rehearsal"
 
 
 def make_rehearsal_job(job: Job) -> Job:
-    """Return a copy of ``job`` that is marked as a rehearsal, and writes to a subfolder of the run's folder."""
+    """Return a copy of ``job`` that is marked as a rehearsal, has ``resume`` set, and writes to a subfolder of the run's."""
     return replace(job, out=job.out / MARK, resume=True, rehearsal=True)
 
 
@@ -25,7 +25,8 @@ def shorten_job(job: Job, ranks: int) -> Job:
     """Return a copy of ``job`` that does as little work as it takes to reach the run's peak memory.
 
     Each stage takes two steps, because the first one creates the optimizer's state. Each step has up to two
-    micro-batches per rank, because the first one creates the gradients.
+    micro-batches per rank, because the first one creates the gradients. The copy does not start from another run's
+    checkpoint, and reports to neither TensorBoard nor W&B.
     """
     config = job.config
     overrides = {

@@ -30,8 +30,9 @@ class Job:
     start: Path | None = None
     """A checkpoint of another run, whose weights, optimizer and step this run starts with."""
     hold_out_people: float | None = None
-    """The fraction of the first dataset to validate on, instead of ``held_out``. With None, the run uses the split of
-    the run that it continues, if that has one.
+    """The fraction of a training dataset to validate on, instead of ``held_out``. The first dataset is split, unless
+    the run of ``start`` split another of them. With None, a resumed run keeps its split, and a new run without
+    ``held_out`` inherits that of the run of ``start``, if there is one.
     """
     _launcher: RankLauncher | None = None
     """How the ranks were started. It is set when Faceloom starts them on Ray, because they cannot detect that themselves.

@@ -23,7 +23,7 @@ _BAR_COLUMNS = 10
 
 
 class Display:
-    """Shows one progress bar per stage. Without a terminal, it prints a line every 10 s and at the end of a stage."""
+    """Shows one progress bar per stage. Without a terminal, it prints a line at most every 10 s, and at a stage's end."""
 
     def __init__(self, console: Console) -> None:
         self._console = console

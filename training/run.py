@@ -147,7 +147,8 @@ def train(job: Job) -> bool:
 class _TrainingRun:
     """One rank's part in a training run.
 
-    The constructor checks the settings and the data, and claims the run's folder. It is a collective call.
+    The constructor checks the settings and the data, and claims the run's folder. It also writes to the datasets: it
+    registers the run with them and, except in a rehearsal, stores a new split. It is a collective call.
 
     Args:
         on_hang: Called with a description of the hang just before the heartbeat watchdog ends the process.
@@ -207,6 +208,8 @@ class _TrainingRun:
 
     def _train(self, metrics_folder: Path) -> bool:
         """Resume from the latest checkpoint, print the run's notes, and train stage after stage.
+
+        A rehearsal that has passed deletes its checkpoints.
 
         Args:
             metrics_folder: Where metrics are written. On rank 0, it is a local folder if the run's own is remote.

@@ -137,7 +137,9 @@ class Validation:
         return [_write_video(path, panels) for path, _, panels in self._generate_videos(model, step, None)]
 
     def _measure_all(self, model: nn.Module, step: int, other_person_clips: Mapping[int, int]) -> dict[str, float]:
-        """Return the losses, the use of each input and the videos' scores, by name. The guard may skip a part that fails.
+        """Return the losses, the use of each input and the videos' scores, by name, and write the videos.
+
+        The guard may skip a part that fails.
 
         Args:
             other_person_clips: Maps the index of a clip to the index of a clip that shows another person.

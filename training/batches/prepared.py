@@ -33,8 +33,10 @@ Landmarks = Literal["cached", "rendered"]
 
 @dataclass(frozen=True)
 class Recipe:
-    """The settings that turn samples into the model's input: sections of the configuration, and those of the current
-    stage.
+    """The settings that turn samples into the model's input.
+
+    They are sections of the configuration, the run's seed, and the landmark and dropout settings of the current
+    training stage.
     """
 
     data: DataConfig
@@ -49,7 +51,11 @@ class Recipe:
 
 @dataclass(frozen=True, eq=False)
 class Prepared:
-    """A batch of B samples. Its latents are not yet scaled, and its tensors are on the CPU until :meth:`to` moves them."""
+    """A batch of B samples. Its latents are not yet scaled, and its tensors are on the CPU until :meth:`to` moves them.
+
+    The shapes below are those of an ordinary run. ``data.keep_shrunk`` downscales the drawings too, and the preview
+    model for CPUs gets no face tokens, and trains on a few small face crops instead of whole clips.
+    """
 
     clip_ids: tuple[str, ...]
     video: Tensor

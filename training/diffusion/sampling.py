@@ -40,8 +40,8 @@ def sample(
         model: Takes the arguments of :class:`faceloom.training.networks.model.PortraitModel`, and returns a velocity.
         schedule_config: The model's ``scheduler_config.json``, which is needed because its SNR shift is not the
             scheduler's default. Its ``_class_name`` selects DDIM or DPM-Solver++ (2M, SDE).
-        reference: The scaled latents of the portrait, ``[B, F, 16, h, w]``. The model gets the noisy latents in this
-            dtype.
+        reference: The portrait's scaled latents in frame 0, followed by zeros, ``[B, F, 16, h, w]``. The model gets the
+            noisy latents in this dtype.
         landmarks: Scaled latents ``[B, F, 16, h, w]``, or uint8 drawings ``[B, 4F−3, H, W, 3]``, which the model's
             guider then encodes at every step.
         face_tokens: The embedding of the face, ``[B, 729, 1152]``.

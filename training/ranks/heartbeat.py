@@ -77,6 +77,8 @@ class Beat:
 class Heartbeat:
     """A watchdog that ends the process if the run hangs. All ranks must construct it together.
 
+    On rank 0, the constructor deletes the heartbeat files of an earlier run.
+
     In its ``with`` block, a thread writes what :meth:`beat` last reported to ``folder/rank-NNNNN.json``, every few
     seconds, or every minute in remote storage. When all running ranks have exceeded their time in a phase, this process
     prints which one is furthest behind, and exits with :data:`HUNG_EXIT_CODE`. The launcher ends the others.
@@ -134,7 +136,8 @@ class Heartbeat:
         alive.
 
         Args:
-            allowance_s: How long the phase may take, instead of the default timeout.
+            allowance_s: How long the phase may take, instead of the default timeout. In a first step, the phase gets at
+                least ``first_step_timeout_s``.
         """
         if self._first_step is None:
             self._first_step = step

@@ -21,7 +21,8 @@ class Stop:
     alone: call :meth:`agreed`, or add :meth:`tensor` to something that is reduced anyway. Schedulers and ``torchrun``
     kill processes that have not stopped some time after the signal (``torchrun --shutdown-timeout``, 30 s by default).
 
-    Outside the main thread, as in Ray's workers, it receives no signals and only holds the flag.
+    Outside the main thread, as in Ray's workers, it receives no signals and only holds the flag. Under ``nohup``, SIGHUP
+    stays ignored, unless torchrun started the process.
     """
 
     received: ClassVar[int | None] = None
