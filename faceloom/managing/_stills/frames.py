@@ -46,6 +46,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face, Region
+from faceloom.landmarks.topology import BLINK_BLENDSHAPES, INNER_LIP_MIDDLES, SMILE_BLENDSHAPES
 from faceloom.managing._stills.stored_rows import read_clip_analyses
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.photos import PHOTO_DURATION_S
@@ -53,12 +54,6 @@ from faceloom.shards._side_tables.analysis import ClipTables, read_record, recor
 
 PeopleTableRow = Mapping[str, Any]
 """A row of ``people.parquet``."""
-_BLINK_BLENDSHAPES = [9, 10]
-"""The indices of the blendshapes for closing each eye."""
-_SMILE_BLENDSHAPES = [44, 45]
-"""The indices of the blendshapes for smiling with each corner of the mouth."""
-_INNER_LIP_LANDMARKS = 13, 14
-"""The landmark indices of the middle of the upper and the lower lip."""
 _MAX_CANDIDATES_PER_SHOT = 40
 """A lane with more census frames is thinned out evenly."""
 _REQUIRED_TABLES = {
@@ -251,12 +246,12 @@ class StillCandidateFinder:
         """
         pose = metric_landmarks(face.points[None], *census_frames.size, self.canonical, only=[0]).pose
         height_px = float(face_height_px(face.points, *census_frames.size))
-        lips = face.points[_INNER_LIP_LANDMARKS, :2] * census_frames.size
+        lips = face.points[INNER_LIP_MIDDLES, :2] * census_frames.size
         statistics = {
             **dict(zip(("yaw_deg", "pitch_deg", "roll_deg"), head_pose_deg(pose)[0].tolist(), strict=True)),
             "face_height_px": height_px,
-            "blink": float(face.blendshapes[_BLINK_BLENDSHAPES].mean()),
-            "smile": float(face.blendshapes[_SMILE_BLENDSHAPES].mean()),
+            "blink": float(face.blendshapes[list(BLINK_BLENDSHAPES)].mean()),
+            "smile": float(face.blendshapes[list(SMILE_BLENDSHAPES)].mean()),
             "lip_gap": float(np.linalg.norm(lips[0] - lips[1])) / height_px,
         }
         others = [other.box for other in census_frames.faces[index] if other is not face]

@@ -43,6 +43,7 @@ from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.geometry import metric_landmarks
+from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.managing._stills.stored_rows import read_clip_analyses
 from faceloom.shards._contents.clips import PART_COLUMN, ClipTable
 from faceloom.shards._side_tables.analysis import read_record
@@ -61,8 +62,8 @@ _NUM_OCCLUSION_CANDIDATES = 10
 """The number of evenly spaced frames of a window in which a covered face is searched for."""
 _MAX_FACE_GAP_S = 0.5
 """A face box from another frame is used only if that frame is at most this far away."""
-_MOUTH_AND_NOSE = [1, 13, 14, 61, 291, 152]
-"""The MediaPipe landmark indices of the nose tip, the lips, the mouth corners and the chin."""
+_MOUTH_AND_NOSE = [BELOW_NOSE_TIP, *INNER_LIP_MIDDLES, *MOUTH_CORNERS, CHIN]
+"""The MediaPipe landmark indices of the nose, the lips, the mouth corners and the chin."""
 
 
 @dataclass(frozen=True)
