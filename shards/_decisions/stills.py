@@ -16,7 +16,6 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.id_index import is_among
@@ -25,7 +24,7 @@ from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, list_
 from faceloom.shards._decisions.left_out import DROPPED_REASON, OTHER_PERSON_REASON, REPLACED_REASON
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._decisions.verdicts import PEOPLE_SPAN_COLUMNS, DecisionResolver, ReviewVerdicts
-from faceloom.shards._format.inventory import add_to_inventory, open_dataset_file
+from faceloom.shards._format.inventory import add_to_inventory, read_dataset_table
 from faceloom.shards._side_tables.people import make_lane_keys, read_people
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, remove_temporaries, write_table
 
@@ -82,13 +81,9 @@ StillRow = dict[str, Any]
 
 def read_stills(root: Path) -> pa.Table:
     """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
-    try:
-        source = open_dataset_file(root, STILLS_NAME, advice=STILLS_ADVICE)
-        return SCHEMA.empty_table() if source is None else pq.read_table(source, page_checksum_verification=True)
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(
-            f"{root / STILLS_NAME} cannot be read ({error}); delete it, and give `build` its --stills again"
-        ) from None
+    remedy = "delete it, and give `build` its --stills again"
+    stills = read_dataset_table(root, STILLS_NAME, remedy=remedy, advice=STILLS_ADVICE)
+    return SCHEMA.empty_table() if stills is None else stills
 
 
 def write_stills(root: Path, stills: pa.Table, stills_per_person: int | None = None) -> None:

@@ -18,6 +18,8 @@ from itertools import groupby
 from pathlib import Path
 from typing import Annotated, BinaryIO
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
@@ -204,6 +206,28 @@ def read_dataset_file(root: Path, file: str, advice: str = "") -> bytes | None:
         LostFile: If the file is missing although the inventory lists it. The message includes ``advice``.
     """
     return _read_source(open_dataset_file(root, file, advice=advice))
+
+
+def read_dataset_table(
+    root: Path, file: str, *, remedy: str, repair: str = "", advice: str = "", columns: list[str] | None = None
+) -> pa.Table | None:
+    """Read and check the Parquet ``file``, or return None if it does not exist and is not in the inventory.
+
+    Args:
+        remedy: What the user should do if the file cannot be read.
+        repair: The subcommand that makes a lost file again, for the message of :meth:`LostFile.of`.
+        advice: Further text for that message.
+        columns: The columns to read, or None for all.
+
+    Raises:
+        LostFile: If the file is missing although the inventory lists it.
+        UserError: If it is damaged or cannot be read.
+    """
+    try:
+        source = open_dataset_file(root, file, repair, advice, columns)
+        return None if source is None else pq.read_table(source, columns=columns, page_checksum_verification=True)
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(f"{root / file} cannot be read ({error}); {remedy}") from None
 
 
 def open_if_exists(root: Path, file: str, columns: list[str] | None = None) -> Path | BinaryIO | None:

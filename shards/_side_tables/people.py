@@ -13,12 +13,10 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._format.inventory import add_to_inventory, open_dataset_file
+from faceloom.shards._format.inventory import add_to_inventory, read_dataset_table
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.reviewed_people import (
     APPLIED_DECISIONS_KEY,
@@ -107,15 +105,9 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
     """Read ``people.parquet``, or return an empty table if the dataset has none. Raise :class:`UserError` if it is lost
     or damaged.
     """
-    path = root / PEOPLE_NAME
-    try:
-        if (source := open_dataset_file(root, PEOPLE_NAME, PEOPLE_REPAIR_COMMAND, columns=columns)) is None:
-            return SCHEMA.empty_table().select(columns or SCHEMA.names)
-        return pq.read_table(source, columns=columns, page_checksum_verification=True)
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(
-            f"{path} cannot be read ({error}); delete it, and run: faceloom people {quote_path(root)}"
-        ) from None
+    remedy = f"delete it, and run: faceloom people {quote_path(root)}"
+    people = read_dataset_table(root, PEOPLE_NAME, remedy=remedy, repair=PEOPLE_REPAIR_COMMAND, columns=columns)
+    return SCHEMA.empty_table().select(columns or SCHEMA.names) if people is None else people
 
 
 def make_lane_keys(people: pa.Table) -> pa.Array:

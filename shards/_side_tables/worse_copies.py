@@ -11,11 +11,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
-from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._format.inventory import add_to_inventory, open_dataset_file
+from faceloom.shards._format.inventory import add_to_inventory, read_dataset_table
 from faceloom.storage._whole_files import write_table
 
 COPIES_NAME = "copies.parquet"
@@ -39,14 +37,9 @@ connected by copies have the same ``footage``. Only a worse copy has ``better_so
 
 def read_copies(root: Path) -> pa.Table:
     """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
-    path = root / COPIES_NAME
-    try:
-        source = open_dataset_file(root, COPIES_NAME, COPIES_REPAIR_COMMAND)
-        return SCHEMA.empty_table() if source is None else pq.read_table(source, page_checksum_verification=True)
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(
-            f"{path} cannot be read ({error}); delete it, and run: faceloom copies {quote_path(root)}"
-        ) from None
+    remedy = f"delete it, and run: faceloom copies {quote_path(root)}"
+    copies = read_dataset_table(root, COPIES_NAME, remedy=remedy, repair=COPIES_REPAIR_COMMAND)
+    return SCHEMA.empty_table() if copies is None else copies
 
 
 def write_copies(root: Path, copies: pa.Table, base: str = "") -> None:
