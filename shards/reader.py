@@ -46,7 +46,7 @@ from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import UNNAMED, DatasetFiles
 from faceloom.shards._reading.gaps import TakedownGaps, TakenDown, read_first_available
 from faceloom.shards._reading.join import FieldName, Join
-from faceloom.shards._reading.ranges import TarMember, coalesce_members, map_ahead
+from faceloom.shards._reading.ranges import TarMember, coalesce_members
 from faceloom.shards._reading.remote_tar import RemoteTar
 from faceloom.shards._reading.rows import FieldRows
 from faceloom.shards._reading.watch import TakedownWatcher
@@ -55,6 +55,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
 from faceloom.shards.plan import _draw_numbers
 from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER
+from faceloom.storage._threads import map_ahead
 
 logger = logging.getLogger(__name__)
 

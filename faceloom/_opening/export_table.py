@@ -22,9 +22,9 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.shards._format.clip_shards import ClipShape, ClipShard, ClipShardList
 from faceloom.shards._format.finding import is_build
-from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards.index import read_field, read_index
+from faceloom.storage._threads import map_ahead
 from faceloom.storage._whole_files import read_bytes
 
 _SHAPE_COLUMNS = ("frames", "height", "width")

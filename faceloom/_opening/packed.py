@@ -26,13 +26,13 @@ from faceloom.shards._reading import origin, skipped
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.gaps import GAP, TakedownGaps
 from faceloom.shards._reading.join import FieldName, Join, Part
-from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
 from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import LayerFile
 from faceloom.shards.index import DamageError
 from faceloom.shards.reader import ShardedDataset, _OpenShard
+from faceloom.storage._threads import map_ahead
 from faceloom.storage.storage_errors import scrubbed
 
 logger = logging.getLogger("faceloom.shards.reader")

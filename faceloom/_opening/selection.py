@@ -30,12 +30,13 @@ from faceloom.shards._format.inventory import has_file
 from faceloom.shards._reading.files import index_of
 from faceloom.shards._reading.gaps import TakedownGaps, find_matching_keys, read_first_available
 from faceloom.shards._reading.join import FieldName
-from faceloom.shards._reading.ranges import TarMember, coalesce_members, map_ahead, read_adjacent_members
+from faceloom.shards._reading.ranges import TarMember, coalesce_members, read_adjacent_members
 from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.dataset import DatasetRecord, LayerFile
 from faceloom.shards.index import DamageError, Entry, _parse_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, amended_meta, unfinished
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_LAYER, encode_field
+from faceloom.storage._threads import map_ahead
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
 

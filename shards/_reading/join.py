@@ -15,13 +15,13 @@ from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.shards._reading.files import DatasetFiles, find_earlier, index_of, load_records
 from faceloom.shards._reading.gaps import TakedownGaps, find_matching_keys, read_first_available
-from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
 from faceloom.shards._reading.watch import evict_replaced_files
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, added_layer_of, how_to_replace, layer_command, unfinished
 from faceloom.shards.schema import BASE_LAYER, FIELDS, layer_fields
+from faceloom.storage._threads import map_ahead
 
 
 @dataclass(frozen=True)

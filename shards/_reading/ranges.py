@@ -1,19 +1,12 @@
-"""Merge the reads of neighbouring members of a remote tar into few range requests, and run requests concurrently."""
+"""Merge the reads of neighbouring members of a remote tar into few range requests."""
 
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextvars import copy_context
-from typing import NamedTuple, TypeVar
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 import google_crc32c
 
 _MAX_WASTE_FRACTION = 0.05
 """How many unneeded bytes may be fetched to save requests, as a fraction of the needed bytes."""
-_AT_ONCE = 8
-"""The number of calls that :func:`map_ahead` runs at the same time."""
-_T = TypeVar("_T")
-_R = TypeVar("_R")
 
 
 class TarMember(NamedTuple):
@@ -61,18 +54,3 @@ def read_adjacent_members(read: Callable[[int, int], bytes], run: list[TarMember
     start = run[0].offset
     data = read(start, run[-1].end - start)
     return {member: data[member.offset - start : member.end - start] for member in run}
-
-
-def map_ahead(function: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[_R]:
-    """Yield ``function(item)`` for each item, in order, with a few calls running ahead in threads.
-
-    The threads end with the iteration, so that a forked process never inherits a dead pool.
-    """
-    futures = deque[Future[_R]]()
-    with ThreadPoolExecutor(_AT_ONCE, thread_name_prefix="shards-ranges") as pool:
-        for item in items:
-            futures.append(pool.submit(copy_context().run, function, item))
-            if len(futures) == _AT_ONCE:
-                yield futures.popleft().result()
-        while futures:
-            yield futures.popleft().result()

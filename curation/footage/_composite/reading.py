@@ -3,10 +3,7 @@ limits.
 """
 
 import os
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextvars import copy_context
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -14,6 +11,7 @@ import google_crc32c
 
 from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._archives.names import split_member_path
+from faceloom.storage._threads import map_ahead
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import TooLarge, current
@@ -98,13 +96,7 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
 
 def read_ahead(folder: Path, read: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[_R]:
     """Yield ``read(item)`` for each item in order, running a few reads concurrently if ``folder`` is a URL."""
-    if "://" not in str(folder):
+    if "://" in str(folder):
+        yield from map_ahead(read, items, _NUM_CONNECTIONS)
+    else:
         yield from map(read, items)
-        return
-    with ThreadPoolExecutor(_NUM_CONNECTIONS) as pool:
-        pending_futures: deque[Future[_R]] = deque()
-        for item in items:
-            pending_futures.append(pool.submit(copy_context().run, read, item))
-            if len(pending_futures) == _NUM_CONNECTIONS:
-                yield pending_futures.popleft().result()
-        yield from (future.result() for future in pending_futures)
