@@ -4,7 +4,6 @@ They become the *panels* of a single video, so that they always play in sync.
 """
 
 import itertools
-import os
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
@@ -14,6 +13,7 @@ import numpy as np
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.evaluation.footage import Footage, Frame, of_file, reference_image
 from faceloom.evaluation.pairs import Pair
+from faceloom.host._stderr import silence_stderr
 
 _PANEL_HEIGHT_PX = 240
 _CRF = 26
@@ -36,8 +36,7 @@ class Panels:
 
 def start() -> None:
     """Prepare a worker process for rendering panels, by silencing its stderr and limiting OpenCV to one thread."""
-    # FFmpeg writes to stderr directly, which would garble the progress display.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     cv2.setNumThreads(1)
 
 

@@ -5,7 +5,6 @@ metrics: ``v2`` follows SkyReels-A1's paper, and ``legacy`` reproduces its scrip
 several videos side by side.
 """
 
-import os
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from functools import partial
@@ -34,6 +33,7 @@ from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.similarity import _measure_distance, face_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.host._gpu_errors import GpuError, is_caused_by_gpu, summarise_gpu_error
+from faceloom.host._stderr import silence_stderr
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.block_means import block_means, in_blocks
 from faceloom.storage.location import AnyPath, location
@@ -282,8 +282,7 @@ def start(task_file: AnyPath, available: Collection[str], modes: Collection[Mode
         available: The names of the metrics' models to load.
     """
     global _measurer  # A worker process has no other place to keep its models between videos.
-    # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     cv2.setNumThreads(1)
     _measurer = Measurer(FaceTracker(location(task_file)), load_networks(available, config.device), modes, config)
 

@@ -4,7 +4,6 @@ The result is a row for the *ledger*, which is the table of outcomes and statist
 pair has two *sides*, ``video`` and ``driving``. The *state* of each file lets a later run see whether it has changed.
 """
 
-import os
 from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
@@ -22,6 +21,7 @@ from faceloom.evaluation.pairing.candidates import Candidate
 from faceloom.evaluation.pairing.view import FPS, View, view
 from faceloom.evaluation.track import FaceTracker
 from faceloom.exports.pairs import BOX_FPS, SIDES
+from faceloom.host._stderr import silence_stderr
 from faceloom.storage.location import AnyPath, location
 
 Row = Mapping[str, Any]
@@ -32,8 +32,7 @@ _tracker: FaceTracker | None = None
 def start(task_file: AnyPath) -> None:
     """Prepare a worker process for :func:`measure`, by silencing its stderr and loading MediaPipe's bundle ``task_file``."""
     global _tracker  # A worker process has no other place to keep its models between pairs.
-    # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     cv2.setNumThreads(1)
     _tracker = FaceTracker(location(task_file))
 

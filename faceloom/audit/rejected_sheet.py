@@ -11,7 +11,6 @@ subprocesses, because some crash the decoder.
 - A *receipt* is the record of a takedown, which keeps that footage out of the dataset.
 """
 
-import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from functools import partial
@@ -69,6 +68,7 @@ from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, find_rule
 from faceloom.errors import UserError
+from faceloom.host._stderr import silence_stderr
 from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, landmarker_file
@@ -254,8 +254,7 @@ def _init_subprocess(task_file: Path, config: CurationConfig) -> None:
         task_file: The model file of the face landmarker.
     """
     global _tools  # A subprocess has no other place to keep the models between clips.
-    # MediaPipe and FFmpeg write to stderr directly.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     _tools = FaceTools.load(task_file, config), config
 
 

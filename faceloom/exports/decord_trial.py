@@ -3,7 +3,6 @@
 Decord runs in a child process, because it can hang or crash on a bad file.
 """
 
-import os
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
@@ -11,6 +10,7 @@ from functools import lru_cache
 from multiprocessing.connection import Connection
 
 from faceloom.exports.rows import Fault
+from faceloom.host._stderr import silence_stderr
 from faceloom.runtime.subprocesses import Child
 from faceloom.shards._reading.decord_reader import decord_errors, import_decord, open_reader
 
@@ -76,8 +76,7 @@ def _serve_requests(connection: Connection, unreadable_effect: str) -> None:
 
     For each video, send the index of every frame that is read, as a sign of life, and then a :class:`Fault` or None.
     """
-    # Discard stderr, because FFmpeg's messages do not say which file they are about.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     with suppress(EOFError):
         while True:
             path, num_frames = connection.recv()

@@ -5,6 +5,7 @@ import importlib
 import os
 
 from faceloom._review.media.jobs import MediaFile, MediaRequest
+from faceloom.host._stderr import silence_stderr
 from faceloom.runtime.subprocesses import _SubprocessWorker
 
 DEADLINE_S = 120.0
@@ -56,8 +57,7 @@ class MediaWorker:
 
 def _prepare_process() -> None:
     """Set up a new worker process: silence its stderr, lower its priority, and do its slow imports."""
-    # FFmpeg writes to stderr directly, so redirect the file descriptor itself.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     os.nice(_NICENESS)
     importlib.import_module("faceloom._review.media.making")
 

@@ -12,6 +12,7 @@ import cv2
 
 from faceloom.curation.footage._composite.names import split_fps_suffix
 from faceloom.curation.footage.video import VideoError
+from faceloom.host._stderr import silence_stderr
 from faceloom.host.machine import cores
 from faceloom.runtime.subprocesses import _SubprocessPool, apart
 from faceloom.storage._archives.names import split_member_path
@@ -105,8 +106,7 @@ def _run_task(
 
 def _initialise_process(then: Callable[[], None] | None) -> None:
     """Silence a reader process's stderr, limit OpenCV to one thread, and call the initialiser ``then`` if it is given."""
-    # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    silence_stderr()
     cv2.setNumThreads(1)
     if then is not None:
         then()
