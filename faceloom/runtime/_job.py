@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any, Literal, NoReturn, Self
 
 from faceloom.errors import CheckFailed, UserError
+from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.runtime.lease import Lease, _held_leases
 from faceloom.runtime.lease_file import (
     Holder,
@@ -198,10 +199,7 @@ def _is_interruption(error: BaseException) -> bool:
     """
     if (driver := find_driver()) and driver.stopped.is_set():
         return driver._gave_up is None
-    cause: BaseException | None = error
-    while cause is not None and not isinstance(cause, KeyboardInterrupt):
-        cause = cause.__context__
-    return cause is not None or isinstance(error, SystemExit)
+    return is_caused_by_interrupt(error) or isinstance(error, SystemExit)
 
 
 def remove_ended_job(path: Path) -> None:

@@ -17,6 +17,17 @@ Slurm signals each process of a job, and wrappers pass the signal on. Such a rep
 """
 
 
+def is_caused_by_interrupt(error: BaseException) -> bool:
+    """Return whether ``error`` is a ``KeyboardInterrupt`` or was raised while handling one.
+
+    Libraries turn an interruption into errors of their own.
+    """
+    cause: BaseException | None = error
+    while cause is not None and not isinstance(cause, KeyboardInterrupt):
+        cause = cause.__context__
+    return cause is not None
+
+
 class SigtermHandler:
     """A context manager in which SIGTERM raises ``KeyboardInterrupt``.
 

@@ -22,6 +22,7 @@ from pathlib import Path
 from faceloom.errors import CheckFailed, UserError
 from faceloom.runtime import lease_file
 from faceloom.runtime._job import JobStatus
+from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.logs import NOTE
 from faceloom.storage._guard import suspend_guard
@@ -85,7 +86,7 @@ class RunStateWriter:
         try:
             yield
         except Exception as error:
-            if not _is_caused_by_interrupt(error):
+            if not is_caused_by_interrupt(error):
                 is_expected = isinstance(error, UserError | CheckFailed)
                 self.record_failure(str(error) if is_expected else f"{type(error).__name__}: {error}")
             raise
@@ -134,14 +135,6 @@ class RunStateWriter:
         """Renew the heartbeat until the run ends. Until the folder holds a run, retry every second."""
         while not self._ended.wait(lease_file.RENEW_S if self._has_run else 1.0):
             self.renew()
-
-
-def _is_caused_by_interrupt(error: BaseException | None) -> bool:
-    """Return whether ``error`` is a ``KeyboardInterrupt`` or was raised while handling one.
-
-    Libraries turn an interruption into errors of their own.
-    """
-    return error is not None and (isinstance(error, KeyboardInterrupt) or _is_caused_by_interrupt(error.__context__))
 
 
 def read_run_state(run: Path) -> JobStatus:
