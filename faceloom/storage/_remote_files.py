@@ -11,6 +11,7 @@ from threading import Semaphore
 from typing import Any
 
 from faceloom.storage import transfers
+from faceloom.storage.transfers import _split_remote_path
 
 _LOCAL_COPY_SLOTS = Semaphore(4)
 """Limits how many files :func:`copy_file` holds on the local disk at once, because each may be a large tar."""
@@ -103,8 +104,3 @@ def delete_file(path: Path) -> None:
     system, key = _split_remote_path(path)
     with suppress(FileNotFoundError):
         transfers.current().run(f"deleting {path}", lambda: system.rm_file(key))
-
-
-def _split_remote_path(path: Any) -> tuple[Any, str]:
-    """Return the fsspec file system of a remote path, and the path's key in it."""
-    return path.fs, path.path

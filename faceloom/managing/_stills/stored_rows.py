@@ -15,10 +15,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.shards._side_tables.analysis import AnalysisRecord, ClipTables, read_table, table_path
-from faceloom.storage._remote_files import _split_remote_path
 from faceloom.storage._whole_files import map_parts, read_range
 from faceloom.storage.location import is_remote
-from faceloom.storage.transfers import current
+from faceloom.storage.transfers import _split_remote_path, current
 
 _TAIL_BYTES = 256 << 10
 """The number of bytes that are first read from the end of a file to get its footer. A file that is no larger is read
