@@ -579,7 +579,7 @@ def _flatten_tensors(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tupl
 def _describe(folder: Path, rank: int) -> dict[str, dict[str, int]]:
     """Return the ``bytes`` and ``crc32c`` of each file that ``rank`` wrote to ``folder``, by file name."""
     paths = [*folder.glob(f"__{rank}_*.distcp"), *([folder / ".metadata"] if rank == 0 else [])]
-    return {path.name: {"bytes": path.stat().st_size, "crc32c": _crc32c(path)} for path in paths}
+    return {path.name: {"bytes": path.stat().st_size, "crc32c": _compute_crc32c(path)} for path in paths}
 
 
 def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> list[str]:
@@ -618,7 +618,7 @@ def _read_size(path: Path) -> int | None:
 
 def _find_wrong_files(checkpoint: Checkpoint, folder: Path, names: Iterable[str]) -> list[str]:
     """Return the names of the given files whose checksum is wrong in ``folder``, which holds the checkpoint or a copy."""
-    return [name for name in names if _crc32c(folder / name) != checkpoint.files[name]["crc32c"]]
+    return [name for name in names if _compute_crc32c(folder / name) != checkpoint.files[name]["crc32c"]]
 
 
 def _remove_copies(folder: Path, names: Iterable[str]) -> None:
@@ -627,7 +627,7 @@ def _remove_copies(folder: Path, names: Iterable[str]) -> None:
         (folder / name).resolve().unlink(missing_ok=True)
 
 
-def _crc32c(path: Path) -> int:
+def _compute_crc32c(path: Path) -> int:
     """Return the CRC32C checksum of a file."""
     checksum = 0
     with path.open("rb", buffering=0) as stream:

@@ -26,7 +26,6 @@ from pathlib import Path
 from typing import Any, Literal
 
 import diffusers
-import google_crc32c
 import torch
 from huggingface_hub import save_torch_state_dict
 from pydantic import ValidationError
@@ -51,7 +50,7 @@ from faceloom.training._model_tensors import iter_model_tensors
 from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training._steering.towers import find_run_towers
 from faceloom.training.batches._towers import TowerIdentity, describe_towers, serialise_towers
-from faceloom.training.checkpoint import Checkpoint, latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoint import Checkpoint, _compute_crc32c, latest_checkpoint, read_checkpoint
 from faceloom.training.config import ModelConfig, TrainConfig
 from faceloom.training.encoding.vae import load_vae
 from faceloom.training.networks.convert import to_release
@@ -231,7 +230,7 @@ def trained_weights(checkpoint: Checkpoint, *, ema: bool) -> dict[str, Tensor]:
     if not names:
         raise UserError(f"{checkpoint.path} holds no moving average, because ema.decay was 0; export without --ema")
     for name, file in checkpoint.files.items():
-        if _crc32c(checkpoint.path / name) != file["crc32c"]:
+        if _compute_crc32c(checkpoint.path / name) != file["crc32c"]:
             raise UserError(
                 f"{checkpoint.path / name} is damaged: its checksum does not match; export the checkpoint of another step"
             )
@@ -475,15 +474,6 @@ def _make_random_inputs(model: PortraitModel) -> dict[str, Tensor]:
 def _write_json(path: Path, value: Mapping[str, Any]) -> None:
     """Write a mapping to a file as indented JSON."""
     path.write_text(json.dumps(value, indent=2) + "\n", "utf-8")
-
-
-def _crc32c(path: Path) -> int:
-    """Return the CRC32C checksum of a file."""
-    checksum = 0
-    with path.open("rb", buffering=0) as stream:
-        while data := stream.read(1 << 24):
-            checksum = google_crc32c.extend(checksum, data)
-    return checksum
 
 
 def _flush_folder(folder: Path) -> None:
