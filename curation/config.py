@@ -432,7 +432,8 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     """Return ``config`` adjusted for continuing an existing dataset.
 
     If the dataset was begun with a default of an earlier release, that default still applies, unless the user has set
-    the setting. The same holds for the versions of weights, and for the values of the packaged config ``build``.
+    the setting. The same holds for the versions of weights. If the dataset was begun with ``edits.find``, as a build
+    is, it also holds for the values of the packaged config ``build``.
 
     Args:
         tree: The configuration in the dataset's record.
@@ -506,8 +507,9 @@ DECLARATIONS = "declarations"
 def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
     """Rebuild the configuration that a dataset was curated with from its record (``DatasetRecord.config``).
 
-    The record omits settings that do not affect the results; these get their defaults. Its entries on where the dataset
-    came from are ignored.
+    A setting that is missing from a recorded section gets its former default if :data:`RELEASED_DEFAULTS` has one. All
+    other missing settings, and the whole section ``run``, get the current defaults. The record's entries on where the
+    dataset came from are ignored.
 
     Raises:
         UserError: If the record has settings that this version does not know.

@@ -102,7 +102,7 @@ def man() -> tuple[np.ndarray, float]:
 def man_clips(folder: AnyPath) -> list[Clip]:
     """Write the man's video and its :data:`VARIATIONS` into ``folder``, and return their clips.
 
-    The files have the same bytes every time.
+    On one machine, the files have the same bytes every time.
     """
     folder = location(folder)
     folder = folder.absolute()

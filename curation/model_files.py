@@ -27,7 +27,11 @@ def fetch_large_models(config: CurationConfig) -> None:
 
 
 def weights(config: CurationConfig) -> dict[str, str]:
-    """Return the models of a whole run, mapping each name in ``models.toml`` to the setting that asks for it."""
+    """Return the model files of a whole run, mapping each name in ``models.toml`` to the setting that asks for it.
+
+    These are the files with a pinned hash. Large models from the Hugging Face hub (see :func:`fetch_large_models`) and
+    files that the user must supply are not included.
+    """
     return face_weights(config) | flow_weights(config)
 
 

@@ -365,8 +365,11 @@ class Runner:
     def write(self, block: int, decisions: list[Decision], samples: list[ray.ObjectRef]) -> ray.ObjectRef:
         """Start the task that writes and commits a block, and return a reference to its :class:`WrittenBlock`.
 
-        The only block of a local run may be written in this process instead. Nothing is written if another driver has
-        taken over the lease.
+        Further windows whose id already occurs in the block are dropped. The only block of a local run may be written
+        in this process instead, and the call then waits for that.
+
+        Raises:
+            UserError: If another driver has taken over the lease. Nothing is written then.
         """
         self._watch.check()
         root, config, run_fingerprint, encoder_fingerprint = self._output

@@ -251,7 +251,7 @@ def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ..
             else JobStatus(BUILD_JOB_NAME, "build or curate", "stopped")
         )
 
-    # An incomplete layer means that the command which writes it has stopped.
+    # An incomplete layer that no job accounts for means that the command which writes it has stopped.
     for layer in layer_names(dataset):
         command = "add" if layer in ADDED_LAYERS else "encode"
         if layer not in jobs and not any(job.name == command for job in jobs.values()):

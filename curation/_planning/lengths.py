@@ -1,8 +1,8 @@
 """Read the duration of each clip of a manifest (the list of input clips), which planning needs to split long clips.
 
-A *length table* is an array of :data:`CLIP_LENGTH_DTYPE`. A dataset stores one, so that no file is read twice. Files
-are opened in subprocesses, the *readers*, because a bad file can crash the demuxer or hang. A large manifest is read by
-Ray tasks on the cluster instead of by the *driver*, the process that runs the command.
+A *length table* is an array of :data:`CLIP_LENGTH_DTYPE`. A dataset stores one, so that later runs need not read the
+same files again. Files are opened in subprocesses, the *readers*, because a bad file can crash the demuxer or hang. A
+large manifest is read by Ray tasks on the cluster instead of by the *driver*, the process that runs the command.
 """
 
 import io
@@ -308,8 +308,8 @@ def _read_in_task(make_reader: Callable[[], LengthReader], spans: list[_Span]) -
     """Read the durations of ``spans`` on one node of the cluster.
 
     Returns:
-        For each span, its seconds or NaN. A failure may be the node's fault unless the task has read another URL in the
-        same folder. In that case the entry is a :class:`Clip`, which the driver reads again.
+        For each span, its seconds. A span that cannot be read gives NaN if the task has read another URL in the same
+        folder. Otherwise the node may be at fault, so the entry is a :class:`Clip`, which the driver reads again.
     """
     clips = [Clip("", "", *span) for span in spans]
     with closing(make_reader()) as reader:

@@ -114,8 +114,8 @@ def _remove_quoted_speech(line: str) -> str:
 
 
 def _is_annotation(text: str) -> bool:
-    """Return whether a text is a dataset's annotation: it is laid out as in LRS2, or most of its words or lines are
-    numbers.
+    """Return whether a text is a dataset's annotation: it is laid out as in LRS2, most of its words are numbers, or
+    most of its lines assign a number to a name.
     """
     remaining_text, num_numbers = _NUMBER.subn(" ", text)
     is_mostly_measurements = len(_MEASUREMENT_LINE.findall(text)) > max(2, len(text.strip().splitlines()) / 2)

@@ -45,8 +45,8 @@ def read_into(descriptor: int, buffers: list[memoryview], offset: int) -> int:
 def allocate(descriptor: int, nbytes: int) -> None:
     """Set the size of a file.
 
-    On Linux, this reserves the space, so a full disk raises ``OSError`` now. On macOS, it does so when the file is
-    written.
+    On Linux, this reserves the space, so a full disk raises ``OSError`` now, and an empty file grows to one byte. On
+    macOS, nothing is reserved, so a full disk is noticed only when the file is written.
     """
     os.ftruncate(descriptor, nbytes)
     if not MACOS:

@@ -109,7 +109,7 @@ def _list_gpus_with_torch() -> tuple[Gpu, ...]:
 def _parse_int(text: str) -> int | None:
     """Parse a non-negative integer, or return None for any other text.
 
-    ``nvidia-smi`` prints ``[N/A]`` for values that a GPU does not report, such as the size of shared memory.
+    ``nvidia-smi`` prints ``[N/A]`` for values that a GPU does not report, such as its memory if it shares the CPU's.
     """
     return int(text) if text.isdecimal() else None
 

@@ -46,7 +46,12 @@ _CHUNK_BYTES = 1 << 20
 
 @dataclass(frozen=True)
 class ModelFile:
-    """A model file with a pinned SHA-256, and the sources that offer it."""
+    """A model file with a pinned SHA-256, and the sources that offer it.
+
+    Attributes:
+        name: The key of its entry in ``models.toml``.
+        size_bytes: The size of the file itself, after any unpacking.
+    """
 
     name: str
     file: str
