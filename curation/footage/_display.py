@@ -1,7 +1,7 @@
 """Read how a video stream should be displayed: its rotation, mirroring, pixel aspect ratio and colour properties.
 
-An HLS playlist is joined into one NUT file before it is read. NUT has no fields for these properties, so that file
-carries them in a metadata tag, which takes precedence here.
+The segments of an HLS playlist may be joined into one NUT file before they are read. NUT has no fields for these
+properties, so a file that was made from MP4 segments carries them in a metadata tag, which takes precedence here.
 """
 
 import re

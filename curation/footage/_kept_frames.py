@@ -19,7 +19,7 @@ from faceloom.runtime.memory_limit import resident_mib
 Indices = Sequence[int] | np.ndarray
 """Indices of frames in a video."""
 _WORKER_MIB = 896
-"""The memory in MiB that worker pools budget for each worker, in addition to its cached frames."""
+"""Roughly the memory in MiB that is budgeted for a worker, in addition to its cached frames."""
 
 
 class DecodedFrameCache:
@@ -32,6 +32,7 @@ class DecodedFrameCache:
 
     def __init__(self, max_frames: int, max_frames_with_spare: int) -> None:
         self.room = max_frames
+        """The capacity in frames."""
         self._max_frames_with_spare = min(max_frames, max_frames_with_spare)
         self.frames: dict[int, av.VideoFrame] = {}
         self.planned: set[int] = set()

@@ -1,4 +1,4 @@
-"""Measure the duration of a video from its header and its last packets, without reading the rest of the file."""
+"""Measure the duration of a video from its header and its last packets, usually without reading the rest of the file."""
 
 from pathlib import Path
 from typing import BinaryIO
@@ -45,7 +45,8 @@ def read_video_duration_s(file: str | BinaryIO, trusted_below_s: float = 0.0) ->
     Args:
         file: A local path or an open binary file.
         trusted_below_s: An MP4 header that states a shorter duration is trusted without reading packets. A truncated
-            file gives its stated duration if that is above this limit, and None otherwise.
+            MP4 file, or any file whose last packets cannot be found, gives its stated duration if that is above this
+            limit, and None otherwise.
 
     Raises:
         av.FFmpegError: If FFmpeg cannot read the file. Errors of the file object also propagate.

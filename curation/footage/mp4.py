@@ -34,9 +34,10 @@ _CHEAP_X264_PARAMS = ":cabac=1:8x8dct=1:subme=1"
 def is_video(path: AnyPath) -> bool:
     """Return whether a local file is a video that a Faceloom command wrote with :class:`Mp4Writer`.
 
-    Such a file has no explicit mark. It is recognised by a combination that no other program produces: its tags name no
-    program, all three colour properties are BT.601, and x264 ran with one thread. The video of a training sample does
-    not count, because a user may have extracted it from a shard to use as a driving video.
+    Such a file has no explicit mark. It is recognised by a combination that other programs are unlikely to produce: its
+    tags name no program, all three colour properties are BT.601, and x264 ran with one thread. The video of a training
+    sample does not count, because a user may have extracted it from a shard to use as a driving video. It is recognised
+    by its frame size, and by not having its index at the start.
     """
     path = location(path)
     try:
@@ -65,7 +66,7 @@ def _is_faststart(path: Path) -> bool:
 
 
 def _write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str) -> None:
-    """Copy the video stream of an MP4 file without re-encoding it, and replace its audio, if it has any.
+    """Copy the video stream of an MP4 file without re-encoding it, with ``sound`` as its only audio track.
 
     Args:
         video: The path of the source file.

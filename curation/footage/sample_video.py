@@ -94,7 +94,7 @@ def sound_blocks(
     """Yield the audio of ``[start_s, start_s + duration_s)`` in consecutive blocks, float32 ``[1 or 2, n]``.
 
     Silence fills the gaps where the track begins late, pauses or ends early. Nothing is yielded if the file has no
-    audio in the span. If the default track is silent there, another track is used.
+    audio in the span. If the default track is silent or very faint there, a louder track is used if there is one.
 
     Args:
         path: The local file.
@@ -105,10 +105,11 @@ def sound_blocks(
         rate: The sample rate of the result in Hz.
         most_channels: The maximum number of channels. Further channels are mixed down, preserving the level of the
             source.
-        salvage: Continue past audio packets that cannot be decoded.
+        salvage: Continue past audio packets that cannot be decoded. In an MPEG transport or program stream, they are
+            skipped even without this flag.
 
     Raises:
-        av.FFmpegError: If the audio cannot be decoded; when salvaging, only if none of it can.
+        av.FFmpegError: If the audio cannot be decoded. Where undecodable packets are passed over, only if none of it can.
     """
     with open_footage(path, salvage=salvage) as container:
         tracks = list_audio_tracks(container)

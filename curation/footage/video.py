@@ -124,9 +124,9 @@ class SpanError(VideoError):
 
 
 class OversizedVideoError(VideoError):
-    """The frames are larger or more numerous than in any real footage.
+    """The video exceeds a limit on its frame size, its number of frames or its duration, or its frames have no pixels.
 
-    Either the header is damaged, or the file was made to exhaust the machine's resources.
+    The limits guard against damaged headers, and against files that were made to exhaust the machine's resources.
     """
 
 
@@ -162,7 +162,8 @@ class Probe:
         hdr: The name of the transfer curve if the video is HDR, and otherwise None.
         joined: Whether the file holds several recordings with their own clocks or headers. ``pts_s`` continues across
             them, and such a file can only be read from its start.
-        parts: The runs of frames that have the same size. There are several if the size changes midway.
+        parts: The runs of frames that have the same size. There are several if the size changes midway, and none for
+            a photo.
     """
 
     path: str
@@ -559,8 +560,8 @@ KEPT_MIB = 384
 class FrameReader:
     """Reads selected frames of a video, upright and at the size of its probe, without distorting them.
 
-    Frames are decoded one after the other. Apart from those that are cached on request, only one is in memory, however
-    long the video is.
+    Frames are decoded one after the other. Apart from those that are cached on request, only a few are in memory,
+    however long the video is.
 
     Args:
         probed: The properties and frame times of the video.

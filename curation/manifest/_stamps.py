@@ -30,7 +30,8 @@ _PATHS_PER_BATCH = 65_536
 def read_stamps(paths: Iterable[str]) -> NDArray[Any]:
     """Return one :data:`STAMP_DTYPE` record for each of a manifest's source paths, in order.
 
-    Playlists and frame sequences get a version, but their size is :data:`UNKNOWN`.
+    The version of a playlist or a frame sequence covers all its files. Its size is :data:`UNKNOWN`, or
+    :data:`MISSING_SIZE` if the playlist or all frames are missing.
     """
     return np.fromiter(_iter_stamps(iter(paths)), STAMP_DTYPE)
 

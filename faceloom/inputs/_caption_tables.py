@@ -32,23 +32,27 @@ _SPLIT_NAME = re.compile(r"(?<![a-z])(train|test|val|dev)(?:ing|id|idation)?(?![
 
 
 class CaptionTable:
-    """An open table of captions. A row that lists several videos is split into one row per video.
+    """An open table of captions. A row that lists several videos is split into one row per video, and a row whose list
+    is empty is dropped.
 
     Args:
         path: The table file.
         given: The user passed this table for its captions. If no column looks like captions, those with a caption-like
             heading are then used anyway.
-        by_form: Also judge by the form of a text, such as whether it reads like speech, if a column holds captions.
+        by_form: When deciding whether a column holds captions, also consider the form of its texts, such as whether
+            they read like speech.
 
     Attributes:
         headings: The headings of the table, except those of row numbers.
         rows: An iterator over the rows.
         files: The headings of the columns that may name a file or a clip, the most reliable first.
-        captions: The headings of the columns to take captions from, the best first.
+        captions: The headings of the columns to take captions from, the best first. Unless ``given`` is True, the list
+            may be empty if ``passed_over`` is not.
         passed_over: The headings of other columns than the best one that may hold captions.
 
     Raises:
-        UserError: If the table cannot be read, lacks a column of names or of captions, or has such a column twice.
+        UserError: If the table cannot be read, has no column of names or none that may hold captions, or has such a
+            column twice.
     """
 
     def __init__(self, path: Path, *, given: bool, by_form: bool = True) -> None:

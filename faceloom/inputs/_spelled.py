@@ -33,6 +33,8 @@ def resolve_raw_settings(node: Any, annotation: Any = None) -> Any:
     """Replace each :class:`RawSetting` in a tree of settings by its text if the setting only takes text, or else by its
     value.
 
+    Where the type is ``Any``, the words ``yes``, ``no``, ``on`` and ``off`` also stay text.
+
     Args:
         node: A scalar, or nested lists and dicts of scalars.
         annotation: The type of the node, such as a Pydantic model, or None if it is unknown.

@@ -35,7 +35,7 @@ def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = 
     Args:
         path: The file, which may be a pipe.
         newline: The argument of the same name of :func:`open`.
-        split_long: Yield a line that is too long for memory in pieces, instead of raising an error.
+        split_long: Yield a line that reaches :data:`_MAX_LINE_CHARS` in pieces, instead of raising an error.
 
     Raises:
         OSError: If the file cannot be read.

@@ -78,7 +78,8 @@ class Row:
 
     Attributes:
         line: The line on which the row begins or, in a Parquet file or a JSON document, its position from 1.
-        cells: The values, keyed by the command's name for a known column, and by the heading for any other.
+        cells: The values, keyed by the command's name for a known column, and by the heading for any other. If the
+            table was opened with ``by_heading``, all are keyed by their headings.
     """
 
     table: "Table"
@@ -139,7 +140,7 @@ class Table:
         full: In delimited text, require every row to have all cells. If rows could omit cells, an extra comma in a path
             might go unnoticed.
         by_heading: Use the known columns only to find the header. Cells stay keyed by their headings, and the caller
-            decides what each column means.
+            decides what each column means. A JSON or Parquet table is then not checked for the required columns.
 
     Raises:
         UserError: If the file cannot be read, a required column is missing, two headings could be the same column, or a

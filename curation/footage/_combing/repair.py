@@ -42,7 +42,8 @@ class DecombPlan:
     - ``.`` leaves the frame as it is. So does ``k``, for a frame that is flagged as interlaced.
     - ``t`` and ``b`` keep the top or the bottom field, and FFmpeg's bwdif filter fills in the other.
     - ``T`` and ``B`` keep the top or the bottom field, and take the other from the previous frame.
-    - ``r`` marks the surplus fifth frame of telecine. It shows the previous frame again, and is never sampled.
+    - ``r`` marks the surplus fifth frame of telecine. It shows the previous frame again. :meth:`resample_telecine`
+      leaves it out, unless the sampled frames begin with it.
 
     Attributes:
         start: The index of the first frame.
@@ -58,8 +59,9 @@ class DecombPlan:
         return range(self.start, self.start + len(self.letters))
 
     def to_meta(self, pts_s: np.ndarray, first_s: float, last_s: float) -> dict[str, Any]:
-        """Return the ``meta.json`` entry with the plan for a sample's frames, or an empty dict if their letters are all
-        ``.``.
+        """Return the ``meta.json`` entry with the letters of a sample's frames and of a few frames on each side.
+
+        The result is an empty dict if all of these letters are ``.``.
 
         Args:
             pts_s: The times of all frames of the file in seconds, ``[N]``.

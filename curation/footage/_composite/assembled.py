@@ -1,7 +1,8 @@
 """Create and inspect the scratch file into which a composite source (an HLS playlist or numbered frames) is assembled.
 
 The container is NUT, which stores packets unchanged and keeps exact timestamps. Its metadata tags record the *identity*
-of the input files (their total size and checksum), and the *gaps* where a segment or a frame is missing.
+of the input files (their total size and checksum), and the *gaps* where a segment or a frame is missing. A
+playlist with no break and no separate audio does not need this container: its segments are simply concatenated.
 """
 
 import re

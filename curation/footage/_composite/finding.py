@@ -62,7 +62,7 @@ def find_playlists(
     """Yield the usable playlists as sources, and then those that are refused.
 
     A playlist is left out if larger ones already cover all its segments, as a master playlist does for its variants.
-    Playlists that are not videos are left out too.
+    So is a refused playlist that belongs to a usable one. Playlists that are not videos are left out too.
 
     Args:
         root: The folder to which the keys are relative.

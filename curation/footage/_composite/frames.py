@@ -120,7 +120,9 @@ def to_exact_fps(fps: float) -> Fraction:
 
 
 def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_bytes: int) -> None:
-    """Assemble numbered images into one video file. A damaged image leaves a gap.
+    """Assemble numbered images into one video file.
+
+    An image leaves a gap if it is damaged or too large, or if its size or format differs from that of most others.
 
     Args:
         pattern: The path of the images, with ``{n}`` for the frame number.

@@ -71,6 +71,9 @@ class _VideoSpan:
 def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> None:
     """Join the segments of a playlist into one file.
 
+    A single run without separate audio is copied as it is, without checking its packets. Otherwise the result is a NUT
+    file, from which damaged groups of pictures are left out.
+
     Args:
         path: The playlist.
         target: The file to write.

@@ -202,6 +202,10 @@ class Playlist:
     def _read_lines(self, name: str) -> list[tuple[str, str]]:
         """Read a playlist file, and return ``(tag, value)`` for each non-empty line. A line that names a file has an
         empty tag.
+
+        Raises:
+            NotVideo: If the file is missing or lacks the tags of an HLS playlist.
+            Unusable: If it has too many lines, or if the playlists read so far exceed :data:`MAX_TEXT_BYTES`.
         """
         data = read_file(self.folder / name, most=MAX_TEXT_BYTES)
         self._bytes_left -= len(data)

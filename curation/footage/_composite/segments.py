@@ -64,6 +64,9 @@ def copy_segment_runs(
         segments: The segments in playlist order.
         scratch: The folder to create for the runs.
         checksum: Receives the data that is read, and enforces the size limit.
+
+    Raises:
+        Unusable: If there are more than :data:`MAX_RUNS` runs, or if a single segment is too large to be read.
     """
     scratch.mkdir()
     read = partial(read_extent, folder)

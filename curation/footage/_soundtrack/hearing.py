@@ -28,7 +28,9 @@ class VoiceSource:
     from_file: bool = False
     """Whether the source's separate audio file is read instead of the video."""
     track: int | None = None
-    """The index among that file's audio tracks, from 0. None selects the default track, unless that is silent."""
+    """The index among that file's audio tracks, from 0. None selects the default track, unless that is very faint and
+    another one is louder.
+    """
     channel: Channel | None = None
     """The only channel that has a voice, or ``both`` to add two channels that each have their own voice.
 

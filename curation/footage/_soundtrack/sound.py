@@ -157,7 +157,7 @@ def _get_format_key(item: tuple[RecordingSpan, av.AudioFrame]) -> tuple[Recordin
 
 
 def _mix_blocks(blocks: list[Block], channel_names: list[str], num_channels: int, limit_peaks: bool) -> Iterator[Block]:
-    """Mix a list of blocks together, so that they get the same polarity and gain, and yield them again.
+    """Mix the channels of some blocks, with the same polarity and gain for all of them, and yield each block again.
 
     Args:
         blocks: The blocks, which have the same channels.
