@@ -64,12 +64,9 @@ class DamageSplitter:
         :meth:`confirm_clean` agrees. Returns None if there is nothing to inspect, if the clip has damaged parts or several
         intact ones, or if the store has the parts of an earlier build.
         """
-        if (
-            self._inspection is None
-            or len(self._intact) > 1
-            or self._damaged
-            or self._store.list_earlier_results(PARTS)
-        ):
+        if self._inspection is None or len(self._intact) > 1 or self._damaged:
+            return None
+        if self._store.list_earlier_results(PARTS):
             return None
         (part,) = self._intact
         return replace(part, probed=replace(part.probed, _lend=self._inspection.lend_frames))
