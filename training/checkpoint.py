@@ -137,9 +137,9 @@ def latest_checkpoint(folder: AnyPath) -> Checkpoint | None:
 class Checkpoints:
     """Writes and reads the checkpoints of a run, on all ranks together.
 
-    The constructor is a collective call, and so is every public method except :meth:`due`, :meth:`overdue` and
-    :meth:`poll`. The constructor removes the unfinished saves of earlier runs. After the ``with`` block, no save is
-    running, so the process group can be destroyed.
+    The constructor, :meth:`save`, :meth:`latest`, :meth:`find_resumable` and :meth:`load` are collective calls. The
+    constructor removes the unfinished saves of earlier runs. After the ``with`` block, no save is running, so the
+    process group can be destroyed.
 
     Args:
         folder: The folder of the checkpoints. All ranks must see it, and nothing else may write to it. If it is a URL,
@@ -188,7 +188,7 @@ class Checkpoints:
         return time.monotonic() - self._saved_at >= self._config.every_s
 
     def save(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any]) -> None:
-        """Save a checkpoint, after waiting for any save that is still running.
+        """Save a checkpoint, after waiting for any save that is still running. Once it is written, old ones are deleted.
 
         With ``checkpoint.asynchronous``, the call returns as soon as the tensors are copied to host memory. A failure
         to write is logged instead of raised, because training can continue and the next save may succeed.
@@ -601,7 +601,7 @@ def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> lis
 
 
 def _measure_free_bytes(folder: Path) -> int | None:
-    """Return the free space of the file system that holds ``folder``, or None if it reports none."""
+    """Return the free bytes of the file system that holds ``folder``, or None if it cannot be asked or reports no size."""
     with suppress(OSError):
         usage = shutil.disk_usage(folder)
         return usage.free if usage.total else None
