@@ -253,32 +253,19 @@ def _prepare_plan(
     """
     check_video()
     earlier_pieces = earlier._pieces if earlier else None
-    manifest = earlier._original_manifest if earlier else open_manifest(manifest_path)
+    original_manifest = earlier._original_manifest if earlier else open_manifest(manifest_path)
     if not continues:
-        _refuse_absent_footage(manifest)
+        _refuse_absent_footage(original_manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
         refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=f"{section}.device", gpus_key="run.flow.gpus")
 
     # Adjust the configuration to the existing dataset, and check the measures and models.
-    is_complete, old_record = _load_latest_record(out)
-    if (
-        old_record
-        and DECLARATIONS in old_record.config
-        and not is_complete
-        and not committed(out, old_record.manifest.blocks)
-    ):
-        old_record = None  # A measure may have stopped the run before it stored anything. Let the user fix it.
+    is_complete, old_record = _load_record_to_continue(out)
     if old_record is not None:
         config = as_begun(config, old_record.config)
     config = with_measures(config)
     _refuse_name_clashes(config)
-    # If `out` has blocks but no record, only the fingerprints show which run wrote them, so the models are required.
-    missing_model_messages = (
-        describe_missing_curation_models(config) if is_shown and (old_record or not list_committed_parts(out)) else ()
-    )
-    _check_people(config, needs_model=not missing_model_messages)
-    if config.landmarks.runtime == "mediapipe":
-        import_mediapipe()
+    missing_model_messages = _check_models(config, out, old_record, is_shown=is_shown)
     models_to_fetch = to_fetch(weights(config))
 
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
@@ -286,21 +273,27 @@ def _prepare_plan(
 
     # Derive the manifest that is actually processed: revised clips get new ids, and long clips are split.
     all_revisions = (*(old_record.revisions if old_record else recover_revisions(out)), *filter(None, [revision]))
-    original_manifest = manifest
-    pieces = None
-    requested_limit = limit
     if config.video.piece_s:
         lengths = _load_reusable_lengths(out, old_record, is_revised=revision is not None)
         pieces = split_long_clips(
-            manifest, limit, config, lengths, taken_down, reading or LengthReadOptions(), earlier_pieces, all_revisions
+            original_manifest,
+            limit,
+            config,
+            lengths,
+            taken_down,
+            reading or LengthReadOptions(),
+            earlier_pieces,
+            all_revisions,
         )
         manifest = pieces.manifest
-        limit = limit and len(pieces.seconds)
+        clip_limit = limit and len(pieces.seconds)
     else:
-        manifest = apply_revisions(manifest, all_revisions)
+        pieces = None
+        manifest = apply_revisions(original_manifest, all_revisions)
+        clip_limit = limit
 
     # Build this run's record, and check that the dataset was begun with the same settings.
-    num_clips = manifest.count(limit)
+    num_clips = manifest.count(clip_limit)
     requested_block_clips = config.run.block_clips
     clips_per_block = requested_block_clips or (
         block_clips(num_clips) if old_record is None else old_record.manifest.block_clips
@@ -311,12 +304,7 @@ def _prepare_plan(
         if not missing_model_messages
         else dict(old_record.fingerprints if old_record else {})
     )
-    config_tree = config.model_dump(mode="json") | _dump_declarations(config)
-    # Where a run works, and on how many workers, does not change what it writes.
-    config_tree.pop("storage")
-    config_tree["run"] = {"block_clips": clips_per_block, "all_statistics": all_statistics}
-    for section in ("flow", "face"):
-        config_tree[section].pop("device")
+    config_tree = _dump_recorded_config(config, all_statistics=all_statistics)
     record = DatasetRecord(
         complete=False,
         config=config_tree,
@@ -330,19 +318,12 @@ def _prepare_plan(
         _refuse_other_run(old_record, record, out)
 
     # Find the clips that are new to the dataset, and divide them into blocks.
-    if (
-        earlier
-        and pieces
-        and pieces is earlier_pieces
-        and old_record
-        and old_record.complete
-        and old_record == earlier._before
-    ):
+    if earlier and _can_reuse_additions(earlier, pieces, old_record):
         new_clips = earlier.additions
     else:
-        summary = None if old_record is None else old_record.manifest
-        continues = continues or (bool(all_revisions) and has_revised_clips(manifest))
-        new_clips = additions(manifest, limit, out, summary, taken_down, _continues=continues)
+        old_summary = None if old_record is None else old_record.manifest
+        may_continue = continues or (bool(all_revisions) and has_revised_clips(manifest))
+        new_clips = additions(manifest, clip_limit, out, old_summary, taken_down, _continues=may_continue)
     if old_record is not None:
         record = _continue_record(old_record, record, new_clips)
     elif new_clips is not None:
@@ -362,20 +343,8 @@ def _prepare_plan(
         and (new_clips is not None or old_record.manifest.sha256 != manifest.sha256)
     ):
         _refuse_lost_blocks(out, old_record, committed_blocks)
-    unchecked_blocks = committed_blocks
-    if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
-        unchecked_blocks -= earlier.done
-    if (
-        unchecked_blocks
-        and is_complete
-        and old_record is not None
-        and old_record.config_fingerprint == record.config_fingerprint
-    ):
-        # These fragments had the checksums that the record lists.
-        unchecked_blocks -= Catalogue(out).list_stored_parts(LEDGER_CATALOGUE_TABLE)
-    sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked_blocks)])
-    for fragment, source in iter_with_progress(sources, len(unchecked_blocks), "block"):
-        _refuse_foreign_fragment(fragment, source, record)
+    _check_committed_fragments(out, committed_blocks, record, earlier, old_record if is_complete else None)
+
     # Until all clips that are added to a complete dataset are processed, readers must see it as it was. So the new
     # record goes into a separate file.
     record_name = NEXT_RECORD_NAME if is_complete and not record.complete else RECORD_NAME
@@ -383,7 +352,7 @@ def _prepare_plan(
         config,
         manifest,
         out,
-        limit,
+        clip_limit,
         all_statistics,
         record,
         committed_blocks,
@@ -397,16 +366,87 @@ def _prepare_plan(
     # The blocks do not match this manifest if the dataset grew and then lost its record. Plan again, as an addition.
     if old_record is None and new_clips is None and committed_blocks and not _has_planned_blocks(plan):
         return _prepare_plan(
-            config,
-            manifest_path,
-            out,
-            requested_limit,
-            all_statistics,
-            reading=reading,
-            revision=revision,
-            continues=True,
+            config, manifest_path, out, limit, all_statistics, reading=reading, revision=revision, continues=True
         )
     return replace(plan, _lacking=missing_model_messages)
+
+
+def _load_record_to_continue(out: Path) -> tuple[bool, DatasetRecord | None]:
+    """Return whether ``out`` is a complete dataset, and the record that a new run must continue, if any.
+
+    The record of an incomplete dataset is ignored if it declares added measures and no block is committed. A measure
+    may have stopped that run before it stored anything, and the user must be able to fix the measure.
+    """
+    is_complete, record = _load_latest_record(out)
+    if record and DECLARATIONS in record.config and not is_complete and not committed(out, record.manifest.blocks):
+        return is_complete, None
+    return is_complete, record
+
+
+def _check_models(
+    config: CurationConfig, out: Path, old_record: DatasetRecord | None, *, is_shown: bool
+) -> tuple[str, ...]:
+    """Check that ``people.find`` can work if it is on, and that MediaPipe can be imported if it is the runtime.
+
+    Returns:
+        One message per missing user-supplied model. These are listed only if the plan is merely shown (``is_shown``),
+        and not if the dataset ``out`` has blocks but no record.
+
+    Raises:
+        UserError: If a check fails. The recognition model's file is not required if missing models are listed.
+    """
+    # If `out` has blocks but no record, only the fingerprints show which run wrote them, so the models are required.
+    missing_model_messages = (
+        describe_missing_curation_models(config) if is_shown and (old_record or not list_committed_parts(out)) else ()
+    )
+    _check_people(config, needs_model=not missing_model_messages)
+    if config.landmarks.runtime == "mediapipe":
+        import_mediapipe()
+    return missing_model_messages
+
+
+def _dump_recorded_config(config: CurationConfig, *, all_statistics: bool) -> dict[str, Any]:
+    """Return the configuration as a record holds it: with the added measures, but without storage, pools and devices."""
+    config_tree = config.model_dump(mode="json") | _dump_declarations(config)
+    # Where a run works, and on how many workers, does not change what it writes.
+    config_tree.pop("storage")
+    config_tree["run"] = {"block_clips": config.run.block_clips, "all_statistics": all_statistics}
+    for section in ("flow", "face"):
+        config_tree[section].pop("device")
+    return config_tree
+
+
+def _can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, old_record: DatasetRecord | None) -> bool:
+    """Return whether an earlier plan's new clips still apply: it has the same pieces, and the same complete record."""
+    return bool(
+        pieces and pieces is earlier._pieces and old_record and old_record.complete and old_record == earlier._before
+    )
+
+
+def _check_committed_fragments(
+    out: Path,
+    committed_blocks: frozenset[int],
+    record: DatasetRecord,
+    earlier: CurationPlan | None,
+    old_record: DatasetRecord | None,
+) -> None:
+    """Raise :class:`UserError` if a committed block's fragment is unreadable, or was written with another configuration.
+
+    Args:
+        record: The record of the planned run.
+        earlier: An earlier plan. If it has the same configuration, the blocks that it has checked are skipped.
+        old_record: The latest record if the dataset is complete, and otherwise None. If it has the same configuration,
+            the blocks for which the dataset's catalogue is up to date are skipped.
+    """
+    unchecked_blocks = committed_blocks
+    if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
+        unchecked_blocks -= earlier.done
+    if unchecked_blocks and old_record is not None and old_record.config_fingerprint == record.config_fingerprint:
+        # These fragments had the checksums that the record lists.
+        unchecked_blocks -= Catalogue(out).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+    sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked_blocks)])
+    for fragment, source in iter_with_progress(sources, len(unchecked_blocks), "block"):
+        _refuse_foreign_fragment(fragment, source, record)
 
 
 def _refuse_lost_blocks(out: Path, old_record: DatasetRecord, committed_blocks: frozenset[int]) -> None:
