@@ -408,31 +408,20 @@ class SegmentReader:
             [face.box for face in frame_faces if is_inside(face.box, panel)] for frame_faces in census_frames.faces
         ]
         model_keys = self._config.weights.hash_refits("laid_text")
-        if uses_probe := _needs_overlay_probe(self._config):
+        if _needs_overlay_probe(self._config):
             model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
         # The 3 is the revision of the thorough search.
         thorough_key = ["thorough", 3, *model_keys] if self._config.overlays.thorough else []
         wants_watermarks = bool(thorough_key) and self._config.overlays.watermarks
         uses_legacy_search = self._config.history.fixes < 1
 
-        def list_faces(frame_indices: Sequence[int]) -> list[list[Box]]:
-            """Return the face boxes of the census frame that is nearest to each of these sampled frames."""
-            return [
-                face_boxes[int(np.abs(census_frames.times_s - time_s).argmin())]
-                for time_s in sampling.times_s[frame_indices]
-            ]
-
         @cache
         def get_watermark_finder() -> WatermarkFinder:
             assert self._tools is not None
             assert self._tools._overlays is not None
-            frame_indices = choose_search_frames(sampling.times_s)
-            return WatermarkFinder(
-                self._tools._overlays.finder,
-                sampling.times_s[frame_indices],
-                list_faces(frame_indices),
-                former=uses_legacy_search,
-            )
+            times_s = sampling.times_s[choose_search_frames(sampling.times_s)]
+            faces = _list_nearest_faces(face_boxes, census_frames.times_s, times_s)
+            return WatermarkFinder(self._tools._overlays.finder, times_s, faces, former=uses_legacy_search)
 
         def find_watermarks() -> ShotOverlays:
             finder = get_watermark_finder()
@@ -442,63 +431,14 @@ class SegmentReader:
             return ShotOverlays(finder.found, [])
 
         def find() -> ShotOverlays:
-            assert self._tools is not None
-            times_s = sampling.times_s
-            search = self._tools._overlays if thorough_key else None
-            panel_changes, cells_region = changes._crop_to_panel(panel)
-            # The quick search compares its text lines with the grid cells of the frame changes, so it must use their
-            # region.
-            search_region = panel if search else cells_region
-            all_face_boxes = to_region_coordinates(
-                (box for frame_faces in face_boxes for box in frame_faces), cells_region
+            return self._find_overlays_in_frames(
+                sampling,
+                census_frames.times_s,
+                face_boxes,
+                changes,
+                panel,
+                get_watermark_finder if wants_watermarks else None,
             )
-            frame_indices = (
-                choose_search_frames(times_s)
-                if search
-                else choose_text_search_frames(times_s, panel_changes, all_face_boxes)
-            )
-            faces_in_region, faces_in_cells = (
-                [to_region_coordinates(boxes, region) for boxes in list_faces(frame_indices)]
-                for region in (search_region, cells_region)
-            )
-            dark_boxes: list[Box | None] = []
-
-            def read_frames() -> Iterator[np.ndarray]:
-                """Yield the search region of each frame, and meanwhile look for dark foregrounds and watermarks."""
-                for frame, frame_faces in zip(
-                    self.reader.frames(sampling.indices[frame_indices]), faces_in_region, strict=True
-                ):
-                    dark_boxes.append(find_dark_foreground(image := crop_to_region(frame, search_region), frame_faces))
-                    if wants_watermarks:
-                        get_watermark_finder().add(frame)
-                    yield image
-
-            search_times_s = times_s[frame_indices]
-            shot_changes = panel_changes.between(times_s[0], times_s[-1])
-            if search:
-                probe = self._tools._probe if uses_probe else None
-                searched_overlays = search.find(read_frames(), times_s[frame_indices], faces_in_region, probe)
-                pop_ups = find_pop_ups(search_times_s, shot_changes, faces_in_cells)
-            else:
-                assert self._tools._lettering is not None
-                searched_overlays = classify_overlays(
-                    track_text_lines(read_frames(), faces_in_region, self._tools._lettering),
-                    search_times_s,
-                    shot_changes,
-                    faces_in_cells,
-                )
-                pop_ups = ShotOverlays([], [])
-
-            # A dark foreground object is assumed to last from the previous searched frame until the next one.
-            ends_s = times_s[[0, *frame_indices, -1]].tolist()
-            dark_foregrounds = (
-                TimedBox(box, ends_s[index], ends_s[index + 2]) for index, box in enumerate(dark_boxes) if box
-            )
-            sure, doubtful = (
-                to_frame_coordinates(searched_boxes, search_region) + to_frame_coordinates(pop_up_boxes, cells_region)
-                for searched_boxes, pop_up_boxes in zip(searched_overlays, pop_ups, strict=True)
-            )
-            return ShotOverlays(sure, doubtful + to_frame_coordinates(dark_foregrounds, search_region))
 
         inputs = [
             self._get_sampling_key(sampling),
@@ -507,25 +447,101 @@ class SegmentReader:
             [*map(sha256_of, _overlay_weights(self._config))],
         ]
         watermark_inputs = inputs if uses_legacy_search else [*inputs, "no eyes"]
-        # The current watermark search finds a subset of what the legacy search found. If that found nothing, reuse its
-        # empty result instead of decoding the shot again.
-        if (
-            wants_watermarks
-            and not uses_legacy_search
-            and (legacy_watermarks := self.store.peek(WATERMARKS_TABLE, inputs))
-            and not legacy_watermarks.sure
-        ):
-            self.store.record_result(WATERMARKS_TABLE, watermark_inputs, legacy_watermarks)
+        if wants_watermarks and not uses_legacy_search:
+            self._reuse_empty_watermarks(inputs, watermark_inputs)
 
         with self._clock.step("overlays"):
             overlays = self.store.get(OVERLAYS_TABLE, [*inputs, *thorough_key, *(panel or ())], find)
             watermarks = (
                 self.store.get(WATERMARKS_TABLE, watermark_inputs, find_watermarks).sure if wants_watermarks else []
             )
-        sure, doubtful = (
+        sure_emblems, doubtful_emblems = (
             [overlay for overlay in emblems if is_inside(overlay.box, panel)] for emblems in self._emblems
         )
-        return ShotOverlays(overlays.sure + watermarks + sure, overlays.doubtful + doubtful)
+        return ShotOverlays(overlays.sure + watermarks + sure_emblems, overlays.doubtful + doubtful_emblems)
+
+    def _reuse_empty_watermarks(self, legacy_inputs: object, inputs: object) -> None:
+        """Record a shot's legacy watermark result under the current key, if an earlier build stored it and it is empty.
+
+        The current search finds a subset of what the legacy search found, so the shot need not be decoded again.
+        """
+        legacy_watermarks = self.store.peek(WATERMARKS_TABLE, legacy_inputs)
+        if legacy_watermarks and not legacy_watermarks.sure:
+            self.store.record_result(WATERMARKS_TABLE, inputs, legacy_watermarks)
+
+    def _find_overlays_in_frames(
+        self,
+        sampling: Sampling,
+        census_times_s: np.ndarray,
+        face_boxes: Sequence[list[Box]],
+        changes: FrameChanges,
+        panel: Region | None,
+        get_watermark_finder: Callable[[], WatermarkFinder] | None,
+    ) -> ShotOverlays:
+        """Decode some frames of a shot, and return its text, pop-ups and dark foregrounds, in frame coordinates.
+
+        Args:
+            face_boxes: The faces within the panel, for each census frame.
+            panel: The region to search, or None for the whole frame.
+            get_watermark_finder: Returns a finder that is fed the same frames, so that they are decoded only once. None
+                if watermarks are not wanted.
+        """
+        assert self._tools is not None
+        times_s = sampling.times_s
+        search = self._tools._overlays if self._config.overlays.thorough else None
+        panel_changes, cells_region = changes._crop_to_panel(panel)
+        # The quick search compares its text lines with the grid cells of the frame changes, so it must use their
+        # region.
+        search_region = panel if search else cells_region
+        all_face_boxes = to_region_coordinates((box for frame_faces in face_boxes for box in frame_faces), cells_region)
+        frame_indices = (
+            choose_search_frames(times_s)
+            if search
+            else choose_text_search_frames(times_s, panel_changes, all_face_boxes)
+        )
+        search_times_s = times_s[frame_indices]
+        nearest_faces = _list_nearest_faces(face_boxes, census_times_s, search_times_s)
+        faces_in_region, faces_in_cells = (
+            [to_region_coordinates(boxes, region) for boxes in nearest_faces]
+            for region in (search_region, cells_region)
+        )
+        dark_boxes: list[Box | None] = []
+
+        def read_frames() -> Iterator[np.ndarray]:
+            """Yield the search region of each frame, and meanwhile look for dark foregrounds and watermarks."""
+            for frame, frame_faces in zip(
+                self.reader.frames(sampling.indices[frame_indices]), faces_in_region, strict=True
+            ):
+                dark_boxes.append(find_dark_foreground(image := crop_to_region(frame, search_region), frame_faces))
+                if get_watermark_finder is not None:
+                    get_watermark_finder().add(frame)
+                yield image
+
+        shot_changes = panel_changes.between(times_s[0], times_s[-1])
+        if search:
+            probe = self._tools._probe if _needs_overlay_probe(self._config) else None
+            searched_overlays = search.find(read_frames(), search_times_s, faces_in_region, probe)
+            pop_ups = find_pop_ups(search_times_s, shot_changes, faces_in_cells)
+        else:
+            assert self._tools._lettering is not None
+            searched_overlays = classify_overlays(
+                track_text_lines(read_frames(), faces_in_region, self._tools._lettering),
+                search_times_s,
+                shot_changes,
+                faces_in_cells,
+            )
+            pop_ups = ShotOverlays([], [])
+
+        # A dark foreground object is assumed to last from the previous searched frame until the next one.
+        ends_s = times_s[[0, *frame_indices, -1]].tolist()
+        dark_foregrounds = (
+            TimedBox(box, ends_s[index], ends_s[index + 2]) for index, box in enumerate(dark_boxes) if box
+        )
+        sure, doubtful = (
+            to_frame_coordinates(searched_boxes, search_region) + to_frame_coordinates(pop_up_boxes, cells_region)
+            for searched_boxes, pop_up_boxes in zip(searched_overlays, pop_ups, strict=True)
+        )
+        return ShotOverlays(sure, doubtful + to_frame_coordinates(dark_foregrounds, search_region))
 
     def track_face(
         self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
@@ -643,6 +659,13 @@ class SegmentReader:
         """Tell the reader to cache the frames of ``sampling``, and to prefer the census frames if not all of them fit."""
         times_s = census_times(sampling.times_s, sampling.fps, self._config)
         self.reader.plan_span(sampling.indices, np.searchsorted(self.part.probed.pts_s, times_s))
+
+
+def _list_nearest_faces(
+    face_boxes: Sequence[list[Box]], census_times_s: np.ndarray, times_s: np.ndarray
+) -> list[list[Box]]:
+    """Return, for each of ``times_s``, the entry of ``face_boxes`` that belongs to the nearest census frame."""
+    return [face_boxes[int(np.abs(census_times_s - time_s).argmin())] for time_s in times_s]
 
 
 def _has_silhouettes(census_frames: CensusFrames) -> bool:
