@@ -11,7 +11,7 @@ never as frames.
 """
 
 import traceback
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -194,7 +194,6 @@ class FaceWork:
         machine is to blame.
         """
         clip = source.clip
-        config = self._config
         pipeline = store = reuse = audio_unused_reason = checksum = None
         self._clip = clip
         self._analysis = None
@@ -206,31 +205,15 @@ class FaceWork:
                 checksum = source.read_checksum(clock)
                 with suppress(FetchError):  # The error is raised again if the audio is needed.
                     checksum = self._sources.add_audio_checksum(clip, checksum, clock)
-                probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
-                if config.listing.as_shown and probed._photo and has_animation(probed.path):
-                    raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
-                if config.video.piece_s:
-                    check_clip_duration(clip, probed)
+                probed = self._probe_and_check(clip, path)
                 probed, audio_unused_reason = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
-            earlier_build = self._earlier and self._earlier.choose_build(clip)
-            read_earlier_fields = (
-                partial(earlier_build.read_reusable_fields, earlier_build.get_latest_clip_id(clip), config.storage)
-                if earlier_build
-                else None
-            )
-            reviewer_cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
-            cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
-            pipeline = ClipPipeline(
-                clip, self._tools, config, clock, store, read_earlier_fields, reviewer_cuts, cut_export_clip
-            )
+            pipeline = self._create_pipeline(clip, clock, store)
             selection = pipeline.select_windows(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
         except Exception as error:
             _raise_if_machine_fault(error)
-            selection = replace(pipeline.selection, chosen=()) if pipeline else WindowSelection()
-            if config.voice.find and isinstance(error, NoVideoStreamError) and has_only_audio(source.path(clock)):
-                selection = WindowSelection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, config))
+            selection = self._recover_selection(error, pipeline, source, clock)
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = selection.rejected or _make_failure(clip, clock, error, source.told)
         if change_failure := self._fail_if_changed(clip, clock):
@@ -255,11 +238,75 @@ class FaceWork:
         )
         if outcome is not None:
             yield _complete_decision(clip_decision, outcome, selection.statistics, selection.window, clock), None
-
-        for number, chosen_window in enumerate(selection.chosen if outcome is None else ()):
+        elif selection.chosen:
             assert pipeline is not None
+            yield from self._cut_windows(pipeline, selection.chosen, clip_decision, base_decision, source, clock)
+        if pipeline is not None and self._config.run.store_analysis:
+            self._analysis = pipeline.get_analysis_tables()
+
+    def _probe_and_check(self, clip: Clip, path: str) -> Probe:
+        """Probe a clip's local file, and refuse footage that cannot be processed.
+
+        An animated image is refused if ``listing.as_shown`` is on. With ``video.piece_s``, the clip must also pass
+        :func:`check_clip_duration`.
+        """
+        config = self._config
+        probed = self._sources.probe(path, config.video.salvage, photos=config.people.find)
+        if config.listing.as_shown and probed._photo and has_animation(probed.path):
+            raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
+        if config.video.piece_s:
+            check_clip_duration(clip, probed)
+        return probed
+
+    def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> ClipPipeline:
+        """Create a clip's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
+        config = self._config
+        earlier_build = self._earlier and self._earlier.choose_build(clip)
+        read_earlier_fields = (
+            partial(earlier_build.read_reusable_fields, earlier_build.get_latest_clip_id(clip), config.storage)
+            if earlier_build
+            else None
+        )
+        reviewer_cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
+        cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
+        return ClipPipeline(
+            clip, self._tools, config, clock, store, read_earlier_fields, reviewer_cuts, cut_export_clip
+        )
+
+    def _recover_selection(
+        self, error: Exception, pipeline: ClipPipeline | None, source: LocalSource, clock: StepClock
+    ) -> WindowSelection:
+        """Return what is known about a clip after an error, as a selection without chosen windows.
+
+        With ``voice.find``, a file that has audio but no video is judged by the statistic ``audio_only`` instead.
+        """
+        selection = replace(pipeline.selection, chosen=()) if pipeline else WindowSelection()
+        if self._config.voice.find and isinstance(error, NoVideoStreamError) and has_only_audio(source.path(clock)):
+            return WindowSelection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, self._config))
+        return selection
+
+    def _cut_windows(
+        self,
+        pipeline: ClipPipeline,
+        chosen_windows: Sequence[ChosenWindow],
+        clip_decision: Decision,
+        base_decision: Decision,
+        source: LocalSource,
+        clock: StepClock,
+    ) -> Iterator[tuple[Decision, Draft | None]]:
+        """Encode the windows one at a time, and yield the decision and the draft of each.
+
+        A window fails, and has no draft, if it cannot be encoded or if the source has changed in the meantime.
+
+        Args:
+            clip_decision: The decision to fill in for the first window, which holds the facts about the whole clip.
+            base_decision: The decision to fill in for each later window.
+            clock: The clip's clock, which also times the first window. Later windows get their own.
+        """
+        clip = source.clip
+        for number, chosen_window in enumerate(chosen_windows):
             window_decision = (
-                replace(base_decision, of_clip=clip.clip_id, window=number, _reuse=reuse and ClipReuse())
+                replace(base_decision, of_clip=clip.clip_id, window=number, _reuse=clip_decision._reuse and ClipReuse())
                 if number
                 else clip_decision
             )
@@ -270,10 +317,8 @@ class FaceWork:
                 decision = replace(decision, outcome=change_failure, _file_checksum=None)
                 draft = None
             if draft is not None and self._precutter is not None:
-                draft = self._precutter.store(draft, checksum)
+                draft = self._precutter.store(draft, base_decision._file_checksum)
             yield decision, draft
-        if pipeline is not None and config.run.store_analysis:
-            self._analysis = pipeline.get_analysis_tables()
 
     def _fail_if_changed(self, clip: Clip, clock: StepClock) -> Failed | None:
         """Return a failure if the source files have changed since their checksum was read, and otherwise None.
