@@ -53,24 +53,19 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     """
     path = location(path)
     explicit_meanings = parse_column_options(columns)
-    headings, preview, rows = _open_table(path, explicit_meanings)
-    layout = ColumnLayout(path, headings, preview, explicit_meanings)
+    headings, raw_preview, rows = _open_table(path, explicit_meanings)
+    layout = ColumnLayout(path, headings, raw_preview, explicit_meanings)
     layout.refuse_misspelt()
     preview = layout.sample
     folder = path.absolute().parent
     time_warning = check_unused_time_columns(layout, preview)
     used_columns = _describe_used_columns(layout)
-    # The columns of a box also remain labels, as in earlier releases, because queries may ask for them.
-    label_headings = [heading for heading in headings if heading not in used_columns]
+    label_headings = _list_label_headings(layout, headings, used_columns)
     box_columns = layout.boxes.columns
     column_descriptions = [*used_columns.values(), *([f"box from {box_columns}"] if box_columns else [])]
     audio_heading = find_audio_column(layout, preview)
     if audio_heading is not None:
         column_descriptions.append(f"audio from {audio_heading!r}")
-    if "labels" in layout.named:
-        label_headings = [heading for heading in label_headings if heading != "audio_path"]
-    if box_columns and "labels" in layout.named:
-        label_headings = [heading for heading in label_headings if heading != "box"]
 
     # Tell the user how the columns were understood.
     yield Notice(f"{path.name}: {', '.join(column_descriptions)}; labels: {', '.join(label_headings) or 'none'}")
@@ -87,80 +82,146 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             )
     yield from (Notice(warning) for warning in (time_warning, span_reader.check_against_videos(preview)) if warning)
 
-    seen_ids: set[int] = set()
-    person_spellings: dict[str, str] = {}
-    listing_cache = get_listing_cache()
-    absent_clips = list[Clip]()
-    captions = CaptionColumns(layout, preview, wanted=listing_cache.captions, by_form=listing_cache.by_form)
+    converter = _ClipRowConverter(layout, folder, span_reader, label_headings, per_span_headings, audio_heading)
+    yield from converter.convert_rows(rows, path.name)
+    yield from layout.videos.elsewhere.report()
 
-    def make_clips(row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
+
+class _ClipRowConverter:
+    """Converts the rows of one table to clips, once the meanings of its columns are known.
+
+    Args:
+        folder: The table's folder, to which source keys and audio paths are relative.
+        label_headings: The columns that become labels.
+        per_span_headings: The columns whose cells hold one item for each time span of their row.
+        audio_heading: The column that names separate audio files, if there is one.
+    """
+
+    def __init__(
+        self,
+        layout: ColumnLayout,
+        folder: Path,
+        span_reader: RowSpanReader,
+        label_headings: list[str],
+        per_span_headings: list[str],
+        audio_heading: str | None,
+    ) -> None:
+        self._layout = layout
+        self._folder = folder
+        self._span_reader = span_reader
+        self._label_headings = label_headings
+        self._per_span_headings = per_span_headings
+        self._audio_heading = audio_heading
+        self._person_spellings: dict[str, str] = {}
+        self._listing_cache = get_listing_cache()
+        self._absent_clips = list[Clip]()
+        """The clips with missing files that are not in the listing cache yet."""
+        self._captions = CaptionColumns(
+            layout, layout.sample, wanted=self._listing_cache.captions, by_form=self._listing_cache.by_form
+        )
+
+    def convert_rows(self, rows: Iterable[Row], table_name: str) -> Iterator[Entry]:
+        """Yield the clips of each row, and finally the notices about captions.
+
+        A row that cannot be read is yielded as :class:`LeftOut`, and so is a clip with the id of an earlier one.
+        """
+        seen_ids: set[int] = set()
+        for row in _split_rows_by_video(rows, self._layout):
+            if isinstance(row, BadCell):
+                self._listing_cache.has_unread_rows = True
+                yield LeftOut(row.where, row.reason)
+                continue
+            try:
+                clips = self._read_clips(row)
+            except BadCell as error:
+                yield LeftOut(error.where, error.reason)
+                self._record_failed_row(row)
+                continue
+            for clip in clips:
+                clip_id = int(clip.clip_id, 16)
+                if clip_id in seen_ids:
+                    yield LeftOut(f"{table_name}:{row.line} {clip.source_key}", _REPEATED_REASON)
+                else:
+                    yield clip
+                seen_ids.add(clip_id)
+        self._listing_cache.absent += record_batches(self._absent_clips)
+        yield from (Notice(f"{table_name}: {note}") for note in self._captions.report())
+
+    def _read_clips(self, row: Row) -> list[Clip]:
+        """Find a row's video, and return a clip for each of its time spans, with the audio file if the row names one.
+
+        Raises:
+            BadCell: If the video is missing, or a cell cannot be read.
+        """
+        videos = self._layout.videos
+        footage = [videos.resolve_clip(row, *span) for span in self._span_reader.read_spans(row)]
+        is_cropped = bool(self._layout.boxes.columns) and videos.is_cropped(row, Path(videos.locate(footage[0][0])))
+        clips = self._make_clips(row, footage, is_cropped=is_cropped)
+        if self._audio_heading is None:
+            return clips
+        return [
+            replace(clip, audio_path=read_audio_path(row, self._audio_heading, self._folder, videos.elsewhere))
+            for clip in clips
+        ]
+
+    def _make_clips(self, row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
         """Create the clips of one row, given a ``(path, start, end)`` for each. An already cropped video gets no box."""
+        layout = self._layout
+        box_columns = layout.boxes.columns
         clips = []
         stored_labels = _parse_stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
-        for span_index, span_row in enumerate(split_row(row, len(footage), per_span_headings)):
-            cells = stored_labels | {heading: _read_label(span_row, heading) for heading in label_headings}
+        for span_index, span_row in enumerate(split_row(row, len(footage), self._per_span_headings)):
+            cells = stored_labels | {heading: _read_label(span_row, heading) for heading in self._label_headings}
             clip = _make_clip(
                 span_row,
                 footage[span_index],
                 layout,
-                captions.relabel(cells, span_row, row, span_index, len(footage)),
-                folder,
-                person_spellings,
+                self._captions.relabel(cells, span_row, row, span_index, len(footage)),
+                self._folder,
+                self._person_spellings,
             )
             clips.append(replace(clip, box=box_columns.read_box(span_row)) if box_columns and not is_cropped else clip)
         return clips
 
-    def note_absent(row: Row) -> None:
+    def _record_failed_row(self, row: Row) -> None:
         """Record the clips of a failed row if its file is merely missing, and otherwise flag that a row was not read.
 
-        Users delete footage to free space. Its rows still apply to the samples that were made from it.
+        Users delete footage to free space. Its rows still apply to the samples that were made from it. If the listing
+        cache does not want such clips, every failed row sets the flag.
         """
+        listing_cache = self._listing_cache
         with suppress(BadCell):
-            if listing_cache.wants_absent and (file := layout.videos.get_missing_path(row)):
-                absent_clips.extend(
-                    make_clips(row, [(file, *span) for span in span_reader.read_spans(row)], is_cropped=False)
-                )
-                if len(absent_clips) >= _ABSENT_CLIPS_PER_BATCH:
-                    listing_cache.absent += record_batches(absent_clips)
-                    absent_clips.clear()
+            if listing_cache.wants_absent and (file := self._layout.videos.get_missing_path(row)):
+                footage = [(file, *span) for span in self._span_reader.read_spans(row)]
+                self._absent_clips.extend(self._make_clips(row, footage, is_cropped=False))
+                if len(self._absent_clips) >= _ABSENT_CLIPS_PER_BATCH:
+                    listing_cache.absent += record_batches(self._absent_clips)
+                    self._absent_clips.clear()
                 return
         listing_cache.has_unread_rows = True
 
-    def split_rows() -> Iterator[Row | BadCell]:
-        """Yield one row per video, or the error for a row that cannot be split."""
-        for row in map(flatten_row, rows) if preview.nested else rows:
-            try:
-                yield from layout.lists.split(row)
-            except BadCell as error:
-                yield error
 
-    for row in split_rows():
-        if isinstance(row, BadCell):
-            listing_cache.has_unread_rows = True
-            yield LeftOut(row.where, row.reason)
-            continue
+def _split_rows_by_video(rows: Iterable[Row], layout: ColumnLayout) -> Iterator[Row | BadCell]:
+    """Yield one row per video, or the error for a row that cannot be split."""
+    for row in map(flatten_row, rows) if layout.sample.nested else rows:
         try:
-            footage = [layout.videos.resolve_clip(row, *span) for span in span_reader.read_spans(row)]
-            is_cropped = bool(box_columns) and layout.videos.is_cropped(row, Path(layout.videos.locate(footage[0][0])))
-            clips = make_clips(row, footage, is_cropped=is_cropped)
-            if audio_heading is not None:
-                clips = [
-                    replace(clip, audio_path=read_audio_path(row, audio_heading, folder, layout.videos.elsewhere))
-                    for clip in clips
-                ]
+            yield from layout.lists.split(row)
         except BadCell as error:
-            yield LeftOut(error.where, error.reason)
-            note_absent(row)
-            continue
-        for clip in clips:
-            clip_id = int(clip.clip_id, 16)
-            yield (
-                LeftOut(f"{path.name}:{row.line} {clip.source_key}", _REPEATED_REASON) if clip_id in seen_ids else clip
-            )
-            seen_ids.add(clip_id)
-    listing_cache.absent += record_batches(absent_clips)
-    yield from (Notice(f"{path.name}: {note}") for note in captions.report())
-    yield from layout.videos.elsewhere.report()
+            yield error
+
+
+def _list_label_headings(layout: ColumnLayout, headings: Sequence[str], used_columns: Mapping[str, str]) -> list[str]:
+    """Return the headings that become labels, which are those that are not in ``used_columns``.
+
+    The columns of a box also remain labels, as in earlier releases, because queries may ask for them. But a table with
+    a column of stored labels is a saved manifest. Its ``audio_path`` is left out, and so is ``box`` if boxes are read.
+    """
+    excluded_headings = set(used_columns)
+    if "labels" in layout.named:
+        excluded_headings.add("audio_path")
+        if layout.boxes.columns:
+            excluded_headings.add("box")
+    return [heading for heading in headings if heading not in excluded_headings]
 
 
 def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Sequence[str], ColumnPreview, Iterable[Row]]:
