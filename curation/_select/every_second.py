@@ -186,44 +186,64 @@ def _build_stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[Analysed
     """
     stretches: list[Stretch] = []
     for tiled in lanes:
-        lane = tiled.lane
-
-        # Give each frame a cause: its sample's window, its rejection, the reason why it is unused, or None if it is
-        # left over.
-        causes: list[Candidate | FrameRejection | str | None] = list(tiled.tiling.losses)
-        for window in tiled.tiling.windows:
-            window_cause = window if (lane, window.start) in samples else LIMIT_REASON
-            causes[window.start : window.stop] = [None if window.start in tiled.displaced else window_cause] * (
-                window.stop - window.start
-            )
-
-        # Frames that a reviewer's cut shares with a neighbouring sample stay with that neighbour.
-        for window in tiled.cuts:
-            cut_frames = slice(window.start, window.stop)
-            causes[cut_frames] = [
-                frame_cause if isinstance(frame_cause, Candidate) else window for frame_cause in causes[cut_frames]
-            ]
-
-        run_start = 0
-        for _, run in itertools.groupby(
-            causes,
-            lambda frame_cause: frame_cause.rule.rule if isinstance(frame_cause, FrameRejection) else id(frame_cause),
-        ):
-            run_causes = list(run)
-            cause = run_causes[len(run_causes) // 2]
-            t0_s = lane.frame_time_s(run_start)
-            t1_s = lane.frame_time_s(run_start + len(run_causes))
-            run_start += len(run_causes)
-            if isinstance(cause, Candidate):
-                stretch = Stretch(lane.number, t0_s, t1_s, "kept", sample=samples[lane, cause.start], face=lane.face)
-            elif isinstance(cause, FrameRejection):
-                stretch = Stretch(lane.number, t0_s, t1_s, "rejected", **vars(cause.rule), face=lane.face)
-            else:
-                stretch = Stretch(lane.number, t0_s, t1_s, "unused", cause or LEFTOVER_REASON, face=lane.face)
-
+        for stretch in _iter_lane_stretches(tiled, samples):
             # Merge consecutive stretches that have no face and the same rule, because a dissolve is many shots of one
             # frame.
             if stretches and stretch.lane is None and (stretches[-1].lane, stretches[-1].rule) == (None, stretch.rule):
-                stretch = replace(stretch, t0_s=stretches.pop().t0_s)
-            stretches.append(stretch)
+                stretches[-1] = replace(stretch, t0_s=stretches[-1].t0_s)
+            else:
+                stretches.append(stretch)
     return stretches
+
+
+def _iter_lane_stretches(tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, int], str]) -> Iterator[Stretch]:
+    """Yield a stretch for each run of a lane's frames that have the same sample, failed rule or reason to be unused.
+
+    A rejected stretch reports the value of its middle frame.
+
+    Args:
+        samples: The clip id of each chosen window, keyed by its lane and its first frame.
+    """
+    lane = tiled.lane
+    run_start = 0
+    for _, run in itertools.groupby(
+        _list_frame_causes(tiled, samples),
+        lambda frame_cause: frame_cause.rule.rule if isinstance(frame_cause, FrameRejection) else id(frame_cause),
+    ):
+        run_causes = list(run)
+        cause = run_causes[len(run_causes) // 2]
+        t0_s = lane.frame_time_s(run_start)
+        t1_s = lane.frame_time_s(run_start + len(run_causes))
+        run_start += len(run_causes)
+        if isinstance(cause, Candidate):
+            yield Stretch(lane.number, t0_s, t1_s, "kept", sample=samples[lane, cause.start], face=lane.face)
+        elif isinstance(cause, FrameRejection):
+            yield Stretch(lane.number, t0_s, t1_s, "rejected", **vars(cause.rule), face=lane.face)
+        else:
+            yield Stretch(lane.number, t0_s, t1_s, "unused", cause or LEFTOVER_REASON, face=lane.face)
+
+
+def _list_frame_causes(
+    tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, int], str]
+) -> list[Candidate | FrameRejection | str | None]:
+    """Return the cause of each frame's outcome in a lane.
+
+    Args:
+        samples: The clip id of each chosen window, keyed by its lane and its first frame.
+
+    Returns:
+        For each frame, its sample's window, its rejection, the reason why it is unused, or None if it is left over.
+    """
+    causes: list[Candidate | FrameRejection | str | None] = list(tiled.tiling.losses)
+    for window in tiled.tiling.windows:
+        window_cause = window if (tiled.lane, window.start) in samples else LIMIT_REASON
+        num_frames = window.stop - window.start
+        causes[window.start : window.stop] = [None if window.start in tiled.displaced else window_cause] * num_frames
+
+    # Frames that a reviewer's cut shares with a neighbouring sample stay with that neighbour.
+    for cut in tiled.cuts:
+        cut_frames = slice(cut.start, cut.stop)
+        causes[cut_frames] = [
+            frame_cause if isinstance(frame_cause, Candidate) else cut for frame_cause in causes[cut_frames]
+        ]
+    return causes
