@@ -244,7 +244,7 @@ def _prepare_plan(
         reading: How to read the durations of clips that are not stored yet.
         inherited: What was taken down from another dataset, and must stay out of this one too.
         revision: A new revision, whose clips are processed again.
-        continues: Accept a manifest that lists none of the dataset's clips.
+        continues: Accept a manifest that lists none of the dataset's clips, and do not check that its footage exists.
         is_shown: The plan is only shown, so list missing user-supplied models instead of raising an error. If some are
             missing, the plan has the fingerprints of the existing dataset, or none.
 
@@ -779,7 +779,8 @@ def stand_in_note(config: CurationConfig) -> str | None:
 def large_block(config: CurationConfig) -> str | None:
     """Return a note if the samples of one block may need more memory than ``run.held_mib``, and otherwise None.
 
-    That limit does not protect against this, because one block may always run.
+    That limit does not protect against this, because one block may always run. There is no note with pieces. Without
+    them, an unlimited ``window.most`` always gets one.
     """
     run = config.run
     max_windows = config.window.most
@@ -821,7 +822,7 @@ def measures_on_cpus(config: CurationConfig, resources: Mapping[str, float]) -> 
 
 
 def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | None:
-    """Return a note if CPUs would compute optical flow at full size, which is meant for GPUs, and otherwise None."""
+    """Return a note if a cluster without GPUs would compute optical flow at full size, and otherwise None."""
     if resources.get("GPU", 0.0) or config.run.flow.gpus or config.flow.scale < 1 or config.flow.model == "none":
         return None
     return (
@@ -1052,7 +1053,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
     """Raise :class:`_OtherRunError` if the dataset ``out`` was begun with other weights, measures, settings or code.
 
     A manifest may differ, because that adds clips. But if it is the dataset's only manifest and nothing was taken down,
-    it must not be limited to fewer clips.
+    it must not be limited to fewer clips. The settings in the section ``listing`` may differ too.
     """
     if weight_changes := differences(
         dict(_read_weight_versions(old_record.config)), dict(_read_weight_versions(new_record.config)), "weights"

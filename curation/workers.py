@@ -147,7 +147,11 @@ class FaceWork:
         return list(self._decisions(clip))
 
     def _decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None], None, None]:
-        """Yield a clip's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it."""
+        """Yield a clip's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it.
+
+        A storage outage that it met there is raised again. If the clip is a whole source, the cached file is released
+        at the end.
+        """
         opened = self._opened
         self._opened = None
         if opened is None or opened[0].clip != clip:
@@ -191,7 +195,7 @@ class FaceWork:
         """Fetch and analyse a source's clip, then yield a decision and a draft per chosen window.
 
         A rejected or failed clip yields one decision without a draft. Errors become failed decisions, unless the
-        machine is to blame.
+        machine is to blame. If the source changes in the meantime, that failure replaces any other outcome.
         """
         clip = source.clip
         pipeline = store = reuse = audio_unused_reason = checksum = None

@@ -124,7 +124,10 @@ class SegmentReader:
         return self.reader.transparent
 
     def detect_shots(self) -> list[tuple[int, int]]:
-        """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames."""
+        """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames.
+
+        With ``edits.find`` and ``edits.recheck``, a cut that optical flow does not confirm is dropped.
+        """
         sampling = self.part.sampling
         config = self._config.shots
 
@@ -599,7 +602,7 @@ class SegmentReader:
     def _find_false_cuts(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
         """Return the cuts, as frames of ``sampling``, that optical flow does not confirm.
 
-        Empty without ``edits.recheck``.
+        The result is empty unless ``edits.find`` and ``edits.recheck`` are on.
         """
         if not cuts or self.steps is None or self.changes is None:
             return set()

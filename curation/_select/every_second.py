@@ -55,8 +55,10 @@ def tile_shot(
 ) -> Iterator[TiledLane]:
     """Fill each lane of a shot with windows, and yield the results.
 
+    A lane whose analysis a rule has already ended gets no windows, and all its frames are rejected.
+
     Args:
-        judge_of: Creates the judge of a lane, from the lane and the other people in the frame.
+        create_judge: Creates the judge of a lane, from the lane and the other people in the frame.
         brief: Skip the signatures and some statistics of rejected frames. This is faster, and gives the same windows
             and stretches.
     """
@@ -84,7 +86,8 @@ def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: Curation
     """Combine the tiled lanes of a clip into its selection: the windows that become samples, and the stretches.
 
     The first sample keeps the clip's own id. If there is no sample, the clip is rejected by the rule that
-    :func:`_find_main_rejection` picks.
+    :func:`_find_main_rejection` picks. If a clip without a box shows several people, its samples get its ``person_id`` as
+    ``may_show`` instead, unless that is already set.
 
     Args:
         lanes: All lanes of the clip, in chronological order.
@@ -149,7 +152,7 @@ def _select_within_limits(lanes: Sequence[TiledLane], config: CurationConfig) ->
     """Return the windows that become samples, each with its lane, in chronological order.
 
     If ``window.most`` or ``window.per_minute`` limits their number, the windows with the most motion are chosen.
-    Reviewers' cuts are added regardless of these limits.
+    Reviewers' cuts are added regardless of these limits, and the windows that they displace are then left out.
     """
     passing = [(tiled, window) for tiled in lanes for window in tiled.tiling.windows]
     counts_by_minute: Counter[int] = Counter()
@@ -180,6 +183,8 @@ def _find_main_rejection(lanes: Sequence[TiledLane]) -> tuple[AnalysedLane, Fram
 
 def _build_stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[AnalysedLane, int], str]) -> list[Stretch]:
     """Return the stretches of all lanes, by grouping consecutive frames that have the same outcome.
+
+    Consecutive stretches that have no face and the same rule are merged, even across lanes.
 
     Args:
         samples: The clip id of each chosen window, keyed by its lane and its first frame.

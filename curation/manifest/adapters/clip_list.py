@@ -42,7 +42,8 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
 
     Columns that are not fields of a clip become labels. Unless the table has columns for them, the dataset is named
     after the table's stem, and a source key is the file's path relative to the table's folder, or its whole path if it
-    lies elsewhere.
+    lies elsewhere. A row is left out if its video is missing or a cell cannot be read, and a clip if it repeats an earlier
+    one.
 
     Args:
         path: The table.
@@ -307,6 +308,7 @@ def _normalise_person(name: str, person_spellings: dict[str, str]) -> str:
     """Return one spelling for all names that look the same, so that they count as one person.
 
     Names may differ in Unicode form, invisible characters and spacing. ``person_spellings`` records the first one seen.
+    A whole number loses a trailing ``.0``.
     """
     # pandas turns an integer column with missing values into floats.
     if re.fullmatch(r"\d+\.0", name):
