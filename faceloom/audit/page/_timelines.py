@@ -262,38 +262,18 @@ def build_timelines(
     dataset = field_reader.dataset
     ledger, num_named = sampler.finish(dataset)
     config = recorded_config(record.config)
-    window_frames = get_window_frames(record)
-    table = build_stretch_table(
-        ledger,
-        window_frames,
-        read_sample_spans(dataset, ledger, list_clips_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames),
-    )
-    table = add_person_columns(dataset, table, ledger).combine_chunks()
+    table = _read_stretch_table(dataset, record, ledger)
     sources_and_files = list(_sources(table, ledger, kept_out(dataset), judged.SourceFinder(dataset, config)))
     sources = [source for source, _ in sources_and_files]
     files = {source.rows: file for source, file in sources_and_files}
 
     # Choose the sources and stretches that get thumbnails. A photo has no timeline, but may provide a portrait.
-    named_ids = (
-        conform_ledger_columns(ledger).select(["of_clip", "clip_id"]).filter(_flag_named_rows(ledger, sampler.named))
-    )
-    named_clips = set(pc.coalesce(*named_ids.columns).to_pylist())
-    video_rows = set(
-        drop_photo_stretches(table.append_column(ROW_COLUMN, [np.arange(len(table))]))[ROW_COLUMN].to_pylist()
-    )
-    videos = [source for source in sources if source.rows[-1] in video_rows]
-    portrait_photos = _choose_portrait_photos(
-        [source for source in sources if source.rows[-1] not in video_rows], table, people
-    )
-    pictured_sources = sources[:num_named] if num_named else _choose_pictured_sources(videos, table) + portrait_photos
-    for source in pictured_sources:
-        source.note = source.note or explain_unreadable(source.path)
-    pictured_sources = [source for source in pictured_sources if not source.note]
-    stretches_by_source = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in pictured_sources)
-    wanted_stretches = [
-        {index: row for index, row in enumerate(source_stretches) if not named_clips or row["clip_id"] in named_clips}
-        for source_stretches in stretches_by_source
-    ]
+    named_clips = _find_named_clips(ledger, sampler.named)
+    videos, photos = _split_videos_from_photos(sources, table)
+    portrait_photos = _choose_portrait_photos(photos, table, people)
+    chosen_sources = sources[:num_named] if num_named else _choose_pictured_sources(videos, table) + portrait_photos
+    pictured_sources = _keep_readable_sources(chosen_sources)
+    wanted_stretches = _list_wanted_stretches(pictured_sources, table, named_clips)
 
     # Read the thumbnails. Samples are not used on remote storage, where each one would cost a request.
     sample_thumbnails = (
@@ -306,25 +286,11 @@ def build_timelines(
         if budget
         else _plan_middle_frames(wanted_stretches, is_unlimited=bool(named_clips))
     )
-    pictures = _read_timeline_thumbnails(
-        pictured_sources,
-        plans,
-        files,
-        _NAMED_READ_TIME_LIMIT_S if named_clips else _READ_TIME_LIMIT_S,
-        budget,
-        report_progress,
-    )
+    time_limit_s = _NAMED_READ_TIME_LIMIT_S if named_clips else _READ_TIME_LIMIT_S
+    pictures = _read_timeline_thumbnails(pictured_sources, plans, files, time_limit_s, budget, report_progress)
     if people:
-        framed_stretches = (
-            (table.slice(source.rows[index], 1), picture_index)
-            for source in sources
-            for index, (_, picture_index) in source.frames.items()
-        )
-        add_fallback_portraits(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed_stretches))
-    encoded_pictures = [base64.b64encode(picture).decode("ascii") for picture in pictures]
-    for (number, index), picture in sample_thumbnails.items():
-        pictured_sources[number].frames[index] = None, len(encoded_pictures)
-        encoded_pictures.append(picture)
+        add_fallback_portraits(people, _iter_pictured_stretches(sources, table, pictures))
+    encoded_pictures = _merge_thumbnails(pictures, sample_thumbnails, pictured_sources)
 
     # On remote storage, reading the stored analysis would cost several requests per block of clips.
     if not is_remote(dataset):
@@ -339,6 +305,77 @@ def build_timelines(
         "pictures": encoded_pictures,
         "dataset": quote_path(dataset),
     }
+
+
+def _read_stretch_table(dataset: Path, record: DatasetRecord, ledger: pa.Table) -> pa.Table:
+    """Return the stretches of some ledger rows, with the columns that say who is shown.
+
+    Time spans that the ledger lacks are read from the samples, for at most :data:`MAX_SPAN_LOOKUPS` clips.
+    """
+    window_frames = get_window_frames(record)
+    spans = read_sample_spans(dataset, ledger, list_clips_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames)
+    table = build_stretch_table(ledger, window_frames, spans)
+    return add_person_columns(dataset, table, ledger).combine_chunks()
+
+
+def _find_named_clips(ledger: pa.Table, named: Sequence[str]) -> set[str]:
+    """Return the ids of the clips that the user has named, directly or through one of their samples or their source."""
+    named_ids = conform_ledger_columns(ledger).select(["of_clip", "clip_id"]).filter(_flag_named_rows(ledger, named))
+    return set(pc.coalesce(*named_ids.columns).to_pylist())
+
+
+def _split_videos_from_photos(
+    sources: Sequence[TimelineSource], table: pa.Table
+) -> tuple[list[TimelineSource], list[TimelineSource]]:
+    """Return the sources that are videos, and those that are photos, judging by their stretches in ``table``."""
+    numbered_stretches = table.append_column(ROW_COLUMN, [np.arange(len(table))])
+    video_rows = set(drop_photo_stretches(numbered_stretches)[ROW_COLUMN].to_pylist())
+    videos = [source for source in sources if source.rows[-1] in video_rows]
+    photos = [source for source in sources if source.rows[-1] not in video_rows]
+    return videos, photos
+
+
+def _keep_readable_sources(sources: Sequence[TimelineSource]) -> list[TimelineSource]:
+    """Set a note on each source that cannot be read, and return those without a note. Withheld ones already have one."""
+    for source in sources:
+        source.note = source.note or explain_unreadable(source.path)
+    return [source for source in sources if not source.note]
+
+
+def _list_wanted_stretches(
+    sources: Sequence[TimelineSource], table: pa.Table, named_clips: set[str]
+) -> _WantedStretches:
+    """Return each source's stretches that should get a thumbnail: those of the named clips, or all if none is named."""
+    stretches_by_source = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in sources)
+    return [
+        {index: row for index, row in enumerate(source_stretches) if not named_clips or row["clip_id"] in named_clips}
+        for source_stretches in stretches_by_source
+    ]
+
+
+def _iter_pictured_stretches(
+    sources: Sequence[TimelineSource], table: pa.Table, pictures: Sequence[bytes]
+) -> Iterator[tuple[dict[str, Any], bytes]]:
+    """Yield the row and the JPEG of each stretch that the sources' ``frames`` list."""
+    for source in sources:
+        for index, (_, picture_index) in source.frames.items():
+            yield table.slice(source.rows[index], 1).to_pylist()[0], pictures[picture_index]
+
+
+def _merge_thumbnails(
+    pictures: Sequence[bytes], sample_thumbnails: Mapping[tuple[int, int], str], sources: Sequence[TimelineSource]
+) -> list[str]:
+    """Return all thumbnails as Base64 JPEGs, and add those that come from samples to the sources' ``frames``.
+
+    Args:
+        pictures: The JPEGs that were read from the sources. They keep their indices.
+        sample_thumbnails: Base64 JPEGs, by the index in ``sources`` and the index of the stretch within that source.
+    """
+    encoded_pictures = [base64.b64encode(picture).decode("ascii") for picture in pictures]
+    for (source_index, stretch_index), encoded_picture in sample_thumbnails.items():
+        sources[source_index].frames[stretch_index] = None, len(encoded_pictures)
+        encoded_pictures.append(encoded_picture)
+    return encoded_pictures
 
 
 def _add_cut_times_to_sources(
