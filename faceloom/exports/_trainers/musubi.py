@@ -235,15 +235,12 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
         yield report_fault("names no videos", "trains on images only", "add video_directory to a dataset")
 
     seen_caches = set()
-    example = f"target_frames = [{target.usual_frames}]"
     for dataset_settings in datasets:
         dataset = general | dataset_settings
         folder = dataset.get("video_directory")
-        list_file = dataset.get("video_jsonl_file")
-        if folder is None and list_file is None:
+        if folder is None and dataset.get("video_jsonl_file") is None:
             if "image_directory" in dataset:
-                loader = replace(target.loader, beside="." + str(dataset.get("caption_extension") or "txt").lstrip("."))
-                yield list_images(Path(move.follow(str(dataset["image_directory"]))), replace(target, loader=loader))
+                yield _list_image_dataset(dataset, target, move)
             continue
 
         cache = dataset.get("cache_directory", folder)
@@ -253,75 +250,130 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
             yield report_fault(f"cache_directory is {cache} twice", AT_START, "give each dataset its own")
         seen_caches.add(cache)
 
-        # Check the lengths and the frame rate.
-        target_frames = dataset.get("target_frames", [1])
-        source_fps = dataset.get("source_fps", float(target.fps))
-        if target.loader.repeats:
-            source_fps = float(target.fps)  # This loader resamples by the frames' timestamps.
-        if not (
-            isinstance(target_frames, list) and target_frames and all(type(length) is int for length in target_frames)
-        ):
-            yield report_fault(f"target_frames is {target_frames}", AT_START, f"write {example}")
-            continue
-        if not isinstance(source_fps, float):
-            yield report_fault(f"source_fps is {source_fps}", AT_START, "write it with a decimal point, such as 24.0")
-            continue
-        if dataset.get("frame_extraction") == "full":
-            max_frames = dataset.get("max_frames")
-            target_frames = list(
-                list_valid_lengths(target, max_frames if type(max_frames) is int else _DEFAULT_MAX_FRAMES)
-            )
-        elif max(target_frames) == 1:
-            yield report_fault("target_frames is missing", "trains one frame of each video", f"add {example}")
-        elif not all(target.takes(length) for length in target_frames):
-            yield report_fault(
-                f"target_frames is {target_frames}",
-                "rounds it down" if target.most is None else "rounds it down, or stops",
-                f"take {target.lengths}",
-            )
-        else:
-            # A single frame of a video is of no use.
-            target_frames = [length for length in target_frames if length > 1]
-        if source_fps < target.fps:
-            problem = f"source_fps is {source_fps:g}, less than the model's {target.fps}"
-            yield report_fault(
-                problem, "leaves out every video", f"convert the videos to {target.fps} and delete source_fps"
-            )
-            source_fps = float(target.fps)
+        yield from _read_video_dataset(path, dataset, target, requested_lengths, move)
 
-        # Find the videos and their control videos.
-        source = Path(move.follow(str(folder or list_file)))
-        if not source.exists():
-            yield make_fault_listing(path, target, make_missing_folder_fault(source))
-            continue
-        jsonl_loader = replace(target.loader, beside="", lists=(".jsonl",))
-        reading_target = replace(target, columns={"video" if folder else "video_path": "video", "caption": "caption"})
-        reading_target = (
-            reading_target
-            if folder
-            else add_optional_columns(source, replace(reading_target, loader=jsonl_loader), ".jsonl")
-        )
-        rows = find_videos(source, target) if folder else _relocate_rows(listed(source, reading_target, ".jsonl"), move)
-        if folder and target._controls and (control_folder := dataset.get("control_directory")):
-            reading_target = replace(reading_target, columns={**reading_target.columns, "control_path": "control"})
-            rows = _add_control_paths(rows, Path(move.follow(str(control_folder))), target)
-        if "control" in target.parts - reading_target.parts:
-            remedy = "add control_directory" if folder else "add control_path to its rows"
-            yield report_fault(f"names no control videos for {source.name}", "stops", remedy)
 
-        # The trainer drops frames from a video with a higher frame rate, so such a video needs more of them.
-        source_lengths = tuple(
-            math.ceil((frames - 1) * source_fps / target.fps) + 1
-            for frames in requested_lengths or sorted(target_frames)
-        )
-        root = Path()
-        if list_file and not folder and not target.takes_samples:
-            # The trainer's versions that support MiniMax-H3 also resolve paths from the list's folder.
-            first_cells = next((row.cells for row in listed(source, reading_target, ".jsonl") if row.cells), {})
-            root = root if Path(move.follow(str(first_cells.get("video_path")))).exists() else source.parent
-        yield replace(
-            Listing._from_lengths(rows, reading_target, source_lengths, source_fps, root), _folder=source.parent
-        )
+def _list_image_dataset(dataset: Mapping[str, Any], target: Target, move: Move) -> Listing:
+    """List the images in a dataset's ``image_directory``, whose captions are in files with its ``caption_extension``."""
+    loader = replace(target.loader, beside="." + str(dataset.get("caption_extension") or "txt").lstrip("."))
+    return list_images(Path(move.follow(str(dataset["image_directory"]))), replace(target, loader=loader))
+
+
+def _read_video_dataset(
+    path: Path, dataset: Mapping[str, Any], target: Target, requested_lengths: Lengths | None, move: Move
+) -> Iterator[Listing]:
+    """Yield the faults of one ``[[datasets]]`` entry with videos, and then its rows.
+
+    The rows are skipped if ``target_frames`` or ``source_fps`` has the wrong type, or if the folder or list is missing.
+
+    Args:
+        path: The configuration file, for which the faults are reported.
+        dataset: The entry's settings, merged with those of ``[general]``.
+        requested_lengths: The length from ``--frames``, which overrides the configuration, or None.
+    """
+    # Check the lengths and the frame rate.
+    target_frames = dataset.get("target_frames", [1])
+    source_fps = dataset.get("source_fps", float(target.fps))
+    if target.loader.repeats:
+        source_fps = float(target.fps)  # This loader resamples by the frames' timestamps.
+    if (type_fault := _find_type_fault(target_frames, source_fps, target)) is not None:
+        yield make_fault_listing(path, target, type_fault)
+        return
+    lengths, length_fault = _resolve_lengths(dataset, target_frames, target)
+    if length_fault is not None:
+        yield make_fault_listing(path, target, length_fault)
+    if source_fps < target.fps:
+        problem = f"source_fps is {source_fps:g}, less than the model's {target.fps}"
+        remedy = f"convert the videos to {target.fps} and delete source_fps"
+        yield make_fault_listing(path, target, Fault(problem, "leaves out every video", remedy))
+        source_fps = float(target.fps)
+
+    # Find the videos and their control videos.
+    folder = dataset.get("video_directory")
+    list_file = dataset.get("video_jsonl_file")
+    source = Path(move.follow(str(folder or list_file)))
+    if not source.exists():
+        yield make_fault_listing(path, target, make_missing_folder_fault(source))
+        return
+    if folder:
+        rows, reading_target = _read_folder_rows(source, dataset.get("control_directory"), target, move)
+    else:
+        rows, reading_target = _read_list_rows(source, target, move)
+    if "control" in target.parts - reading_target.parts:
+        remedy = "add control_directory" if folder else "add control_path to its rows"
+        yield make_fault_listing(path, target, Fault(f"names no control videos for {source.name}", "stops", remedy))
+
+    # The trainer drops frames from a video with a higher frame rate, so such a video needs more of them.
+    source_lengths = tuple(
+        math.ceil((frames - 1) * source_fps / target.fps) + 1 for frames in requested_lengths or sorted(lengths)
+    )
+    root = Path()
+    if list_file and not folder and not target.takes_samples:
+        # The trainer's versions that support MiniMax-H3 also resolve paths from the list's folder.
+        root = _find_list_root(source, reading_target, move)
+    yield replace(Listing._from_lengths(rows, reading_target, source_lengths, source_fps, root), _folder=source.parent)
+
+
+def _find_type_fault(target_frames: object, source_fps: object, target: Target) -> Fault | None:
+    """Return a fault if ``target_frames`` is not a non-empty list of integers, or ``source_fps`` is not a float."""
+    if not (isinstance(target_frames, list) and target_frames and all(type(length) is int for length in target_frames)):
+        return Fault(f"target_frames is {target_frames}", AT_START, f"write {_format_usual_frames(target)}")
+    if not isinstance(source_fps, float):
+        return Fault(f"source_fps is {source_fps}", AT_START, "write it with a decimal point, such as 24.0")
+    return None
+
+
+def _resolve_lengths(
+    dataset: Mapping[str, Any], target_frames: list[int], target: Target
+) -> tuple[list[int], Fault | None]:
+    """Return the frame counts against which a dataset's videos are checked, and any fault of its ``target_frames``.
+
+    With ``frame_extraction = "full"``, that setting is ignored, and the model's lengths up to ``max_frames`` are used.
+    """
+    if dataset.get("frame_extraction") == "full":
+        max_frames = dataset.get("max_frames")
+        return list(list_valid_lengths(target, max_frames if type(max_frames) is int else _DEFAULT_MAX_FRAMES)), None
+    if max(target_frames) == 1:
+        remedy = f"add {_format_usual_frames(target)}"
+        return target_frames, Fault("target_frames is missing", "trains one frame of each video", remedy)
+    if not all(target.takes(length) for length in target_frames):
+        effect = "rounds it down" if target.most is None else "rounds it down, or stops"
+        return target_frames, Fault(f"target_frames is {target_frames}", effect, f"take {target.lengths}")
+    # A single frame of a video is of no use.
+    return [length for length in target_frames if length > 1], None
+
+
+def _format_usual_frames(target: Target) -> str:
+    """Return the line of ``dataset.toml`` that sets the model's usual length."""
+    return f"target_frames = [{target.usual_frames}]"
+
+
+def _read_folder_rows(folder: Path, control_folder: object, target: Target, move: Move) -> tuple[Iterator[Row], Target]:
+    """Return the rows of a ``video_directory``, and the target with the columns that they have.
+
+    Args:
+        control_folder: The dataset's ``control_directory``, or None. It is ignored if the target takes no control videos.
+    """
+    reading_target = replace(target, columns={"video": "video", "caption": "caption"})
+    rows = find_videos(folder, target)
+    if not (target._controls and control_folder):
+        return rows, reading_target
+    control_target = replace(reading_target, columns={**reading_target.columns, "control_path": "control"})
+    return _add_control_paths(rows, Path(move.follow(str(control_folder))), target), control_target
+
+
+def _read_list_rows(list_path: Path, target: Target, move: Move) -> tuple[Iterator[Row], Target]:
+    """Return the rows of a ``video_jsonl_file``, and the target with the columns that they have."""
+    jsonl_loader = replace(target.loader, beside="", lists=(".jsonl",))
+    jsonl_target = replace(target, columns={"video_path": "video", "caption": "caption"}, loader=jsonl_loader)
+    reading_target = add_optional_columns(list_path, jsonl_target, ".jsonl")
+    return _relocate_rows(listed(list_path, reading_target, ".jsonl"), move), reading_target
+
+
+def _find_list_root(list_path: Path, target: Target, move: Move) -> Path:
+    """Return the current directory if the list's first video is found from there, and otherwise the list's folder."""
+    first_cells = next((row.cells for row in listed(list_path, target, ".jsonl") if row.cells), {})
+    return Path() if Path(move.follow(str(first_cells.get("video_path")))).exists() else list_path.parent
 
 
 def _add_control_paths(rows: Iterator[Row], folder: Path, target: Target) -> Iterator[Row]:
