@@ -35,8 +35,16 @@ def step_display(console: Console) -> Iterator[Report]:
     if not console.is_terminal:
         yield _PlainProgress(console).report
         return
-    columns = (BarColumn(), MofNCompleteColumn(), TimeElapsedColumn(), TextColumn("left:"), TimeRemainingColumn())
-    with Progress(TextColumn("{task.description}"), *columns, console=console, refresh_per_second=4) as bar:
+    with Progress(
+        TextColumn("{task.description}"),
+        BarColumn(),
+        MofNCompleteColumn(),
+        TimeElapsedColumn(),
+        TextColumn("left:"),
+        TimeRemainingColumn(),
+        console=console,
+        refresh_per_second=4,
+    ) as bar:
         task_ids: dict[str, Any] = {}
 
         def show(task: str, num_done: int, total: int) -> None:

@@ -383,30 +383,34 @@ class Runner:
         self._attempted.add(block)
         captioning = self._captioning
         describe = captioning.describe if captioning and block not in captioning.captioned else None
-        writer_arguments = (
-            root,
-            block,
-            decisions,
-            samples,
-            run_fingerprint,
-            config.storage,
-            own_statistics(config),
-            own_texts(config),
-            add_tokens,
-        )
+        statistics = own_statistics(config)
+        texts = own_texts(config)
         omitted_columns = () if config._has_expression_strength else ("expression_strength",)
+
+        def call_writer(writer: Callable[..., Any], is_first_attempt: bool) -> Any:
+            return writer(
+                root,
+                block,
+                decisions,
+                samples,
+                run_fingerprint,
+                config.storage,
+                statistics,
+                texts,
+                add_tokens,
+                omitted_columns,
+                is_first_attempt,
+                describe,
+            )
+
         # After a failed sample, the writer may have to load SigLIP, so leave that case to a task.
         if self._writes_here and not any(map(_get_failure, decisions)):
             # Write in a thread, which Ctrl-C does not interrupt. After an error, fall back to a task: it meets the same
             # error again, and the engine then handles it.
             with suppress(Exception), ThreadPoolExecutor(1) as thread:
-                return ray.put(
-                    thread.submit(
-                        write_block_files, *writer_arguments, omitted_columns, is_first_attempt, describe
-                    ).result()
-                )
+                return ray.put(thread.submit(call_writer, write_block_files, is_first_attempt).result())
             is_first_attempt = False
-        return apply_placement(write_block).remote(*writer_arguments, omitted_columns, is_first_attempt, describe)
+        return call_writer(apply_placement(write_block).remote, is_first_attempt)
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
         """Update the progress, the metrics and the log. A clip's footage counts once, not again for its further windows.

@@ -41,15 +41,15 @@ class Display:
         if not self._has_bar:
             return
         if self._bar is None:
-            columns = (
+            self._bar = Progress(
                 TextColumn("{task.fields[stage]}", markup=False),
                 BarColumn(bar_width=_BAR_COLUMNS),
                 MofNCompleteColumn(),
                 TimeElapsedColumn(),
                 TimeRemainingColumn(),
                 TextColumn("{task.description}", markup=False),
+                console=self._console,
             )
-            self._bar = Progress(*columns, console=self._console)
             self._bar.start()
         self._task = self._bar.add_task("", total=steps, stage=stage)
 

@@ -162,16 +162,14 @@ def _find_inset(
     """
     left, right, top, bottom = search_bounds
     margin_x, margin_y = (max(2 * _SMEAR_PX + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
-    candidates_by_side = (
-        [left, *_find_candidate_lines(columns, range(left + margin_x, min(face[0], right)), face[2], face[3])],
-        [right, *_find_candidate_lines(columns, range(max(face[1], left), right - margin_x), face[2], face[3])],
-        [top, *_find_candidate_lines(rows, range(top + margin_y, min(face[2], bottom)), face[0], face[1])],
-        [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - margin_y), face[0], face[1])],
-    )
+    lefts = [left, *_find_candidate_lines(columns, range(left + margin_x, min(face[0], right)), face[2], face[3])]
+    rights = [right, *_find_candidate_lines(columns, range(max(face[1], left), right - margin_x), face[2], face[3])]
+    tops = [top, *_find_candidate_lines(rows, range(top + margin_y, min(face[2], bottom)), face[0], face[1])]
+    bottoms = [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - margin_y), face[0], face[1])]
     column_sums, row_sums = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))
 
     insets = [search_bounds]
-    for x0, x1, y0, y1 in itertools.product(*candidates_by_side):
+    for x0, x1, y0, y1 in itertools.product(lefts, rights, tops, bottoms):
         vertical_sides = [x for x in (x0, x1) if x not in (left, right)]
         horizontal_sides = [y for y in (y0, y1) if y not in (top, bottom)]
         if not (vertical_sides and horizontal_sides):

@@ -40,7 +40,8 @@ def interpolated(frames: Iterable[Frame], at: Iterable[float]) -> Iterator[Frame
             after = next(frame_iterator)
         if flows is None:
             flows = _compute_flow(before, after), _compute_flow(after, before)
-        yield _interpolate_frame(before, after, *flows, float(position - before_index))
+        forward_flow, backward_flow = flows
+        yield _interpolate_frame(before, after, forward_flow, backward_flow, float(position - before_index))
     for _ in frame_iterator:  # Exhaust the input, because it cleans up after its last frame.
         pass
 

@@ -88,7 +88,7 @@ class RgbConverter:
         """Convert an HDR or wide-gamut frame to SDR in BT.709, as 16-bit planar RGB."""
         lut_key = (frame.color_trc, frame.color_primaries, frame.width, frame.height)
         if self._table is None or self._lut_key != lut_key:
-            self._table = _build_lut_graph(*lut_key)
+            self._table = _build_lut_graph(frame.color_trc, frame.color_primaries, frame.width, frame.height)
             self._lut_key = lut_key
         self._table.push(self._to_16_bit.reformat(frame, format=_LUT_PIXEL_FORMAT, threads=1))
         sdr_frame = self._table.pull()

@@ -207,7 +207,9 @@ def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
         ]
         details.append("its place in the clip is a guess" if stretch["estimated"] else None)
         table.add_row(
-            *(format_video_time(stretch["t0_s"]), format_video_time(stretch["t1_s"]), _format_cell(stretch["lane"])),
+            format_video_time(stretch["t0_s"]),
+            format_video_time(stretch["t1_s"]),
+            _format_cell(stretch["lane"]),
             *(Text(stretch["person_name"] or stretch[name] or "") for name in person_columns),
             Text(_format_label((stretch["outcome"], stretch["rule"] or ""))),
             Text(": ".join(filter(None, details))),

@@ -272,22 +272,25 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         out_path = str(plan.out.absolute())
         count_workers = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
         earlier = self._checksums and ray.put(self._checksums.earlier)
-        # The arguments of `ClipCutter` are evaluated once, because the engine may start workers at any later time.
-        cutter_arguments = (
-            dataset_path,
-            out_path,
-            plan.target,
-            plan.record.lengths,
-            current().config,
-            plan.shapes,
-            earlier,
-            plan.max_repeated_share,
-        )
+        storage = current().config
+
+        def start_cutter() -> Any:
+            return apply_placement(CutWorker, num_cpus=pool.cpus).remote(
+                dataset_path,
+                out_path,
+                plan.target,
+                plan.record.lengths,
+                storage,
+                plan.shapes,
+                earlier,
+                plan.max_repeated_share,
+            )
+
         blocks = plan._plan_blocks(on_cluster=self._on_cluster)
         return self._make_single_pool_engine(
             "export",
             blocks,
-            lambda: apply_placement(CutWorker, num_cpus=pool.cpus).remote(*cutter_arguments),
+            start_cutter,
             "cut",
             pool,
             count_workers,

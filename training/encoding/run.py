@@ -27,14 +27,13 @@ class EncodeRunner(LayerRunner[EncodePlan]):
         plan = self._plan
         run_config = self._plan.config.run
 
-        # Every worker is constructed with these arguments, so the configuration is put into Ray's object store only
-        # once.
-        worker_arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.backend, plan.codec_fingerprint
+        dataset_path = str(plan.dataset.absolute())
+        config_ref = ray.put(plan.config)  # All workers share this one copy in Ray's object store.
         return self._make_single_pool_engine(
             "encoder",
             plan.blocks_left(),
             lambda: apply_placement(EncodeWorker, num_cpus=run_config.cpus, num_gpus=run_config.gpus).remote(
-                *worker_arguments
+                dataset_path, config_ref, plan.backend, plan.codec_fingerprint
             ),
             "encode",
             run_config,

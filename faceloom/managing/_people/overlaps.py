@@ -132,9 +132,11 @@ def _are_at_same_position(faces: NDArray[np.float32], other_faces: NDArray[np.fl
 
     The size matters because a small face in front of a large one is somebody else.
     """
-    sides = faces[:, 1] - faces[:, 0], other_faces[:, 1] - other_faces[:, 0]
-    smaller_sides = np.minimum(*sides)
+    sides = faces[:, 1] - faces[:, 0]
+    other_sides = other_faces[:, 1] - other_faces[:, 0]
+    smaller_sides = np.minimum(sides, other_sides)
+    larger_sides = np.maximum(sides, other_sides)
     centre_distances = np.abs((faces - other_faces).mean(axis=1))
     return np.asarray(
-        ((centre_distances <= smaller_sides / 2) & (np.maximum(*sides) <= _MAX_SIZE_RATIO * smaller_sides)).all(axis=1)
+        ((centre_distances <= smaller_sides / 2) & (larger_sides <= _MAX_SIZE_RATIO * smaller_sides)).all(axis=1)
     )

@@ -36,15 +36,13 @@ class AddRunner(LayerRunner[AddPlan]):
         run_config = self._plan.config.run
 
         # These are computed outside the lambda, so that the configuration goes into Ray's object store only once.
-        worker_arguments = (
-            str(plan.dataset.absolute()),
-            ray.put(plan.config),
-            plan.record.config.get("encoder_fingerprint"),
-        )
+        dataset_path = str(plan.dataset.absolute())
+        config_ref = ray.put(plan.config)
+        encoder_fingerprint = plan.record.config.get("encoder_fingerprint")
         return self._make_single_pool_engine(
             plan.record.layer,
             plan.blocks_left(),
-            lambda: start_worker(AddWorker, run_config.flow, *worker_arguments),
+            lambda: start_worker(AddWorker, run_config.flow, dataset_path, config_ref, encoder_fingerprint),
             "add",
             run_config.flow,
             partial(pool_size, plan.config),
