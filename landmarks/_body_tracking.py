@@ -81,7 +81,9 @@ _FACE_SEARCH_EVERY = 2
 """Missing hands are searched around the face once in this many tracked frames."""
 
 _MAX_WRONG_SIDE_PROBABILITY = 0.8
-"""A hand on a wrist is taken for a neighbour's if its mean probability of being the opposite hand exceeds this."""
+"""A hand that cannot move to the other side is dropped, as probably a neighbour's, if its mean probability of being the
+opposite hand exceeds this.
+"""
 _BARE_WRIST_POWER = 3
 """The confidence of a wrist without a hand is raised to this power. The body model reports up to 0.8 for wrists that it
 only guesses, and that becomes 0.5 when cubed.

@@ -18,7 +18,7 @@ from faceloom.landmarks.topology import MOUTH_OUTLINE
 def choose_thickness(sizes: Iterable[tuple[int, int]]) -> int:
     """Return one line thickness for drawings of all the given (width, height) sizes.
 
-    It follows the shortest side, because an upright image does not show a larger face.
+    It follows the shortest side rather than the height, because a tall image does not show a larger face than a wide one.
     """
     return max(1, round(min(map(min, sizes), default=0) / 480))
 
@@ -27,7 +27,7 @@ def draw_control(kind: str, points_px: Floats, size: tuple[int, int], thickness:
     """Draw a control image or a mask for one frame, and return it as uint8 RGB ``[H, W, 3]``.
 
     Args:
-        kind: What to draw. ``control`` is the paper's line drawing. ``face_mask`` is white inside the convex hull of
+        kind: What to draw. ``control`` is SkyReels-A1's line drawing. ``face_mask`` is white inside the convex hull of
             all points, because the nose of a turned head leaves the face's oval. ``keep_mask`` is the negative of
             ``face_mask``. ``lip_mask`` is white inside the outer edge of the lips.
         points_px: The landmarks, ``[478, 2 or 3]``. If they are NaN, the image is black, or white for ``keep_mask``.

@@ -85,10 +85,10 @@ def smooth_skeleton(
 
 
 def hide_outside_points(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
-    """Return a float32 copy of ``points[T, 62, 3]`` with the points outside the image set to zero.
+    """Return a float32 copy of ``points[T, 62, 3]`` in which points outside the image or of low confidence are zero.
 
     ``size`` is the image's width and height. A point that hovers at the edge would flicker, so it stays on the edge
-    until it is clearly outside.
+    until it is clearly outside. The neck is placed between the shoulders again, and is hidden if either of them is.
     """
     is_shown = points[..., 2] >= MIN_CONFIDENCE
     return _finalise_points(

@@ -27,8 +27,8 @@ def extract(
 ) -> LandmarkRecord:
     """Track the largest face of the first frame that shows one through the remaining frames, and return its record.
 
-    Each frame is searched around the face's last position, and then as a whole. A frame without a face is NaN, and not
-    marked as ``found``. Nothing is smoothed.
+    Each frame is searched around the face's last position. If it is not there, the largest face of the whole frame is
+    taken, whoever's it is. A frame without a face is NaN, and not marked as ``found``. Nothing is smoothed.
 
     Args:
         frames: Uint8 RGB frames ``[H, W, 3]`` of any size, which must be the same for all. A portrait is one frame.

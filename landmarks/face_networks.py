@@ -1,8 +1,8 @@
 """Run MediaPipe's face models with LiteRT: the BlazeFace detector, the face mesh and the blendshape model.
 
 Their inputs and outputs are the same as inside MediaPipe's ``FaceLandmarker`` in IMAGE mode, but its processing graph
-is not used. On a CPU, that graph takes a quarter of the time. A ``task_file`` is MediaPipe's model bundle,
-``face_landmarker.task``.
+is not used, because on a CPU it accounts for a quarter of that class's time. A ``task_file`` is MediaPipe's model
+bundle, ``face_landmarker.task``.
 """
 
 import zipfile

@@ -5,9 +5,9 @@ SMIRK predicts the parameters of the FLAME head model from a crop of the face. T
 holds the landmarks of one face in every frame. The pupils are taken from MediaPipe's landmarks, and mapped into each
 FLAME eye by an affine map.
 
-That map is the one difference from the release, which fits it by RANSAC, in px of the image that it draws
-(:func:`carry_robustly`). This backend fits all 16 points of the eye by least squares. The release also smooths the
-head's rotation before it draws; see :meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`.
+This backend fits that map to all 16 points of the eye by least squares, whereas the release fits it by RANSAC, in px of
+the image that it draws (:func:`carry_robustly`). The release also smooths the head's rotation before it draws. This
+backend leaves that to its callers; see :meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`.
 """
 
 from collections.abc import Mapping, Sequence

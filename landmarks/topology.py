@@ -61,7 +61,8 @@ BROWS = (70, 63, 105, 66, 107, 336, 296, 334, 293, 300)
 MOUTH_CORNERS = (61, 291)
 INNER_MOUTH_CORNERS = (78, 308)
 # Each row pairs a column of landmarks across the upper lip with the column of the lower lip that it meets. Both columns
-# run from the lip's outer edge to its inner edge.
+# run from the lip's outer edge to its inner edge. The first row is the middle of the mouth. The next four lead from
+# there to the right corner, and the last four to the left corner.
 LIPS = (
     ((0, 11, 12, 13), (17, 16, 15, 14)),
     ((37, 72, 38, 82), (84, 85, 86, 87)),

@@ -199,7 +199,7 @@ def _confirm_graphics(
 
 
 def _merge_detections(detections: Iterable[OverlayDetection]) -> list[OverlayDetection]:
-    """Merge detections that have the same position and probability, and are at most one frame apart.
+    """Merge detections that have the same probability and about the same position, with at most one frame between them.
 
     The most likely detections come first in the result.
     """

@@ -142,6 +142,7 @@ class WatermarkFinder:
         ]
         """The index at which each unfinished group ends, and its crops."""
         self._before: list[_FaceCrop] = []
+        """The crops of the group that precedes the waiting one."""
         self._waiting_crops: list[_FaceCrop] = []
         """The crops of the last finished group. They wait for the next group, which shows where a watermark ends."""
 

@@ -86,7 +86,8 @@ class DamagedBlock:
         """Return the sources that have changed, failed or disappeared, so that the rebuilt block lacks some of its
         samples.
 
-        The result is :data:`_UNKNOWN_SOURCE` alone if samples are lost and clips are missing, but no source can be named.
+        A source whose file has changed counts even if the block has as many samples as before. The result is
+        :data:`_UNKNOWN_SOURCE` alone if samples are lost and clips are missing, but no source can be named.
 
         Args:
             rebuilt_rows: The ledger rows of the rebuilt block.

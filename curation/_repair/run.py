@@ -1,8 +1,8 @@
-"""Rebuild damaged blocks by curating their clips again.
+"""Rebuild damaged blocks by curating their clips again, or give them up and replace them with empty ones.
 
 A *block* is a group of consecutive clips whose results are written together, and its number is called its *part*. The
-new blocks are first written to the dataset's ``next/`` folder. They replace the damaged ones only once it is known that
-no samples were lost to missing or changed footage.
+new blocks are first written to the dataset's ``next/`` folder. Rebuilt blocks replace the damaged ones only once it is
+known that no samples were lost to missing or changed footage.
 
 The *manifest* lists the input clips, and the *ledger* holds the per-clip results, in one *fragment* per block. A
 *layer* is a group of sample fields with its own files. The *lease* is the lock that keeps other writers out of the
@@ -42,7 +42,7 @@ from faceloom.storage._replacing import NEXT_FOLDER, discard_prepared
 from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
 
-_NAMED = 10
+_MAX_LISTED_NAMES = 10
 """The maximum number of blocks or sources that a message lists."""
 
 
@@ -99,7 +99,8 @@ def repair_blocks(
 def empty_damaged_blocks(root: Path) -> list[int]:
     """Replace the damaged blocks of a dataset with empty ones, and return their part numbers.
 
-    A later run treats their clips as new. The caller must hold the lease.
+    This drops all samples of those blocks, including any that are still readable. A later run treats their clips as
+    new. The caller must hold the lease.
     """
     if parts := find_damaged_blocks(root, thorough=True):
         _prepare_empty_blocks(root, record := DatasetRecord.load(root), parts)
@@ -191,4 +192,6 @@ def _raise_if_sources_lacking(root: Path, sources: set[str]) -> None:
 
 def _join_abridged(names: Sequence[str]) -> str:
     """Join the first few names with commas, and say how many more there are."""
-    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED:,} more" if names[_NAMED:] else "")
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (
+        f" and {len(names) - _MAX_LISTED_NAMES:,} more" if names[_MAX_LISTED_NAMES:] else ""
+    )

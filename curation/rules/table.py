@@ -125,12 +125,12 @@ def _make_limit_rule(limit: Limit, unit: str, section: str, prefix: str = "", *,
     )
 
 
-_LEAST_S = (setting("window.min_frames") - 1) / setting("video.fps")
+_MIN_RUN_S = (setting("window.min_frames") - 1) / setting("video.fps")
 """The shortest usable run of frames, in seconds: ``window.min_frames`` at the nominal analysis rate."""
 _SHORT_TAKE_MIN_RUN_S = (setting("window.min_take_frames") - 1) / setting("video.fps")
 """The lower minimum that applies to short takes, in seconds."""
 _IS_SHORT_TAKE = statistic("duration_s") < (FRAMES - 1) / setting("video.fps")
-_MIN_RUN_WITH_TAKES_S = Applied("fmin", (_LEAST_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _LEAST_S)))
+_MIN_RUN_WITH_TAKES_S = Applied("fmin", (_MIN_RUN_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _MIN_RUN_S)))
 """The shortest usable run when ``window.min_take_frames`` is set, which depends on whether the clip is a short take.
 
 Without a clip's duration, ``fmin`` makes it the limit for long footage.
@@ -239,7 +239,7 @@ RULES: tuple[Rule, ...] = (
         "too_short",
         "probe",
         statistic("duration_s"),
-        _LEAST_S,
+        _MIN_RUN_S,
         told=RuleDisplay("clip too short", "lasts {}", "s", at_zero="has only one frame"),
     ),
     Rule(
@@ -282,13 +282,13 @@ RULES: tuple[Rule, ...] = (
         "no_face",
         "census",
         statistic("face_run_s"),
-        _LEAST_S,
+        _MIN_RUN_S,
         told=RuleDisplay("no face", "the face is gone after {}", "s", RuleCurve.NO_FACE, at_zero="no face is found"),
     ),
     Rule(
         "second_face",
         "census",
-        _make_contested_fraction(_LEAST_S),
+        _make_contested_fraction(_MIN_RUN_S),
         setting("character.max_contested_share"),
         at_most=True,
         told=RuleDisplay("a second face", "shows a second face in {} of the frames", "%", RuleCurve.SECOND_FACE),
@@ -344,7 +344,7 @@ RULES: tuple[Rule, ...] = (
         "face_lost",
         "track",
         statistic("track_run_s"),
-        _LEAST_S,
+        _MIN_RUN_S,
         told=RuleDisplay(
             "face turned away, hidden or gone",
             "the face can be followed for {}",
@@ -357,7 +357,7 @@ RULES: tuple[Rule, ...] = (
         "shot_too_short",
         "track",
         statistic("shot_run_s"),
-        _LEAST_S,
+        _MIN_RUN_S,
         told=RuleDisplay(
             "shot too short",
             "the face can be followed for {} without a cut",
@@ -370,7 +370,7 @@ RULES: tuple[Rule, ...] = (
         "second_face_in_shot",
         "track",
         statistic("single_run_s"),
-        _LEAST_S,
+        _MIN_RUN_S,
         told=RuleDisplay(
             "not alone for long enough",
             "the face is alone in the picture for {} without a cut",
@@ -665,8 +665,8 @@ RULES: tuple[Rule, ...] = (
 """The built-in rules, in the order in which they are applied. A clip is rejected by the first one that it fails."""
 _RULES_BY_NAME = {rule.name: rule for rule in RULES}
 _SHORT_TAKE_REPLACEMENTS = {
-    _LEAST_S: _MIN_RUN_WITH_TAKES_S,
-    _make_contested_fraction(_LEAST_S): _make_contested_fraction(_MIN_RUN_WITH_TAKES_S),
+    _MIN_RUN_S: _MIN_RUN_WITH_TAKES_S,
+    _make_contested_fraction(_MIN_RUN_S): _make_contested_fraction(_MIN_RUN_WITH_TAKES_S),
 }
 """The expressions that are replaced when ``window.min_take_frames`` applies, each with its replacement."""
 _RULES_WITH_SHORT_TAKES = tuple(
@@ -701,7 +701,11 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
 
 
 def find_rule(name: str | None, config: CurationConfig | None) -> Rule | None:
-    """Return the rule with this name, or None if it belongs to another release, or to a measure that ``config`` lacks."""
+    """Return the rule with this name, or None if it belongs to another release, or to a measure that ``config`` lacks.
+
+    A built-in rule is returned as it is in :data:`RULES`, without the lower minimum that :func:`rules_under` may apply
+    to short takes.
+    """
     # Try the built-in rules first. Listing the rules of measures is slow, and one page may look up 300,000 reasons.
     return _RULES_BY_NAME.get(name or "") or next((rule for rule in rules_under(config) if rule.name == name), None)
 
