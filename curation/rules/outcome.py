@@ -29,7 +29,7 @@ class Failed:
 
     Attributes:
         stage: The step or the worker pool in which the error occurred.
-        error: The class name of the exception.
+        error: The class name of the exception, or the way in which a worker was lost, such as ``WorkerDied``.
         message: The error message.
     """
 
