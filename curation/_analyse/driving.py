@@ -201,7 +201,8 @@ class DrivingFaceSelector:
     def _keep_lasting_cuts(self, cuts: Sequence[int]) -> list[int]:
         """Return the first cut of each group of close cuts.
 
-        A group is dropped if the image then returns to what it was, as after a flash or an occlusion.
+        A group is dropped if the image hardly changes across it, or returns to what it was, as after a flash or an
+        occlusion.
         """
         sorted_cuts = np.unique(cuts)
         lasting_cuts = []

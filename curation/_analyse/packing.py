@@ -119,8 +119,8 @@ def _is_mesh(values: np.ndarray) -> bool:
 def _convert_to_integers(values: np.ndarray) -> tuple[np.ndarray, float | None]:
     """Return ``values`` as integers, and the step that they count.
 
-    The step is the largest power of two that reproduces the values exactly. If there is none, or if the values are not
-    floats, return their bits as integers, and None.
+    The step is the largest power of two that reproduces the values exactly. If the values are not floats, or are not
+    exact as 32-bit multiples of :data:`_MIN_STEP`, return their bits as integers, and None.
     """
     bits = values.view(f"i{values.itemsize}")
     if values.dtype.kind != "f":

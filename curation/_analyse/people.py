@@ -36,7 +36,7 @@ class PersonInShot:
     Attributes:
         face: The median box of their face, in source pixels.
         census: The shot's census, with this person as the main character and their panel as the ``content``.
-        neighbours: The other faces, without the bystanders.
+        neighbours: The other faces, without the bystanders. With ``character.own_panel``, only those in the panel.
         silhouettes: The bodies of other people, or None if they were not searched for.
         aside: ``"poster"`` or ``"mirror"`` if this is a bystander beside the shot's main character, and otherwise None.
     """
@@ -147,8 +147,8 @@ def _person(
         id(track) for track in confirmed_tracks if max(face.box.area for face in track.values()) >= min_area
     }
 
-    # The panel search considers the faces that are present for at least half of this person's frames. Posters count
-    # too, because somebody in another panel may sit very still.
+    # The panel search considers the large faces that are present for at least half of this person's frames. Posters
+    # count too, because somebody in another panel may sit very still.
     staying_boxes = [
         _compute_median_box(track)
         for track in other_tracks

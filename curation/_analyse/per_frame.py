@@ -44,7 +44,8 @@ class _PoseFit(NamedTuple):
 
 
 class PerFrameValues:
-    """Lazily computed values for the T frames of a track. They are NaN in frames without a face.
+    """Lazily computed values for the T frames of a track. Except for the colour jumps, they are NaN in frames without a
+    face.
 
     Args:
         canonical: The reference face mesh to which poses are fitted.

@@ -1,7 +1,8 @@
 """Cache the analysis results of one clip that cost decoding or a model, so that later builds can reuse them.
 
-Each result is stored under a hash of everything that it depends on, so nothing ever has to be invalidated. Another
-source file, setting or model gives another key, which is simply not there.
+Each result is stored under a hash of its inputs. Another source file, setting or model gives another key, which is
+simply not there. The keys do not say how the frames were repaired, so the caller clears the store when it finds that
+they are damaged or need other deinterlacing.
 
 A *compact* store saves space: it rounds some results, and compresses their large arrays with :func:`pack_array`.
 """

@@ -4,10 +4,11 @@ The input is the *census* of a shot: a few RGB frames, two per second by default
 output says who is in the shot, and in which frames a person is alone and remains the same person. A *character* is a
 person whose face is large enough to count.
 
-A build calls ``people_of`` in ``curation/_analyse/people.py``, which gives every person a *lane* (one face tracked
-through one shot). It combines the parts of this package: ``_faces.py`` detects faces, ``_rejoining.py`` links them
-across frames, and ``_bystanders.py`` recognises faces on posters and in mirrors. :func:`find_cast` and
-:func:`contested` decide the outcome only with ``character.each=false``, as in the plain ``curate`` command.
+A build calls ``find_people_to_track`` in ``curation/_analyse/people.py``, which chooses the people who get a *lane*
+(one face tracked through one shot). It draws on the parts of this package: ``_faces.py`` detects faces,
+``_rejoining.py`` links them across frames, and ``_bystanders.py`` recognises faces on posters and in mirrors.
+:func:`find_cast` and :func:`contested` decide the outcome only with ``character.each=false``, as in the plain
+``curate`` command.
 """
 
 from faceloom.curation.character._character import Cast as Cast

@@ -130,8 +130,8 @@ def leaps(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray, config:
     """Return for each frame whether the face jumps there from the previous frame, as bool ``[T]``.
 
     Args:
-        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
-        rigid: The indices of the landmarks that no expression moves, ``[B]``.
+        metric: Some or all landmarks in canonical space, in cm, ``[T, P, 3]``.
+        rigid: The indices among these P points of those that no expression moves, ``[B]``.
     """
     return leaping(movements(record, metric, rigid), config)
 
@@ -155,8 +155,8 @@ def movements(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray) -> 
     """Measure how the face changes from the previous frame to each frame.
 
     Args:
-        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
-        rigid: The indices of the landmarks that no expression moves, ``[B]``.
+        metric: Some or all landmarks in canonical space, in cm, ``[T, P, 3]``.
+        rigid: The indices among these P points of those that no expression moves, ``[B]``.
 
     Returns:
         An array ``[T, 4]``. Its columns are the head's turn in degrees, the expression step as a multiple of the median

@@ -33,7 +33,7 @@ _MIN_CORRELATION = 0.9
 """The minimum correlation between a sweep's position and time. It excludes neighbours, who sway back and forth."""
 _MIN_BRIEF_CORRELATION = 0.6
 """The minimum correlation between position and time for a sweep that lasts only a few frames."""
-_LEAST_S = 0.2
+_MAX_BRIEF_S = 0.2
 """A sweep is brief if it lasts less than this many seconds."""
 _MAX_SWEEP_S = 6.0
 """A patch that lasts longer than this many seconds is not a sweep."""
@@ -130,7 +130,7 @@ def _classify_patch(
     crossed_s = times_s @ weights[:, columns] / weights[:, columns].sum(axis=0)
     correlation = float(np.corrcoef(columns, crossed_s)[0, 1]) if len(columns) > 2 and np.ptp(crossed_s) else 0.0
     boxes = [changes.cells_to_box(frame) for frame in cells[is_large]]
-    is_brief = is_large.sum() < _LEAST_S * changes.fps
+    is_brief = is_large.sum() < _MAX_BRIEF_S * changes.fps
     if (
         abs(correlation) < (_MIN_BRIEF_CORRELATION if is_brief else _MIN_CORRELATION)
         or np.median([box.y0 for box in boxes]) > face.y1
@@ -152,8 +152,10 @@ def _classify_patch(
 def _trace_path(
     cells: np.ndarray, is_large: np.ndarray, times_s: np.ndarray, face: Box, body: Box, changes: FrameChanges
 ) -> list[TimedBox]:
-    """Return timed boxes along the path of a patch. While it is next to the person, the face's box is added, as it may
-    be behind it.
+    """Return timed boxes along the path of a patch.
+
+    While the patch is large and next to the person, the face's box is added too, because the passer may be behind the
+    face.
 
     Args:
         cells: The patch's cells in each of its frames, bool ``[n, R, C]``.

@@ -159,9 +159,10 @@ def _iter_parts_beyond_dips(
 
 
 def keep_lasting_silhouettes(silhouettes: Silhouettes, content: Region) -> dict[int, list[Box]]:
-    """Keep the silhouettes whose centre is in ``content`` and that also appear in the previous or next census frame.
+    """Keep the silhouettes whose centre is in ``content`` and that also appear in an adjacent frame of ``silhouettes``.
 
-    Silhouettes that appear only once are mostly hands or errors.
+    Census frames without the tracked face have no entry, and are skipped. Silhouettes that appear only once are mostly
+    hands or errors.
     """
     x, y, w, h = content
     content_box = Box(x, y, x + w, y + h)
