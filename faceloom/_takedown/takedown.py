@@ -16,9 +16,8 @@ Other terms:
   dataset's small tables.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import chain
@@ -33,11 +32,11 @@ from faceloom._takedown.analysis import ClipIdsByBlock, find_analysed_clips, gro
 from faceloom._takedown.choosing import TakedownSelection
 from faceloom._takedown.contents import recover_content_keys
 from faceloom._takedown.decisions import find_remaining_decisions
-from faceloom._takedown.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, find_doubtful_tracks
+from faceloom._takedown.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, DoubtfulTrack, find_doubtful_tracks
 from faceloom._takedown.findings import Findings, Found, FoundSource, Request
 from faceloom._takedown.identity import spare_colliding_tracks
 from faceloom._takedown.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
-from faceloom._takedown.people_shown import list_source_tracks
+from faceloom._takedown.people_shown import TrackSummary, list_source_tracks
 from faceloom._takedown.recognised import (
     RecognisedLanes,
     add_lane_names,
@@ -49,7 +48,7 @@ from faceloom._takedown.recognised import (
 from faceloom._takedown.removal import remove_analysed, remove_clips, remove_stray_stills, remove_strays, rename_groups
 from faceloom._takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
 from faceloom._takedown.survey import TakedownSurvey
-from faceloom._takedown.unsearched import find_alias_gaps, find_search_gaps, recall_search_gaps
+from faceloom._takedown.unsearched import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
 from faceloom._takedown.withholding import plan_withholding
 from faceloom.curation._card.card import update_card
 from faceloom.errors import UserError
@@ -141,43 +140,21 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     # Find the receipts that this request repeats.
     records = [DatasetRecord.load(root) for root in roots]
     receipts_by_dataset = [read_receipts(root) for root in roots]
-    receipts = list(chain(*receipts_by_dataset))
-    # An empty request ignores the receipts of derived datasets. What was taken down only from a repack must not be
-    # removed from its original.
-    named_receipts = (
-        receipt
-        for root, dataset_receipts in zip(roots, receipts_by_dataset, strict=True)
-        if root not in _derived
-        for receipt in dataset_receipts
-    )
-    same_request_receipts = tuple(
-        (receipt for receipt in receipts if receipt.request == request.digest) if request else named_receipts
-    )
+    same_request_receipts = _find_repeated_receipts(request, roots, receipts_by_dataset, _derived)
     if not request and not same_request_receipts:
         raise UserError(
             "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
         )
 
+    # Read the ledgers, and the keys of what these receipts have taken down.
     surveys = [TakedownSurvey(root, thorough=not request) for root in roots]
     ledger = pa.concat_tables(read_ledger(dataset_index, survey) for dataset_index, survey in enumerate(surveys))
-    # Prefer the keys of original datasets. A repack may have had only one person of a source, and its receipt then bars
-    # the whole source.
     original_indices = [
         index for index, root in enumerate(roots) if root not in _derived and not records[index].repacked
     ]
-    original_receipts = [
-        receipt
-        for index in original_indices
-        for receipt in receipts_by_dataset[index]
-        if receipt in same_request_receipts
-    ]
-    taken_before = _join_keys(original_receipts if request and original_indices else same_request_receipts)
-    # Recover the content keys that the receipts of released versions lack. Skip this if a licence was taken down:
-    # sources.parquet does not say why a source was removed, and such footage may come back with another licence.
-    for dataset_index, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
-        if root not in _derived and any(receipt.complete is None for receipt in receipts_by_dataset[dataset_index]):
-            remaining_rows = taken_before.without(ledger.filter(pc.field("root") == dataset_index))
-            taken_before = KeptOut(taken_before.keys.union(recover_content_keys(root, remaining_rows)))
+    taken_before = _join_repeated_keys(request, same_request_receipts, receipts_by_dataset, original_indices)
+    if not request:
+        taken_before = _add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, _derived)
 
     # Choose what the request names, and then the same tracks in other cuts, their copies, and the replaced rows.
     selection = TakedownSelection(ledger, taken_before)
@@ -185,9 +162,11 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     # Also continue earlier takedowns of the same people. A user who decides on a doubtful track adds it to a request
     # whose person may have been removed by now.
     receipts_by_person = {
-        name: [receipt for receipt in receipts if key_of("person", name) in receipt.keys] for name in request.persons
+        name: [receipt for receipt in chain(*receipts_by_dataset) if key_of("person", name) in receipt.keys]
+        for name in request.persons
     }
-    earlier_keys = _join_keys(earlier_receipts := [*chain(same_request_receipts, *receipts_by_person.values())])
+    earlier_receipts = [*chain(same_request_receipts, *receipts_by_person.values())]
+    earlier_keys = _join_keys(earlier_receipts)
     matcher = CrossCutMatcher(surveys, ledger, receipts_by_dataset, earlier_receipts)
     taken_down_tracks = [selection.list_tracks(dataset_index, "taken down") for dataset_index in range(len(roots))]
     people, known_persons = recognise_people(
@@ -211,18 +190,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     named_source_rows = selection.get_named_source_rows()
     neighbouring_samples = selection.get_neighbouring_samples()
     remaining_by_dataset = [selection.get_remaining_rows(dataset_index) for dataset_index in range(len(roots))]
-    remaining_samples = (remaining_rows.filter(mask_kept(remaining_rows)) for remaining_rows in remaining_by_dataset)
-    is_new_person = any(
-        key_of("lane", lane.name) not in earlier_keys.keys for recognised in people for lane in recognised.theirs
-    )
-    doubts_by_dataset = plan_withholding(
-        roots,
-        [
-            find_doubtful_tracks(*doubt_inputs, earlier_keys)
-            for doubt_inputs in zip(roots, people, remaining_samples, strict=True)
-        ],
-        is_new=is_new_person,
-    )
+    doubts_by_dataset = _plan_doubts(roots, people, remaining_by_dataset, earlier_keys)
     keys = selection.collect_keys(request).union(
         selection.collect_content_keys(surveys), taken_before.keys, *(recognised.keys for recognised in people)
     )
@@ -238,18 +206,8 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     ):
         in_dataset = pc.field("root") == dataset_index
         dataset_earlier_keys = KeptOut.of(receipts_by_dataset[dataset_index]).keys
-        named_rows = named_source_rows.filter(in_dataset)
-        sources = set(zip(named_rows["dataset"].to_pylist(), named_rows["source_key"].to_pylist(), strict=True))
-        tracks = tuple(list_source_tracks(root, named_rows["part"].unique().to_pylist(), sources))
-
-        # A source that loses anything loses its whole analysis. Catch up on that for earlier takedowns, too.
-        analysed: ClipIdsByBlock = {}
-        if survey.records:
-            affected_clips = group_clips_by_block(get_affected_rows(keys).filter(in_dataset))
-            if survey.uncleaned and dataset_earlier_keys - keys:
-                earlier_clips = group_clips_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
-                affected_clips |= {part: clips for part, clips in earlier_clips.items() if part in survey.uncleaned}
-            analysed = find_analysed_clips(survey, affected_clips)
+        tracks = _list_tracks_of_sources(root, named_source_rows.filter(in_dataset))
+        analysed = _find_analysis_to_remove(survey, in_dataset, keys, dataset_earlier_keys, get_affected_rows)
 
         dataset_removed_rows = removed_rows.filter(in_dataset)
         lanes = tuple(people[dataset_index].lanes_to_remove)
@@ -269,33 +227,91 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
                     root, remaining_rows, people[dataset_index].people, finished=finished_flags[dataset_index]
                 )
             )
-        unsearched_keys = frozenset(
-            key
-            for receipt in receipts_by_dataset[dataset_index]
-            if not request or receipt in earlier_receipts
-            for key in receipt.unsearched
+        continued_receipts = (
+            receipt for receipt in receipts_by_dataset[dataset_index] if not request or receipt in earlier_receipts
         )
-        gaps += tuple(
-            recall_search_gaps(remaining_rows, KeptOut(unsearched_keys.difference(*(gap.keys for gap in gaps))))
-        )
+        gaps += _recall_other_gaps(remaining_rows, continued_receipts, gaps)
 
-        num_other_tracks = len(other_tracks.filter(in_dataset))
-        shares_audio = bool(len(neighbouring_samples.filter(in_dataset)))
         dataset_found = Found(
-            root,
-            dataset_removed_rows,
-            num_other_tracks,
-            tracks,
-            shares_audio,
-            analysed,
-            lanes,
-            doubts,
-            (),
-            reviewed,
-            survey,
+            root=root,
+            rows=dataset_removed_rows,
+            other_tracks=len(other_tracks.filter(in_dataset)),
+            tracks=tracks,
+            shares_audio=bool(len(neighbouring_samples.filter(in_dataset))),
+            analysed=analysed,
+            lanes=lanes,
+            doubts=doubts,
+            reviewed=reviewed,
+            survey=survey,
+            _keys=dataset_keys,
         )
-        findings_by_dataset.append(replace(dataset_found, _keys=dataset_keys)._with_gaps(gaps))
+        findings_by_dataset.append(dataset_found._with_gaps(gaps))
     return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts)
+
+
+def _find_repeated_receipts(
+    request: Request, roots: Sequence[Path], receipts_by_dataset: Sequence[Sequence[Receipt]], derived: Collection[Path]
+) -> tuple[Receipt, ...]:
+    """Return the receipts of the same request, or for an empty request, all receipts of the named datasets.
+
+    Args:
+        derived: The datasets that the user did not name.
+    """
+    if request:
+        return tuple(receipt for receipt in chain(*receipts_by_dataset) if receipt.request == request.digest)
+    # An empty request ignores the receipts of derived datasets. What was taken down only from a repack must not be
+    # removed from its original.
+    return tuple(
+        receipt
+        for root, dataset_receipts in zip(roots, receipts_by_dataset, strict=True)
+        if root not in derived
+        for receipt in dataset_receipts
+    )
+
+
+def _join_repeated_keys(
+    request: Request,
+    repeated_receipts: Sequence[Receipt],
+    receipts_by_dataset: Sequence[Sequence[Receipt]],
+    original_indices: Sequence[int],
+) -> KeptOut:
+    """Return the keys of the receipts that a request repeats.
+
+    If there are original datasets, only their receipts count, unless the request is empty. A repack may have had only
+    one person of a source, and its receipt then bars the whole source.
+
+    Args:
+        original_indices: The indices of the datasets that the user has named, and that are not repacks.
+    """
+    original_receipts = [
+        receipt for index in original_indices for receipt in receipts_by_dataset[index] if receipt in repeated_receipts
+    ]
+    return _join_keys(original_receipts if request and original_indices else repeated_receipts)
+
+
+def _add_recovered_content_keys(
+    taken_before: KeptOut,
+    roots: Sequence[Path],
+    receipts_by_dataset: Sequence[Sequence[Receipt]],
+    ledger: pa.Table,
+    derived: Collection[Path],
+) -> KeptOut:
+    """Return the keys of earlier takedowns, plus the content keys that the receipts of released versions lack.
+
+    Nothing is added if a licence was taken down: ``sources.parquet`` does not say why a source was removed, and such
+    footage may come back with another licence.
+
+    Args:
+        ledger: The rows of all datasets, with the index of each row's dataset in ``root``.
+        derived: The datasets that the user did not name. They are skipped.
+    """
+    if taken_before.knows("licence"):
+        return taken_before
+    for dataset_index, root in enumerate(roots):
+        if root not in derived and any(receipt.complete is None for receipt in receipts_by_dataset[dataset_index]):
+            remaining_rows = taken_before.without(ledger.filter(pc.field("root") == dataset_index))
+            taken_before = KeptOut(taken_before.keys.union(recover_content_keys(root, remaining_rows)))
+    return taken_before
 
 
 def _join_keys(receipts: Sequence[Receipt]) -> KeptOut:
@@ -386,6 +402,73 @@ def _choose_tracks_in_other_cuts(
             else recognised
         )
     return updated_people
+
+
+def _plan_doubts(
+    roots: Sequence[Path],
+    people: Sequence[RecognisedLanes],
+    remaining_by_dataset: Sequence[pa.Table],
+    earlier_keys: KeptOut,
+) -> list[tuple[DoubtfulTrack, ...]]:
+    """Return the doubtful tracks of each dataset, each with a ``drop`` if it must be newly kept out of training.
+
+    Tracks that the user has restored are left out, unless the people have a lane that no earlier receipt knows.
+
+    Args:
+        people: The recognised lanes of each dataset.
+        remaining_by_dataset: The ledger rows that stay in each dataset.
+        earlier_keys: The receipt keys of the takedowns that this one continues.
+    """
+    is_new_person = any(
+        key_of("lane", lane.name) not in earlier_keys.keys for recognised in people for lane in recognised.theirs
+    )
+    doubts_by_dataset = [
+        find_doubtful_tracks(root, recognised, remaining_rows.filter(mask_kept(remaining_rows)), earlier_keys)
+        for root, recognised, remaining_rows in zip(roots, people, remaining_by_dataset, strict=True)
+    ]
+    return plan_withholding(roots, doubts_by_dataset, is_new=is_new_person)
+
+
+def _list_tracks_of_sources(root: Path, rows: pa.Table) -> tuple[TrackSummary, ...]:
+    """Return summaries of the tracks of the sources that occur in some ledger rows of the dataset ``root``."""
+    sources = set(zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True))
+    return tuple(list_source_tracks(root, rows["part"].unique().to_pylist(), sources))
+
+
+def _find_analysis_to_remove(
+    survey: TakedownSurvey,
+    in_dataset: pc.Expression,
+    keys: frozenset[str],
+    dataset_earlier_keys: frozenset[str],
+    get_affected_rows: Callable[[frozenset[str]], pa.Table],
+) -> ClipIdsByBlock:
+    """Return the clips of one dataset that lose their stored analysis.
+
+    A source that loses anything loses its whole analysis. In blocks that have not been cleaned yet, this catches up on
+    that for earlier takedowns, too.
+
+    Args:
+        in_dataset: A filter for the dataset's ledger rows.
+        keys: The receipt keys of this takedown.
+        dataset_earlier_keys: The keys of all receipts that the dataset already has.
+        get_affected_rows: A cached :meth:`TakedownSelection.get_affected_source_rows`.
+    """
+    if not survey.records:
+        return {}
+    affected_clips = group_clips_by_block(get_affected_rows(keys).filter(in_dataset))
+    if survey.uncleaned and dataset_earlier_keys - keys:
+        earlier_clips = group_clips_by_block(get_affected_rows(keys | dataset_earlier_keys).filter(in_dataset))
+        affected_clips |= {part: clips for part, clips in earlier_clips.items() if part in survey.uncleaned}
+    return find_analysed_clips(survey, affected_clips)
+
+
+def _recall_other_gaps(
+    remaining_rows: pa.Table, receipts: Iterable[Receipt], known_gaps: Sequence[SearchGap]
+) -> tuple[SearchGap, ...]:
+    """Return the remaining footage that the receipts record as unsearched, and that is in none of the known gaps."""
+    unsearched_keys = frozenset(key for receipt in receipts for key in receipt.unsearched)
+    other_keys = unsearched_keys.difference(*(gap.keys for gap in known_gaps))
+    return tuple(recall_search_gaps(remaining_rows, KeptOut(other_keys)))
 
 
 def _make_missing_error(
