@@ -103,11 +103,7 @@ def recognise_people(
     """
     needs_search = names or earlier_keys.knows("lane") or earlier_keys.knows("doubtful")
     views_by_dataset = [_read_people_views(root) if needs_search else [SCHEMA.empty_table()] for root in roots]
-    tables = [
-        pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in dataset_views)
-        for dataset_views in views_by_dataset
-    ]
-    tables = [*map(add_lane_names, tables)]
+    tables = [add_lane_names(_concat_views(views)) for views in views_by_dataset]
     people = pa.concat_tables(tables)
 
     # Find the people's own lanes. All masks run over the lanes of all datasets.
@@ -117,8 +113,9 @@ def recognise_people(
     }
     is_named = np.logical_or.reduce([np.zeros(len(people), bool), *mask_by_name.values()])
     is_named |= _expand_to_same_value(people["person_name"], is_named)  # A name may have spread to several people.
+    is_listed = _mask_among(people["track"], listed_tracks)
     # Another build of the footage may have the same lanes under another person id.
-    is_requested = _expand_to_same_value(people["name"], is_named | _mask_among(people["track"], listed_tracks))
+    is_requested = _expand_to_same_value(people["name"], is_named | is_listed)
     is_theirs = is_requested | earlier_keys.among("lane", people["name"])
     # A lane that is the only one, or that the list names, was not found by comparing faces. It counts as sure below.
     is_only_lane = len(people["name"].filter(is_theirs).unique()) == 1
@@ -129,38 +126,64 @@ def recognise_people(
     was_doubtful = earlier_keys.among("doubtful", people["name"])
     is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
     if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
-        is_doubtful |= was_doubtful | _expand_to_same_value(
-            people["person"], _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
-        )
+        is_stand_in = _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
+        is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
+    is_doubtful |= _mask_linked_by_may_be(roots, people, is_named)
 
-    # Doubt the lanes that list a requested person in `may_be`.
-    may_be_lists = people["may_be"].combine_chunks()
-    is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
-    is_doubtful[pc.list_parent_indices(may_be_lists).to_numpy()[is_named_person]] = True
-    if is_named.any() and any(has_strict_people(DatasetRecord.load(root).config) for root in roots):
-        is_doubtful |= _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
     # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
     # from shot to shot.
-    is_doubtful |= (
-        matcher.mark_and_match(
-            DOUBT_MARK, tables, _expand_to_same_value(people["name"], is_doubtful) & ~is_theirs & (grades == 0)
-        )
-        > 0
-    )
+    leaves_mark = _expand_to_same_value(people["name"], is_doubtful) & ~is_theirs & (grades == 0)
+    is_doubtful |= matcher.mark_and_match(DOUBT_MARK, tables, leaves_mark) > 0
     is_doubtful = _expand_to_same_value(people["name"], is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
 
-    is_sure = np.asarray(people["sure"]) | _mask_among(people["track"], listed_tracks) | is_only_lane
-    tables = [
+    is_sure = np.asarray(people["sure"]) | is_listed | is_only_lane
+    recognised = _split_by_dataset(tables, is_theirs, is_doubtful, is_sure)
+    return recognised, {name for name, mask in mask_by_name.items() if mask.any()}
+
+
+def _concat_views(views: Sequence[pa.Table]) -> pa.Table:
+    """Concatenate versions of one dataset's ``people.parquet``, with only the columns and types of its schema."""
+    return pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in views)
+
+
+def _mask_linked_by_may_be(roots: Sequence[Path], people: pa.Table, is_named: _Mask) -> _Mask:
+    """Return a mask of the lanes that list a requested person in ``may_be``.
+
+    If any dataset clusters people strictly, the mask also has the lanes of everybody who is in the ``may_be`` of all
+    lanes of a requested person.
+
+    Args:
+        people: The lanes of all datasets.
+        is_named: A mask of the requested people's lanes.
+    """
+    may_be_lists = people["may_be"].combine_chunks()
+    is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
+    is_linked = np.zeros(len(people), bool)
+    is_linked[pc.list_parent_indices(may_be_lists).to_numpy()[is_named_person]] = True
+    if is_named.any() and any(has_strict_people(DatasetRecord.load(root).config) for root in roots):
+        is_linked |= _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
+    return is_linked
+
+
+def _split_by_dataset(
+    tables: Sequence[pa.Table], is_theirs: _Mask, is_doubtful: _Mask, is_sure: _Mask
+) -> list[RecognisedLanes]:
+    """Return the result for each dataset, from masks that run over the lanes of all datasets in order.
+
+    Args:
+        tables: The lanes of each dataset.
+        is_sure: The new values of the column ``sure``.
+    """
+    updated_tables = [
         with_columns(table, sure=pa.array(sure_mask))
         for table, sure_mask in zip(tables, split_by_tables(tables, is_sure), strict=True)
     ]
-    recognised = [
+    return [
         RecognisedLanes(table, to_stored_lanes(table.filter(their_mask)), to_stored_lanes(table.filter(doubtful_mask)))
         for table, their_mask, doubtful_mask in zip(
-            tables, split_by_tables(tables, is_theirs), split_by_tables(tables, is_doubtful), strict=True
+            updated_tables, split_by_tables(tables, is_theirs), split_by_tables(tables, is_doubtful), strict=True
         )
     ]
-    return recognised, {name for name, mask in mask_by_name.items() if mask.any()}
 
 
 def add_lane_names(people: pa.Table) -> pa.Table:
