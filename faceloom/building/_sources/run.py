@@ -54,7 +54,7 @@ from faceloom.curation._planning.revisions import (
 from faceloom.curation.manifest._stamps import MISSING_SIZE
 from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest._unboxed import find_taken_down
-from faceloom.curation.manifest.clips import Manifest, open_manifest
+from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
 from faceloom.curation.manifest.ingest import _escape_unprintable
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
@@ -128,19 +128,18 @@ def compare_sources(
     curated = read_curated_sources(dataset, revisions)
     reused_sources = [read_curated_sources(reused_dataset, read_revisions(reused_dataset)) for reused_dataset in reused]
     reused_tables = [join_sources(reused_sources, list(map(read_sources, reused)))] if reused else []
-    listing = _merge_listings(stored, _list_taken_down(reused_tables[0][1])) if reused_tables else stored
+    last_listing = _merge_listings(stored, _list_taken_down(reused_tables[0][1])) if reused_tables else stored
 
     # Restore the known names, and align the dataset's tables with the listing.
     manifest, listed, lines = _rename_sources(
-        path, [*reused_tables, (_add_forgotten_sources(request, curated), listing)], receipts, checksum_reader
+        path, [*reused_tables, (_add_forgotten_sources(request, curated), last_listing)], receipts, checksum_reader
     )
     curated_rows = look_up_sources(curated, listed["source"])
-    last_seen = look_up_sources(listing, listed["source"])
+    last_seen = look_up_sources(last_listing, listed["source"])
     revision_numbers = RevisionIndex(revisions).get_source_revisions(np.asarray(listed["source"]))
 
     # Find the sources and clips to curate again.
     is_within_limit = np.asarray(listed["row"]) < manifest.count(request.limit)
-
     to_check = with_columns(listed, revision=revision_numbers, stamp=null_unless(is_within_limit, listed["stamp"]))
     is_changed, is_unreadable = find_changed(dataset, to_check, curated_rows, last_seen, checksum_reader)
     _refuse_namesakes(request, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
@@ -149,50 +148,28 @@ def compare_sources(
     )
     is_barred |= is_changed & to_bool_mask(last_seen["taken_down"].is_valid())
     is_changed &= ~is_barred
-    retried_clips = []
-    if request.retry_failed:
-        retried_clips = find_failed_clips(dataset, manifest, request.limit)
-    elif to_bool_mask(curated["defect"]).any():
-        retried_clips = find_clips_hit_by_defects(dataset, manifest, request.limit)
+    retried_clips = _find_clips_to_retry(request, manifest, curated)
     revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_clips)
     revision_numbers[is_changed] = len(revisions) + 1
 
     # Build the new `sources.parquet`.
     is_missing = to_bool_mask(pc.equal(listed["size"], MISSING_SIZE))
     is_curated = to_bool_mask(curated_rows["source"].is_valid())
-    is_settled = (
-        is_within_limit & ~is_unreadable & ~is_barred & ~(is_missing & to_bool_mask(last_seen["source"].is_valid()))
-    )
+    was_seen = to_bool_mask(last_seen["source"].is_valid())
+    is_settled = is_within_limit & ~is_unreadable & ~is_barred & ~(is_missing & was_seen)
     new_rows = _make_listing_rows(with_columns(listed, revision=revision_numbers), curated_rows, last_seen, is_settled)
-    listing = _merge_listings(new_rows.filter(is_within_limit | is_curated), listing)
+    listing = _merge_listings(new_rows.filter(is_within_limit | is_curated), last_listing)
     missing = _find_missing(curated, listing, keep_rows(listed, np.flatnonzero(~is_missing)))
     listing = _note_unread_photos(request, _mark_missing(listing, missing))
 
     # Collect the notes for the user.
-    changed_message = (
-        "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY"
-    )
-    lines += format_source_note(listed.filter(is_changed & is_curated), changed_message)
-    lines += format_source_note(
-        listed.filter(is_barred & is_curated), "the file has changed, but is not decided again after a takedown"
-    )
-    lines += format_source_note(
-        listed.filter(is_unreadable), "the file cannot be read, so it may have changed unnoticed"
-    )
+    lines += _describe_changes(listed, is_changed & is_curated, is_barred & is_curated, is_unreadable)
     lines += _describe_missing(request, missing)
     lines += _describe_unsearched(
         receipts, listed.filter(is_changed | (to_bool_mask(curated_rows["failed"]) & bool(retried_clips)))
     )
     for origin, origin_sources in zip(reused, reused_sources, strict=True):
-        is_omitted = ~is_in_array(origin_sources["source"], listed["source"].filter(~is_missing)) & ~is_in_array(
-            origin_sources["source"], curated["source"]
-        )
-        is_omitted &= ~to_bool_mask(origin_sources["failed"]) & to_bool_mask(origin_sources["duplicate_of"].is_null())
-        # A video whose name is ambiguous between the reused builds is not read. Any listed file of its size may be that
-        # video.
-        is_omitted &= is_in_array(origin_sources["source"], reused_tables[0][0]["source"]) | ~is_in_array(
-            parse_sizes(origin_sources["checksum"]), listed["size"]
-        )
+        is_omitted = _mask_omitted(origin_sources, reused_tables[0][0], listed, is_missing, curated)
         lines += format_source_note(
             origin_sources.filter(is_omitted), f"not in this footage, so only {origin} has its clips; keep that build"
         )
@@ -202,17 +179,22 @@ def compare_sources(
     continues = not is_missing.all() and (
         _is_next_download(listed, curated, missing) or _is_list_from_same_folders(request, listed, curated)
     )
-    source_counts = {
-        "new": (is_within_limit & ~is_curated).sum(),
-        "changed": (is_changed & is_curated).sum(),
-        "gone": len(missing),
-    }
-    reads_analysis = bool(to_bool_mask(curated["older"]).any())
-    by_manifest = {
-        part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
-    }
     return SourceComparison(
-        dataset, revision, continues, lines, source_counts, stored, listing, reads_analysis, by_manifest
+        dataset=dataset,
+        revision=revision,
+        continues=continues,
+        lines=lines,
+        counts={
+            "new": (is_within_limit & ~is_curated).sum(),
+            "changed": (is_changed & is_curated).sum(),
+            "gone": len(missing),
+        },
+        stored=stored,
+        seen=listing,
+        reads_analysis=bool(to_bool_mask(curated["older"]).any()),
+        by_manifest={
+            part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
+        },
     )
 
 
@@ -363,6 +345,15 @@ def _find_barred(taken_down: KeptOut, manifest: Manifest, curated: pa.Table, is_
     return is_barred
 
 
+def _find_clips_to_retry(request: BuildRequest, manifest: Manifest, curated: pa.Table) -> list[Clip]:
+    """Return the failed clips to curate again. Without ``--retry-failed``, these are only those that a defect has hit."""
+    if request.retry_failed:
+        return find_failed_clips(request.dataset, manifest, request.limit)
+    if to_bool_mask(curated["defect"]).any():
+        return find_clips_hit_by_defects(request.dataset, manifest, request.limit)
+    return []
+
+
 def _make_listing_rows(listed: pa.Table, curated: pa.Table, last_seen: pa.Table, is_settled: Flags) -> pa.Table:
     """Return the new rows of ``sources.parquet`` for the listed sources. The three tables are aligned row by row.
 
@@ -434,6 +425,48 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     return _merge_listings(
         pa.Table.from_pylist([{"source": 0, "size": num_photos, "unread_photos": footage}], SCHEMA), listing
     )
+
+
+def _describe_changes(listed: pa.Table, is_changed: Flags, is_barred: Flags, is_unreadable: Flags) -> Iterator[str]:
+    """Yield notes on the listed sources whose files have changed, or may have.
+
+    Args:
+        is_changed: The changed sources that are curated again.
+        is_barred: The changed sources that are not curated again, because of a takedown.
+        is_unreadable: The sources whose files could not be read to find out.
+    """
+    yield from format_source_note(
+        listed.filter(is_changed),
+        "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY",
+    )
+    yield from format_source_note(
+        listed.filter(is_barred), "the file has changed, but is not decided again after a takedown"
+    )
+    yield from format_source_note(
+        listed.filter(is_unreadable), "the file cannot be read, so it may have changed unnoticed"
+    )
+
+
+def _mask_omitted(
+    origin_sources: pa.Table, joined_sources: pa.Table, listed: pa.Table, is_missing: Flags, curated: pa.Table
+) -> Flags:
+    """Return a mask of the sources of a reused build that are neither in this footage nor in the dataset.
+
+    Sources that failed or are duplicates do not count.
+
+    Args:
+        origin_sources: The curated sources of the reused build.
+        joined_sources: The curated sources of all reused builds, without those whose names are ambiguous.
+        is_missing: A mask of the listed sources whose files do not exist.
+    """
+    sources = origin_sources["source"]
+    is_omitted = ~is_in_array(sources, listed["source"].filter(~is_missing)) & ~is_in_array(sources, curated["source"])
+    is_omitted &= ~to_bool_mask(origin_sources["failed"]) & to_bool_mask(origin_sources["duplicate_of"].is_null())
+    # A video whose name is ambiguous between the reused builds is not read. Any listed file of its size may be that
+    # video.
+    is_unambiguous = is_in_array(sources, joined_sources["source"])
+    is_omitted &= is_unambiguous | ~is_in_array(parse_sizes(origin_sources["checksum"]), listed["size"])
+    return is_omitted
 
 
 def _describe_unsearched(receipts: list[Receipt], retried_sources: pa.Table) -> Iterator[str]:
