@@ -415,34 +415,21 @@ def _make_plan(
 
         # Work out what must change, without writing anything.
         chosen, choice = _choose_clips(dataset, base, out, record, config)
-        update_plan = plan_changes(
-            dataset, out, record, "all", chosen, () if is_new else read_record(out)._find_stale_parts(base)
-        )
-        num_samples_by_part = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
-        if chosen is not None:
-            num_samples_by_part = dict(enumerate(map(len, chosen)))
+        stale_parts = () if is_new else read_record(out)._find_stale_parts(base)
+        update_plan = plan_changes(dataset, out, record, "all", chosen, stale_parts)
+        num_samples_by_part = _count_samples_by_part(base, chosen)
         num_parts = base.manifest.blocks
         num_samples = sum(num_samples_by_part.values())
         done_parts = update_plan.complete_parts
-        if (retry_ids := update_plan.refused if retry else {}) or len(done_parts) < num_parts:
+        retry_ids = update_plan.refused if retry else {}
+        if retry_ids or len(done_parts) < num_parts:
             record = record.model_copy(update={"complete": False})
 
+        # Create the export, or apply the changes to the existing one.
         try:
             if is_new:
-                record = record.model_copy(
-                    update={"subfolder_digits": record.target._choose_subfolder_digits(num_samples)}
-                )
-                record = record.model_copy(update={"takedowns": len(read_receipts(dataset))})
-                make_folder(out)
-                # The record comes first, because without it the folder's contents would count as somebody else's.
-                _store_record(out, record)
-            # A build's own export is found by its location, so only other exports are registered with the dataset.
-            if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
-                register_derivative(dataset, Derivative.from_output(dataset, "export", out))
-            if choice is not None:
-                choice.save(out)
-            for folder in record.target.folders:
-                make_folder(out / folder)
+                record = _create_export(dataset, out, record, num_samples)
+            _set_up_export(dataset, out, record, choice)
         except OSError as error:
             raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
         if not is_new:
@@ -452,25 +439,61 @@ def _make_plan(
             # The update marks an export as incomplete if its tar shards still have to change.
             record = read_record(out) if record.target._packed else record
 
-    shapes = None if record.crops is None else ExportCrops(record.crops, config)
-    samples_done = sum(num_samples_by_part[part] for part in done_parts)
-    notes = choice.notes if choice else ()
-    max_repeated_share = config.video.max_repeated_share if config.quality.judge_exports else None
-    plan = ExportPlan(
-        dataset,
-        out,
-        record,
-        num_parts,
-        num_samples,
-        samples_done,
-        done_parts,
-        drivers,
-        chosen,
-        shapes,
-        notes,
-        max_repeated_share,
+    return ExportPlan(
+        dataset=dataset,
+        out=out,
+        record=record,
+        parts=num_parts,
+        samples=num_samples,
+        done=done_parts,
+        drivers=drivers,
+        chosen=chosen,
+        shapes=None if record.crops is None else ExportCrops(record.crops, config),
+        samples_done=sum(num_samples_by_part[part] for part in done_parts),
+        notes=choice.notes if choice else (),
+        max_repeated_share=config.video.max_repeated_share if config.quality.judge_exports else None,
+        _left_out=update_plan.left_out,
+        _followed=applied_changes,
+        _refused=retry_ids,
     )
-    return replace(plan, _left_out=update_plan.left_out, _followed=applied_changes, _refused=retry_ids)
+
+
+def _count_samples_by_part(base: DatasetRecord, chosen: Sequence[frozenset[str]] | None) -> dict[int, int]:
+    """Return the number of samples to process in each part.
+
+    Args:
+        chosen: The ids of the chosen clips of each part, or None if all samples count.
+    """
+    if chosen is not None:
+        return dict(enumerate(map(len, chosen)))
+    return {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
+
+
+def _create_export(dataset: Path, out: Path, record: ExportRecord, num_samples: int) -> ExportRecord:
+    """Create the folder of a new export, and store its record there.
+
+    Returns:
+        The stored record, which also has the layout of the subfolders and the dataset's number of takedowns.
+    """
+    record = record.model_copy(update={"subfolder_digits": record.target._choose_subfolder_digits(num_samples)})
+    record = record.model_copy(update={"takedowns": len(read_receipts(dataset))})
+    make_folder(out)
+    # The record comes first, because without it the folder's contents would count as somebody else's.
+    _store_record(out, record)
+    return record
+
+
+def _set_up_export(dataset: Path, out: Path, record: ExportRecord, choice: ExportClipChoice | None) -> None:
+    """Register an export with its dataset, store its selection if it has one, and create the trainer's folders.
+
+    A build's own export is not registered, because it is found by its location.
+    """
+    if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
+        register_derivative(dataset, Derivative.from_output(dataset, "export", out))
+    if choice is not None:
+        choice.save(out)
+    for folder in record.target.folders:
+        make_folder(out / folder)
 
 
 def _choose_clips(
