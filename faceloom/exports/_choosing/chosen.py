@@ -21,6 +21,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
@@ -37,13 +38,14 @@ from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._selecting.choosing import choose_samples
 from faceloom.shards._selecting.composition import describe_selection
 from faceloom.shards._selecting.selection import SampleQuota
-from faceloom.shards._selecting.traits import mask_matching_samples, read_traits
+from faceloom.shards._selecting.traits import SampleTraits, mask_matching_samples, read_traits
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import parquet_source, write_table
 
 _NAME = "chosen.parquet"
 """The file in the export that stores the selection."""
+_Mask = npt.NDArray[np.bool_]
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,21 @@ class ExportClipChoice:
         write_table(out / _NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
 
 
+@dataclass(frozen=True)
+class _EarlierChoice:
+    """The stored selection of earlier runs, as masks over the dataset's present samples.
+
+    Attributes:
+        num_parts: The number of parts that it was made from, or 0 if none is stored.
+        was_dropped: The unselected samples that were dropped or did not match ``--where``.
+    """
+
+    num_parts: int
+    was_chosen: _Mask
+    was_unwanted: _Mask
+    was_dropped: _Mask
+
+
 def select_export_clips(
     dataset: Path,
     base: DatasetRecord,
@@ -100,67 +117,88 @@ def select_export_clips(
     Raises:
         UserError: If no clip is selected, or if the clips of an earlier run cannot be selected again.
     """
-    traits = read_traits(dataset, base)
-    num_fitting_lengths = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
-    traits = replace(traits, seconds=np.array(seconds)[np.maximum(num_fitting_lengths - 1, 0)])
+    traits = _use_clip_durations(read_traits(dataset, base), seconds)
     table = SampleTable(dataset, base)
-    is_allowed = mask_matching_samples(table, traits, where, may_be_none=bool(committed_parts))
+    is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_parts))
     ids_by_part = [
         rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
     ]
-
-    # Read what earlier runs selected, and what was unwanted or dropped at that time.
-    stored_choice, num_stored_parts = _read_stored_choice(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
-    was_unwanted = was_dropped = np.zeros(len(traits), bool)
-    if "chosen" in stored_choice.column_names:
-        was_unwanted = traits.mask_clips(stored_choice["clip_id"].filter(pc.invert(stored_choice["chosen"])))
-        was_dropped = traits.mask_clips(stored_choice["clip_id"].filter(pc.is_null(stored_choice["chosen"])))
-    stays_chosen = traits.mask_clips(stored_choice["clip_id"]) & ~was_unwanted & ~was_dropped
+    earlier = _read_earlier_choice(out, traits)
 
     # Find what is unwanted now. If a reviewer's cut has replaced a selected sample, its successor inherits the
     # selection.
     left_out = table.read_left_out()
     is_dropped = traits.mask_clips(table.sources.dropped["clip_id"])
-    is_unwanted = (traits.mask_clips(get_always_left_out_ids(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
-    is_allowed = is_allowed & ~is_unwanted
-    stays_chosen |= traits.mask_clips(
-        pa.array(
-            find_recut_sample_ids(dataset, traits.clip_id.filter(stays_chosen & is_unwanted).to_pylist()), pa.string()
-        )
-    )
+    is_always_left_out = traits.mask_clips(get_always_left_out_ids(left_out))
+    is_unwanted = (is_always_left_out & ~is_dropped) | (is_dropped & earlier.was_unwanted)
+    is_allowed = is_matching & ~is_unwanted
+    is_available = is_allowed & ~is_dropped
+    had_place = earlier.was_chosen | _mask_successors(dataset, traits, earlier.was_chosen & is_unwanted)
 
-    # Determine the candidates. Unless a selected clip has lost its place, they are those in new parts and those that
-    # waited.
-    starts_afresh = not num_stored_parts or np.any(was_unwanted & is_allowed)
-    is_candidate = is_allowed & ~is_dropped
-    if not starts_afresh and not np.any(stays_chosen & ~is_allowed):
-        is_candidate &= traits.mask_clips(pa.chunked_array(ids_by_part[num_stored_parts:], pa.string())) | was_dropped
-    stays_chosen = np.zeros(len(traits), bool) if starts_afresh else stays_chosen & is_allowed
-    stays_chosen |= (
-        is_allowed & ~is_dropped & traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
-    )
+    # Determine the clips that are selected in any case, and the candidates for the remaining room. Unless a selected
+    # clip has lost its place, the candidates are those in new parts and those that waited.
+    starts_afresh = not earlier.num_parts or np.any(earlier.was_unwanted & is_allowed)
+    is_candidate = is_available.copy()
+    if not starts_afresh and not np.any(had_place & ~is_allowed):
+        in_new_part = traits.mask_clips(pa.chunked_array(ids_by_part[earlier.num_parts :], pa.string()))
+        is_candidate &= in_new_part | earlier.was_dropped
+    stays_chosen = np.zeros(len(traits), bool) if starts_afresh else had_place & is_allowed
+    is_cut_by_hand = traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
+    stays_chosen |= is_available & is_cut_by_hand
     # A worse copy of other footage would use up some of the quota.
     is_candidate &= ~traits.mask_clips(filter_still_left_out(left_out, traits.clip_id.filter(~is_allowed))["clip_id"])
 
+    # Select the clips.
     is_taken = (
         choose_samples(traits, selection, is_candidate, stays_chosen)
-        if is_candidate.any() or not (num_stored_parts or (is_unwanted | is_dropped).any())
+        if is_candidate.any() or not (earlier.num_parts or (is_unwanted | is_dropped).any())
         else stays_chosen
     )
     chosen_ids = frozenset(traits.clip_id.filter(is_taken).to_pylist())
     parts = tuple(chosen_ids.intersection(part_ids.to_pylist()) for part_ids in ids_by_part)
-    if not num_stored_parts and any(
+    if not earlier.num_parts and any(
         previous_ids != parts[part] for part, previous_ids in read_previous_choice(out, committed_parts).items()
     ):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
 
-    notes = describe_selection(traits, selection, is_allowed & ~is_dropped, is_taken & ~is_dropped)
+    notes = describe_selection(traits, selection, is_available, is_taken & ~is_dropped)
     if not starts_afresh:
         # The caps need not be the reason for a shortfall, because clips that were taken down are not replaced.
         notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
     is_waiting = (is_dropped | ~is_allowed) & ~is_unwanted & ~is_taken
     unwanted_ids, waiting_ids = (tuple(traits.clip_id.filter(mask).to_pylist()) for mask in (is_unwanted, is_waiting))
     return ExportClipChoice(parts, notes, unwanted_ids, waiting_ids)
+
+
+def _use_clip_durations(traits: SampleTraits, seconds: Sequence[float]) -> SampleTraits:
+    """Return the traits with each sample's duration replaced by that of the longest clip that fits into it.
+
+    Args:
+        seconds: The durations that a clip may have, in ascending order. The first is used if none fits.
+    """
+    num_fitting_lengths = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
+    return replace(traits, seconds=np.array(seconds)[np.maximum(num_fitting_lengths - 1, 0)])
+
+
+def _read_earlier_choice(out: Path, traits: SampleTraits) -> _EarlierChoice:
+    """Read what earlier runs selected, and what was unwanted or dropped then. Without a stored selection, nothing was.
+
+    Raises:
+        UserError: If the stored selection is damaged or cannot be read.
+    """
+    stored_choice, num_stored_parts = _read_stored_choice(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
+    was_unwanted = was_dropped = np.zeros(len(traits), bool)
+    if "chosen" in stored_choice.column_names:
+        was_unwanted = traits.mask_clips(stored_choice["clip_id"].filter(pc.invert(stored_choice["chosen"])))
+        was_dropped = traits.mask_clips(stored_choice["clip_id"].filter(pc.is_null(stored_choice["chosen"])))
+    was_chosen = traits.mask_clips(stored_choice["clip_id"]) & ~was_unwanted & ~was_dropped
+    return _EarlierChoice(num_stored_parts, was_chosen, was_unwanted, was_dropped)
+
+
+def _mask_successors(dataset: Path, traits: SampleTraits, samples: _Mask) -> _Mask:
+    """Return a mask of the samples that have replaced those in the mask ``samples`` because of a reviewer's cut."""
+    successor_ids = find_recut_sample_ids(dataset, traits.clip_id.filter(samples).to_pylist())
+    return traits.mask_clips(pa.array(successor_ids, pa.string()))
 
 
 def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
