@@ -322,16 +322,10 @@ class _UpdatePlanner:
         bereft_ids = set(self._find_bereft(stored_samples, fragment, erased_ids))
         borrower_ids = set(self._find_borrowers(fragment, left_out))
 
-        # Most clips simply stay exported, so convert only the other rows to Python objects.
-        ids_to_inspect = pa.array(
-            row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out], pa.string()
-        )
-        needs_inspection = pc.or_(
-            pc.is_in(fragment["clip_id"], ids_to_inspect), pc.not_equal(fragment["outcome"], "exported")
-        )
+        ids_to_inspect = row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
         changes.settled += len(row_ids - erased_ids - unchosen_ids)
         is_untraced = self._is_untraced(fragment)
-        for row in fragment.filter(needs_inspection).to_pylist():
+        for row in _list_rows_to_inspect(fragment, ids_to_inspect):
             clip_id = row["clip_id"]
             state = read_state(row)
             reason = left_out.get(clip_id)
@@ -350,21 +344,8 @@ class _UpdatePlanner:
                     row, state, has_invalid_reference=clip_id in borrower_ids, looks=looks
                 )
             else:
-                reason_applies = state in SET_ASIDE_STATES or self._is_reason_in_scope(clip_id, reason)
-                action = ClipUpdateAction.SET_ASIDE if reason_applies and row["message"] != reason.message else None
-
-            # Record the action, and note whether the clip leaves work for the run.
-            if action is not None:
-                changes.actions.setdefault(part, {})[clip_id] = action
-            elif row["error"] not in (None, ClipExportState.UNFIT) and (
-                state in SET_ASIDE_STATES or is_retryable_failure(row["stage"], row["error"], has_clips())
-            ):
-                changes.refused.setdefault(part, set()).add(clip_id)
-            if action in (ClipUpdateAction.CUT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
-                changes.lacking.add(part)
-                changes.settled -= 1
-                if state in STATES_WITH_FILES:
-                    changes.mending.add(part)
+                action = self._choose_action_for_left_out(row, state, reason)
+            _record_action(changes, part, row, state, action, has_clips)
 
         changes.erased |= erased_ids
         if wanted_ids - row_ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
@@ -390,6 +371,16 @@ class _UpdatePlanner:
         if has_invalid_reference or missing_parts or state is ClipExportState.BEREFT:
             return None if is_mending else ClipUpdateAction.MEND
         return None if is_exported else ClipUpdateAction.RESTORE
+
+    def _choose_action_for_left_out(
+        self, row: _Row, state: ClipExportState, reason: ExportExclusionReason
+    ) -> ClipUpdateAction | None:
+        """Return the action for a clip that has files but is left out, or None if it needs none.
+
+        It needs none if its row already has this reason, or if it is exported and the reason is outside the scope.
+        """
+        reason_applies = state in SET_ASIDE_STATES or self._is_reason_in_scope(row["clip_id"], reason)
+        return ClipUpdateAction.SET_ASIDE if reason_applies and row["message"] != reason.message else None
 
     def _is_reason_in_scope(self, clip_id: str, reason: ExportExclusionReason | None) -> bool:
         """Return whether a clip is left out for a reason that this update's scope applies. This is False if ``reason``
@@ -553,6 +544,47 @@ class _UpdatePlanner:
     def _read_samples(self, parts: Iterable[int]) -> Iterator[pa.Table]:
         """Yield a table of the dataset's samples for each of ``parts``, without those that were taken down."""
         yield from ClipTable(self._dataset, parts).iter_samples(["dataset"], self._taken_down)
+
+
+def _list_rows_to_inspect(fragment: pa.Table, clip_ids: Collection[str]) -> list[_Row]:
+    """Return the rows of a fragment that have one of these ids, or whose outcome is not ``exported``.
+
+    Most clips simply stay exported, so converting only the others to Python objects saves time.
+    """
+    needs_inspection = pc.or_(
+        pc.is_in(fragment["clip_id"], pa.array(clip_ids, pa.string())), pc.not_equal(fragment["outcome"], "exported")
+    )
+    rows: list[_Row] = fragment.filter(needs_inspection).to_pylist()
+    return rows
+
+
+def _record_action(
+    changes: ExportUpdatePlan,
+    part: int,
+    row: _Row,
+    state: ClipExportState,
+    action: ClipUpdateAction | None,
+    has_clips: Callable[[], bool],
+) -> None:
+    """Add a clip's action to the plan, and note whether the clip leaves work for the run: a retry, a cut or mending.
+
+    Args:
+        action: None if the clip needs no action.
+        has_clips: Returns whether the export has any exported clip.
+    """
+    clip_id = row["clip_id"]
+    if action is not None:
+        changes.actions.setdefault(part, {})[clip_id] = action
+    elif row["error"] not in (None, ClipExportState.UNFIT) and (
+        state in SET_ASIDE_STATES or is_retryable_failure(row["stage"], row["error"], has_clips())
+    ):
+        changes.refused.setdefault(part, set()).add(clip_id)
+
+    if action in (ClipUpdateAction.CUT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
+        changes.lacking.add(part)
+        changes.settled -= 1
+        if state in STATES_WITH_FILES:
+            changes.mending.add(part)
 
 
 def _choose_action_without_files(
