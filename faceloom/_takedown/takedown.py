@@ -500,6 +500,10 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
 
     If it is interrupted, each dataset is left either as it was or as it will be, and the same request continues the work.
 
+    Every dataset, even one that gets no receipt, also loses the data that belongs to no ledger row, the analysis that
+    cannot be trusted, and the stills whose lanes are gone. Groups of people that are named after a removed clip are
+    renamed.
+
     Args:
         reason: The user's reason, which is stored in the receipts.
 
@@ -580,9 +584,10 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
 
 
 def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
-    """Update the catalogue tables that readers and the next takedown need, if the dataset had them before.
+    """Update the catalogue tables that readers and the next takedown need. Do nothing if there was no catalogue.
 
-    The next build updates the rest. A failure is only logged, because a stale catalogue merely costs time.
+    The ledger's table is always updated, and those of spans, captions, lanes and measures if the dataset had them
+    before. The next build updates the rest. A failure is only logged, because a stale catalogue merely costs time.
 
     Args:
         table_names: The tables that the catalogue had before the takedown.

@@ -319,7 +319,8 @@ def prepare(
 ) -> ExportPlan:
     """Validate the options and the dataset, begin the export in ``out``, and return the plan for the remaining work.
 
-    An existing export is first updated with the dataset's takedowns, dropped clips and captions.
+    An existing export is first updated with the dataset's takedowns, left-out clips and captions. It loses the clips that
+    the dataset no longer has.
 
     Args:
         trainer: The name that ``--for`` takes.
@@ -396,7 +397,9 @@ def _make_plan(
 ) -> ExportPlan:
     """Create the export or update the existing one, and return the plan for the clips that remain to be cut.
 
-    If the request is refused, nothing has changed, except that takedowns are applied in any case.
+    Takedowns are applied as soon as the options are known to fit the existing export, and stay applied if the condition
+    or the selection is then refused. An update also removes the clips of parts that were cut from blocks which the
+    dataset no longer has.
 
     Args:
         record: The requested options.
@@ -535,6 +538,9 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
 def _sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
     """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
 
+    Whatever the scope, the export loses the clips that the dataset no longer has, and all clips of the parts that were
+    cut from another history of the dataset.
+
     Args:
         scope: Which changes of the dataset are applied.
         looks: Also compare the files with the rows. A takedown then searches for files without a row, and any other
@@ -574,7 +580,7 @@ def _resolve_export_lengths(
     """Return the clip lengths in frames that the value of ``--frames`` stands for.
 
     By default, these are the lengths that the dataset was built for, if there are several and they suit the trainer.
-    Otherwise the default is the longest length that fits.
+    Otherwise the default is the longest length that fits. With ``auto``, the lengths that do not fit are skipped.
 
     Args:
         config: The settings with which the dataset was curated.
@@ -637,12 +643,12 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
 def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
 
-    An earlier record takes over the requested caption and silent fraction, and the dataset's current state if that has
-    grown.
+    An earlier record takes over the requested caption, the silent fraction if both records have one, and the dataset's
+    current state if that has changed.
 
     Raises:
         UserError: If the folder is unreadable, is not an export, or was exported with other options or from an
-            incompatible dataset.
+            incompatible dataset, such as a backup that lacks a takedown which the export has followed.
     """
     try:
         names = exclude_job_files(file_names(out))
@@ -755,6 +761,8 @@ class _ClipReader:
 
     def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:
         """Return the kept clips of one part, in the order of its tar. Raise :class:`UserError` if the part is damaged.
+
+        Clips that were taken down are skipped.
 
         Args:
             only: The ids of the clips to return, or None for all.

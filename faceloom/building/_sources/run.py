@@ -109,7 +109,7 @@ def compare_sources(
     """Compare a manifest with the build's dataset, and plan which sources must be curated again.
 
     The manifest is rewritten so that its sources have the names under which this dataset or a reused one knows them.
-    Nothing is written to the build's output.
+    Files that were taken down under another name are dropped from it. Nothing is written to the build's output.
 
     Args:
         path: The manifest.
@@ -211,6 +211,9 @@ def describe_missing_files(request: BuildRequest) -> list[str]:
 
 def rename_for_repair(request: BuildRequest, path: Path, join: Callable[[], object]) -> None:
     """Rewrite the manifest at ``path`` so that its sources have the names that they have in the damaged dataset.
+
+    Files that were taken down under another name are dropped, and :class:`UserError` is raised if that leaves none.
+    Nothing happens if neither the dataset's ledger nor its last manifest can be read.
 
     Args:
         join: Joins a running cluster, which can help to compute checksums.
@@ -385,7 +388,7 @@ def _merge_listings(rows: pa.Table, older_rows: pa.Table) -> pa.Table:
 def _find_missing(curated: pa.Table, listing: pa.Table, present: pa.Table) -> pa.Table:
     """Return the curated sources whose files are gone, or whose paths now hold other sources.
 
-    A source that is merely not listed is not missing.
+    A source that is merely not listed is not missing, unless the listing already marks it as missing.
 
     Args:
         present: The listed sources whose files exist.
@@ -414,7 +417,8 @@ def _mark_missing(listing: pa.Table, missing: pa.Table) -> pa.Table:
 def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     """Update the special row of ``sources.parquet`` that counts the photos which a build without ``--stills`` skips.
 
-    A takedown uses it to report that it has not searched these photos.
+    A takedown uses it to report that it has not searched these photos. The row is removed if the build has
+    ``--stills``, or if it is about this footage and that has no such photos or is a list of clips.
     """
     if request.stills is not None:
         return listing.filter(listing["unread_photos"].is_null())

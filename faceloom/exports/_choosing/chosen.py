@@ -115,7 +115,9 @@ def select_export_clips(
         committed_parts: The parts that have already been cut.
 
     Raises:
-        UserError: If no clip is selected, or if the clips of an earlier run cannot be selected again.
+        UserError: If ``where`` is invalid, or matches nothing while no part is committed; if the dataset has no sample,
+            or a limit is too small for any; if the stored selection cannot be read; or if none is stored and the
+            committed parts hold other clips. The result may be empty, for example if all samples are dropped.
     """
     traits = _use_clip_durations(read_traits(dataset, base), seconds)
     table = SampleTable(dataset, base)
@@ -214,7 +216,7 @@ def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozens
 
 
 def forget_taken_down(dataset: Path, out: Path) -> None:
-    """Remove the ids of clips that were taken down from the export's stored selection, if it has one."""
+    """Remove from the export's stored selection, if it has one, the clips that were taken down or are otherwise gone."""
     if (stored_choice := _read_stored_choice(out)) is None:
         return
     stored_clips = stored_choice[0]

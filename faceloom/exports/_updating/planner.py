@@ -307,6 +307,8 @@ class _UpdatePlanner:
     ) -> None:
         """Add the actions and counts for one part to ``changes``.
 
+        A row is forgotten if the dataset no longer has its clip, or if the clip is not chosen and has no files.
+
         Args:
             stored_samples: The samples that the dataset has in this part, or None if they are assumed to be unchanged.
             has_clips: Returns whether the export has any exported clip.
@@ -467,7 +469,7 @@ class _UpdatePlanner:
         """Return the kinds of file that the trainer needs for a clip, and that are neither in their usual place nor set
         aside.
 
-        Both places count, because a killed run may have left some files unmoved.
+        Both places count, because a killed run may have left some files unmoved. Nothing is checked for tar shards.
         """
         target = self._target
         if target._packed:  # The clip may still be in its tar, and packing finds out what is lost.
