@@ -30,7 +30,7 @@ class Dino:
 
     Args:
         file: The model's weights, in safetensors format.
-        size: The width and height of the images, in multiples of 14 px.
+        size: The width and height of the images, in px. Both must be multiples of 14.
         blocks: The number of blocks to run.
     """
 

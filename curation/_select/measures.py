@@ -153,7 +153,9 @@ class StoredMeasure:
     """One measure for one lane, with its results cached in the store.
 
     If a result is missing and the store has no footage, it is guessed from the stored result of the same face that
-    overlaps the window most. If there is none, the measure returns no statistics, so the window passes its rules.
+    overlaps the window most, which must cover at least half of it. If there is none, the measure returns no statistics,
+    so the window passes its rules. The ``transcript`` measure is not guessed, and returns no statistics unless it is
+    loaded.
 
     Attributes:
         kind: The measure's name and cache identity.

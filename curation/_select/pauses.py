@@ -40,10 +40,11 @@ def shift_windows_to_pauses(
     accept_if_passing: Callable[[Candidate], Candidate | None],
     get_duration_s: Callable[[Candidate], float],
 ) -> list[Candidate]:
-    """Return the windows, each moved within its shot to the nearest position at which its clip cuts the fewest words.
+    """Return the windows, each moved within its shot, by up to a second, so that its clip cuts through fewer words.
 
-    A window stays where it is if its words are unknown, or if none of the better positions that are tried passes the
-    rules. A move never makes two windows overlap by more than half a sample.
+    The positions that cut the fewest words are tried first, and among those the nearest. A window stays where it is if
+    its words are unknown, or if none of the better positions that are tried passes the rules. A move never makes two
+    windows overlap by more than half a sample.
 
     Args:
         get_word_spans: Returns the start and end times of the words around a window, ``[N, 2]``, or None if unknown.

@@ -48,7 +48,9 @@ class CropProber:
     def reframe(self, window: Candidate) -> Candidate:
         """Return ``window`` itself if no overlay is found in its crop, and otherwise a newly framed window.
 
-        A new window lacks the results of the measures (scoring plug-ins), and may fail a rule such as ``overlay``.
+        A new window lacks the results of the measures (scoring plug-ins), and may fail a rule such as ``overlay``. The
+        detections are recorded in ``clip``. A confident one also causes the shot's common crop size to be chosen again,
+        from this window's frames, unless a window has already passed in that size.
         """
         clip = self.clip
         config = self.config

@@ -114,7 +114,10 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: i
 
 
 def snap_cut(cut: ReviewDecision, bounds: CutBounds) -> ReviewDecision:
-    """Return a copy of ``cut`` whose time span is snapped to the bounds. Its crop is fitted later, by :func:`fit_crop`."""
+    """Return a copy of ``cut`` whose time span is snapped to the bounds, and whose place no longer names a sample.
+
+    Its crop is fitted later, by :func:`fit_crop`.
+    """
     t0_s, frames = bounds.fit(cut.places[0])
     times = {"t0_s": round(t0_s, 3), "t1_s": round(t0_s + frames / bounds.fps, 3), "sample": None}
     return cut.model_copy(update={"places": (cut.places[0].model_copy(update=times),)})

@@ -10,8 +10,9 @@ With this limit and :data:`_MIN_SYNC_GAIN`, no audio that was already in sync wa
 talking people, each 4 s long.
 """
 _MIN_SYNC_GAIN = 0.3
-"""The ``sync_gain`` (how well lips and audio match) from which an offset is trusted. Offsets from SyncNet always exceed
-it.
+"""The ``sync_gain`` (how well lips and audio match) from which an offset is trusted.
+
+SyncNet reports an offset only with a higher gain than this, so its offsets are always trusted.
 """
 
 

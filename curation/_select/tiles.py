@@ -103,9 +103,9 @@ def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
         if stop - start < min_frames or durations == {}:
             bounded_by_cut = any(frame < len(face_found) and clip.track.starts[frame] for frame in shot)
             cause = ("shot_too_short", "shot_run_s") if bounded_by_cut else ("face_lost", "track_run_s")
-            loss = FrameRejection(*reject_too_short(*cause, stop - start, fps, min_frames))
+            rejection = FrameRejection(*reject_too_short(*cause, stop - start, fps, min_frames))
             tiling.losses[start:stop] = [
-                loss if stop - start < min_frames else _make_short_export_loss(judge, shot, *cause)
+                rejection if stop - start < min_frames else _make_short_export_rejection(judge, shot, *cause)
             ] * (stop - start)
             continue
 
@@ -141,8 +141,8 @@ def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
     return durations | {shot_length: shot_clip_s} if shot_clip_s > max(durations.values(), default=0.0) else durations
 
 
-def _make_short_export_loss(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
-    """Create the loss for a shot that has enough frames for a window, but is shorter than the shortest export clip."""
+def _make_short_export_rejection(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
+    """Create the rejection of a shot that has enough frames for a window, but is shorter than the shortest export clip."""
     export = judge.config.export
     span_s = judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
     return FrameRejection(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
@@ -229,7 +229,7 @@ def _find_longest_window(
 ) -> Candidate | FrameRejection:
     """Return the longest window at the start of ``span`` that passes the cheap rules.
 
-    If the window of ``min_length`` frames fails, its loss is returned and no longer window is tried.
+    If the window of ``min_length`` frames fails, its rejection is returned and no longer window is tried.
     """
     start, stop = span
     shortest = _check_cheap_rules(judge, shot, (start, start + min_length), brief)
@@ -319,20 +319,23 @@ def _shorten_window(judge: WindowJudge, shot: Span, rejected_span: Span, lengths
 
 
 def _run_measures(judge: WindowJudge, window: Candidate) -> Candidate | FrameRejection:
-    """Run the measures on ``window``. Return it with their statistics added, or the loss if a rule fails."""
+    """Run the measures on ``window``, and return it with their statistics added, or the rejection if a rule fails.
+
+    Its crop may also be moved away from an overlay.
+    """
     window = judge.measure_and_reframe(window)
     failed_rule = judge.find_failed_rule(window)
-    return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
+    return window if failed_rule is None else _make_window_rejection(judge, failed_rule, window)
 
 
 def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) -> Candidate | FrameRejection:
-    """Build the window for ``span``, and return it if it passes the cheap rules. Otherwise return the loss.
+    """Build the window for ``span``, and return it if it passes the cheap rules. Otherwise return the rejection.
 
-    With ``brief``, the loss may hold only the failed rule.
+    With ``brief``, the rejection may hold only the failed rule.
     """
     clip = judge.clip
     config = judge.config
-    # The face must be found in enough frames, and no second person may be in view.
+    # The face must be found in enough frames, and a second person may be in view only briefly.
     if not followed(clip.track.record.found[slice(*span)], config.character):
         return FrameRejection(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
     if not _is_alone_in_window(clip, span, config):
@@ -346,11 +349,11 @@ def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) 
         return FrameRejection(failed_rule, {})
     window = _build_candidate(clip, trial, config)
     failed_rule = judge.find_failed_rule(window)
-    return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
+    return window if failed_rule is None else _make_window_rejection(judge, failed_rule, window)
 
 
-def _make_window_loss(judge: WindowJudge, rule: Rejected, window: Candidate) -> FrameRejection:
-    """Create the loss for a window that failed ``rule``."""
+def _make_window_rejection(judge: WindowJudge, rule: Rejected, window: Candidate) -> FrameRejection:
+    """Create the rejection of a window that failed ``rule``."""
     # Hundreds of windows may fail. To save memory, they share the track's landmarks instead of keeping their own copies.
     shared_landmarks = judge.clip.track.record.frames(slice(window.start, window.stop))
     return FrameRejection(rule, window.statistics, replace(window, record=shared_landmarks))
@@ -359,7 +362,8 @@ def _make_window_loss(judge: WindowJudge, rule: Rejected, window: Candidate) -> 
 def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
     """Delay ``window`` by up to ``max_shift`` frames, so that its export clip cuts through as few words as possible.
 
-    The window is returned unchanged if the word timings are unknown, or if the delayed window fails a rule.
+    The delay is at most :data:`_MAX_PAUSE_SHIFT_S`. The window is returned unchanged if ``export.seconds`` is 0, if the
+    word timings are unknown, or if the delayed window fails a rule.
     """
     sampling = judge.clip.sampling
     max_shift = min(max_shift, round(_MAX_PAUSE_SHIFT_S * sampling.fps), shot[1] - window.stop)

@@ -64,7 +64,8 @@ class CropWindow:
     """A crop rectangle in px of the source frame.
 
     Attributes:
-        mode: The ``crop.mode`` or ``export.framing`` by which the crop was chosen.
+        mode: The ``crop.mode`` or ``export.framing`` by which the crop was chosen, or ``review`` for a reviewer's crop.
+            The mode ``mix`` is recorded as the one that was drawn, ``wide`` or ``portrait``.
         columns: The source columns ``[x0, x1)`` that may be shown. Any part of the crop outside them becomes a black bar.
         size: The width and height to which the crop is resized.
     """
@@ -125,10 +126,10 @@ def choose_window(
 ) -> CropWindow:
     """Choose a 3:2 crop around a face.
 
-    If the frame allows it, the crop contains the head (hair, chin and ears) in all frames but 2 % of outliers, and has
-    the face's centre at 0.42 of its height. A source that is too tall or too close for 3:2 gets black bars at the
-    sides. The height is a multiple of 4, so that 3:2 is exact. The mode ``release`` instead crops or pads the centre,
-    wherever the face is.
+    If the frame and ``tallest`` allow it, the crop contains the head (hair, chin and ears) in all frames but 2 % of
+    outliers on each side, and has the face's centre at 0.42 of its height. A source that is too tall or too close for
+    3:2 gets black bars at the sides. The height is a multiple of 4, so that 3:2 is exact. The mode ``release`` instead
+    crops or pads the centre, wherever the face is, but falls back to ``wide`` if that crop would exceed ``tallest``.
 
     Args:
         boxes: The bounding boxes of the landmarks in source px, ``[T, 4]``.

@@ -82,7 +82,9 @@ The unit is small, so that a crop does not give up headroom merely to avoid some
 def search_crop(
     subject: CropSubject, surroundings: Surroundings, export: ExportConfig, limits: CropConfig, min_face_share: float
 ) -> CropWindow:
-    """Return the cheapest crop in one of ``export.sizes``. It never cuts the head in order to leave something out.
+    """Return the ideal crop if it has no fault, and otherwise the cheapest crop in one of ``export.sizes``.
+
+    It never cuts the head in order to leave something out.
 
     Args:
         min_face_share: The face fills at least this fraction of the crop's height. 0 means no limit.

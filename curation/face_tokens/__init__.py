@@ -1,7 +1,8 @@
 """Step 6 of the paper's data pipeline: SigLIP face tokens, which carry a person's identity (SkyReels-A1 §3.2).
 
 The input is a sample's frames and landmarks. The output is one aligned face, and its tokens ``[729, 1152]``. A build
-uses :func:`align_face` and :class:`SiglipTokens`, from ``curation/_cut/finish.py``.
+calls :func:`align_face` and :func:`face_encoder` from ``curation/_cut/finish.py``. The latter creates a
+:class:`SiglipTokens` if ``face.encoder`` is ``siglip``.
 """
 
 from faceloom.curation.face_tokens._face_tokens import BORDER_RGB as BORDER_RGB

@@ -441,8 +441,12 @@ def _fetch_model(model: str) -> None:
 
 
 def _find_model_folder(model: str) -> Path:
-    """Return the local folder of ``model``, which is a folder, a URL or a cached hub id. Raise :class:`UserError` if it
-    has none.
+    """Return the local folder of ``model``, which is a folder, a URL or a cached hub id.
+
+    The files below a remote URL are downloaded into the cache if necessary. A model on the hub is not.
+
+    Raises:
+        UserError: If there is no such folder, or if it has no ``config.json``.
     """
     path = Path(local_model(model))
     folder = path if path.is_dir() else hub.cached(model)

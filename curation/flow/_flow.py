@@ -372,6 +372,7 @@ def clip_flow(
     RAFT, the threshold τ and all statistics see only the content, so black bars change nothing inside it. Outside it
     the flow is 0, even within a cell that the content's edge divides. The result's ``p995`` is an exact quantile (with
     linear interpolation) over the content pixels of all pairs of the clip's own frames, with zeros for the background.
+    With ``flow.coarse``, τ and the statistics are computed on the smaller grid of pixels on which RAFT runs.
 
     Args:
         frames: uint8 RGB ``[49, 480, 720, 3]``.
