@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 _LEADING_COLUMNS = ("clip_id", "source_key", *META_JSON_COLUMNS, LEFT_OUT_COLUMN)
 """The columns that come first when all columns are read."""
-_USUAL = ("video", "landmarks", "valid", "prompt")
+_DEFAULT_FIELDS = ("video", "landmarks", "valid", "prompt")
 """The fields that :meth:`Dataset.torch` reads by default."""
 
 
@@ -60,7 +60,8 @@ class Dataset:
 
     - ``"training"``: the samples that ``faceloom train`` reads, and that an export contains if they suit its trainer;
     - ``"not_dropped"``: also the worse copies of duplicated footage, and people whom ``--person`` did not choose;
-    - ``"stored"``: also the samples that were dropped in review, or replaced when their source was curated again.
+    - ``"stored"``: also the samples that were dropped in review, their worse copies, and those that were replaced when
+      their source was curated again.
 
     Many also take ``where``, a SQL condition on the columns of :meth:`samples`, which requires DuckDB.
 
@@ -207,7 +208,7 @@ class Dataset:
             audio_rate: The sample rate of ``audio``, in Hz.
             cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
         """
-        fields = _USUAL if fields is None else [fields] if isinstance(fields, str) else list(fields)
+        fields = _DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else list(fields)
         return self._open_clips(fields, where, scope, audio_rate, cache, None)
 
     def webdataset(

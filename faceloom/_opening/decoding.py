@@ -35,7 +35,8 @@ _MEDIA_EXTENSIONS = (".mp4", ".jpg")
 class SampleDecoder:
     """A callable that turns the stored fields of a sample into the fields that the user requested.
 
-    A field that is requested with its extension is passed through as the reader returns it.
+    A field that is requested with its extension is not decoded further, but its arrays still become tensors, and its
+    JSON a :class:`MetaDict`.
 
     Args:
         root: The dataset or export, for error messages.

@@ -25,7 +25,7 @@ from faceloom.shards.reader import ShardedDataset
 _State = Mapping[str, Any]
 _LIGHTNING_LENGTH = 10**9
 """The number of batches that the endless loader reports to Lightning."""
-_ROWS = "__rows__"
+_DECODED_ROWS_KEY = "__rows__"
 """The temporary key under which a batch collects its decoded samples until they are collated."""
 _BYTES_PER_PIXEL = {"video": 3, "control": 3, "face_mask": 1, "lip_mask": 1}
 """The decoded size of each video-like field, per pixel and frame."""
@@ -159,7 +159,10 @@ class ClipLoader(Loader):
         if not self._needs_decoding:
             return super()._submit_batch(positions)
         assert self._pool is not None
-        batch = {"__position__": torch.arange(positions.start, positions.stop), _ROWS: [None] * len(positions)}
+        batch = {
+            "__position__": torch.arange(positions.start, positions.stop),
+            _DECODED_ROWS_KEY: [None] * len(positions),
+        }
         return _PendingBatch(
             batch,
             [
@@ -186,7 +189,7 @@ class ClipLoader(Loader):
             return
 
         clip = self._decoders[dataset](dataset._read_sample(sample))
-        clips = batch[_ROWS]
+        clips = batch[_DECODED_ROWS_KEY]
         with self._finishing:
             clips[row] = clip
             if not all(clips):
@@ -202,4 +205,4 @@ class ClipLoader(Loader):
             batch[field] = value.pin_memory() if self._memory.pin and isinstance(value, torch.Tensor) else value
             if isinstance(clip[field], dict):  # The base loader returns JSON as a list too.
                 batch[field] = [dict(decoded_clip[field]) for decoded_clip in clips]
-        del batch[_ROWS]
+        del batch[_DECODED_ROWS_KEY]

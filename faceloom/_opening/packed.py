@@ -38,7 +38,7 @@ from faceloom.storage.storage_errors import scrubbed
 logger = logging.getLogger("faceloom.shards.reader")
 
 _NAMED_SHARDS = 256
-"""The most shards for which a reader of the whole export records the clip ids of its runs.
+"""The maximum number of shards for which a reader of the whole export records the clip ids of its runs.
 
 With more shards, reading all indexes would delay the start, and the ids would bloat a loader's state.
 """

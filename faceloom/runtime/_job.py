@@ -2,8 +2,8 @@
 
 A *job* here is a whole command, from its first step to its last. It holds a *lease*, a lock file that the *driver* (the
 process that runs the command) rewrites regularly. Unlike other leases, this file, ``NAME.unfinished``, stays behind
-unless the command finishes. An output without such a file is therefore finished, which also holds for the outputs of
-earlier releases.
+unless the command finishes, or is refused before it has changed anything. An output without such a file counts as
+finished, which also covers the outputs of earlier releases.
 
 The individual steps take their own leases in order to write.
 """

@@ -34,7 +34,10 @@ from faceloom.storage.transfers import StorageConfig, attempts, current
 
 MAX_CONCURRENT_TASKS = 2048
 _MIN_LOOKAHEAD = 64
-"""At least this many results may wait in the object store for an earlier task that is slow."""
+"""At least this many results may wait in the object store for an earlier task that is slow.
+
+It is also the maximum number of new tasks that are started in one batch.
+"""
 _LOOK_S = 5.0
 """The interval at which the cluster's nodes are polled."""
 _GRACE_S = 1.0

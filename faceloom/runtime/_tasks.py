@@ -21,9 +21,9 @@ def map_tasks(
 ) -> Iterator[_Result]:
     """Return an iterator over ``function(item)`` for each item, in order.
 
-    The work is done in this process if it has not joined a cluster, or if there is at most one item. On a cluster, a
-    task may be repeated after the loss of its node or a storage outage, and its paths must be absolute. The iterator
-    raises what ``function`` raises, or :class:`UserError` if Ray fails.
+    The work is done in this process if it has not joined a cluster, or if the number of items is known to be at most
+    one. On a cluster, a task may be repeated after the loss of its node or a storage outage, and its paths must be
+    absolute. The iterator raises what ``function`` raises, or :class:`UserError` if Ray fails.
 
     Args:
         unit: What the progress display calls the items. None shows no progress.

@@ -176,8 +176,9 @@ def _hide_working_folder() -> AbstractContextManager[None]:
 def _folders() -> dict[str, str]:
     """Return the arguments of ``ray.init`` that say where a new cluster keeps its files.
 
-    Ray would use ``TMPDIR``, and fail if that is not writable or makes the paths of its sockets too long. If they are
-    too long, only large objects are spilled there, because it may be the larger disk.
+    Ray would use ``TMPDIR``, and fail if that is not writable or makes the paths of its sockets too long. If Ray's
+    folder must go to ``/tmp`` or ``/var/tmp`` instead, objects that do not fit into memory are still spilled to
+    ``TMPDIR``, because it may be the larger disk.
 
     Raises:
         UserError: If no candidate folder is both writable and short enough.

@@ -52,9 +52,9 @@ class Loss:
 
     Attributes:
         pool: The name of the workers' pool.
-        times: The number of workers that were lost.
+        times: The number of lost workers that were blamed on the item.
         error: How the last one was lost: ``WorkerDied``, ``NodeLost``, ``DeadlineExceeded``, or the class of an error
-            for which the machine is to blame (see :func:`machine_is_at_fault`).
+            that the worker raised, usually because the machine is to blame (see :func:`machine_is_at_fault`).
     """
 
     pool: str

@@ -106,7 +106,7 @@ def lease_path(root: Path, layer: str | None = None) -> Path:
 
 
 def read_holder(path: Path) -> Holder | None:
-    """Return the holder of the lease. None if nobody holds it, or if its file is being written at this moment."""
+    """Return the holder of the lease, or None if its file is missing or cannot be parsed, as when it is half written."""
     return parse(read(path))
 
 
@@ -126,7 +126,7 @@ class Sighting:
 
 
 def sighting(path: Path) -> Sighting | None:
-    """Return who holds the lease and whether that driver is running, or None if nobody holds it.
+    """Return who holds the lease and whether that driver is running, or None if its file is missing or cannot be parsed.
 
     If the driver's process cannot be seen and it has not renewed the lease recently, this watches the file for up to
     two renewal intervals.

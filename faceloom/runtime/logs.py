@@ -143,7 +143,7 @@ class _DeferredFileHandler(logging.Handler):
         super().__init__(logging.INFO)
         self._path = path
         self._command = command
-        self._held: deque[logging.LogRecord] = deque(maxlen=_MAX_BUFFERED_LINES)
+        self._buffered_records: deque[logging.LogRecord] = deque(maxlen=_MAX_BUFFERED_LINES)
         self._file: logging.Handler | None = None
         self._attached = ExitStack()
 
@@ -162,7 +162,7 @@ class _DeferredFileHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Buffer a record, dropping the oldest one if the buffer is full."""
-        self._held.append(record)
+        self._buffered_records.append(record)
 
     def open(self) -> None:
         """Open the file, and write the buffered lines and all later ones to it. A second call does nothing."""
@@ -170,8 +170,8 @@ class _DeferredFileHandler(logging.Handler):
             return
         logger.removeHandler(self)
         self._file = self._attached.enter_context(_attach_file(self._path, {"command": self._command}))
-        while self._file is not None and self._held:
-            self._file.handle(self._held.popleft())
+        while self._file is not None and self._buffered_records:
+            self._file.handle(self._buffered_records.popleft())
 
 
 class _JsonTextStream(io.StringIO):

@@ -16,7 +16,7 @@ from types import FrameType
 
 from faceloom.host import _processes
 
-_LOOK_S = 0.2
+_POLL_INTERVAL_S = 0.2
 """The interval at which the memory is measured."""
 _GRACE_S = 5.0
 """How long the process may stay above its limit before it is killed."""
@@ -50,7 +50,7 @@ def _watch(limit_mib: int, main_thread_id: int) -> None:
     """Poll the memory for ever, signal the main thread while it is above the limit, and kill the process if that lasts."""
     exceeded_since = None
     while True:
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_INTERVAL_S)
         if resident_mib() <= limit_mib:
             exceeded_since = None
             continue

@@ -42,7 +42,7 @@ _DOOMED = 20
 _MAX_FAILED_STARTS = 3
 """The pool shrinks or gives up after this many workers in a row have failed in their constructor."""
 _MAX_LOST_STARTS = 12
-"""The pool shrinks or gives up after this many workers in a row were lost while starting, for any reason."""
+"""The pool shrinks or gives up after this many workers in a row were lost while starting, in their constructor or not."""
 _CLOSE_TIMEOUT_S = 5.0
 _PROMISED_S = 60.0
 """How long a job waits for the fresh worker that was started for it. Ray may have no room for that one, or give the
@@ -319,8 +319,8 @@ class Pool(Generic[ItemT, ResultT]):
     def started(self, ref: ray.ObjectRef) -> None:
         """Handle a worker that has loaded its models, or has died while loading them.
 
-        After repeated deaths, the pool shrinks by one worker. A worker on a node that has not passed its check is
-        replaced.
+        After repeated deaths, the pool shrinks by one worker. A worker on a bad GPU is benched. One is replaced if its
+        node has not passed its check, or if its constructor met a GPU error.
 
         Raises:
             UserError: If workers keep dying and the pool has no other, or if it has no working GPU left.

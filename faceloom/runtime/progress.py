@@ -211,7 +211,7 @@ def describe(state: State) -> list[str]:
         _format_footage(state),
         _format_pace(state),
         _format_outcomes(state["outcomes"]),
-        _work(state),
+        _format_work(state),
         _format_trouble(state),
     ]
     lines += _list_waiting(state)
@@ -245,7 +245,7 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
 
         def show(progress: Progress) -> None:
             bar.update(task, total=progress.clips, completed=progress.decided)
-            details = Text("\n".join(f"  {print_summary}" for print_summary in describe(progress.state())))
+            details = Text("\n".join(f"  {line}" for line in describe(progress.state())))
             live.update(Group(bar, details), refresh=True)
 
         yield show
@@ -261,7 +261,7 @@ def _summarise(doing: str, state: State) -> list[str]:
     for part in (
         left_s and f"{duration(left_s)} left",
         outcome_counts,
-        is_idle and _work(state),
+        is_idle and _format_work(state),
         _format_footage(state),
     ):
         if part and len(extended_line := f"{line}; {part}") <= _LINE_WIDTH:
@@ -274,7 +274,7 @@ def _summarise(doing: str, state: State) -> list[str]:
 
 def _list_waiting(state: State) -> list[str]:
     """Return a line for each pool that is reported as having work but no worker."""
-    return [f"no {_name(state, pool)} worker yet: {reason}" for pool, reason in state["waiting"].items()]
+    return [f"no {_get_pool_name(state, pool)} worker yet: {reason}" for pool, reason in state["waiting"].items()]
 
 
 def _format_slowest(oldest: OldestState) -> str:
@@ -292,7 +292,7 @@ def duration(seconds: float) -> str:
     return f"{whole_seconds} s"
 
 
-def _name(state: State, pool: str) -> str:
+def _get_pool_name(state: State, pool: str) -> str:
     """Return the display name of ``pool``."""
     return state.get("pool_names", {}).get(pool, pool)
 
@@ -338,13 +338,13 @@ def _format_outcomes(outcomes: Mapping[str, int]) -> str:
     return text
 
 
-def _work(state: State) -> str:
+def _format_work(state: State) -> str:
     """Describe the busy workers of each pool and the slowest clip, or say that the workers are still loading their
     models.
     """
     if state["workers"] and not any(state["workers"].values()):
         return "loading models" if state["decided"] < state["clips"] and not state["waiting"] else ""
-    parts = [f"{count} in the {_name(state, pool)} pool" for pool, count in state["in_work"].items() if count]
+    parts = [f"{count} in the {_get_pool_name(state, pool)} pool" for pool, count in state["in_work"].items() if count]
     oldest = state["oldest"]
     if oldest is not None:
         parts.append(_format_slowest(oldest))

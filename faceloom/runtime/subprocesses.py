@@ -14,7 +14,7 @@ from typing import Any, Generic, TypeVar
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
 
-_LOOK_S = 1.0
+_POLL_INTERVAL_S = 1.0
 """The longest wait for a result before the deadlines are checked."""
 
 
@@ -66,7 +66,7 @@ class _SubprocessPool(Generic[ItemT, ResultT]):
                         worker = idle_workers.pop() if idle_workers else _SubprocessWorker(self._work, self._start)
                         worker.send_item(*pending_items.popleft())
                         busy_workers.append(worker)
-                    ready_connections = wait([worker.connection for worker in busy_workers], _LOOK_S)
+                    ready_connections = wait([worker.connection for worker in busy_workers], _POLL_INTERVAL_S)
                     for worker in list(busy_workers):
                         if worker.connection in ready_connections:
                             results[worker.number], is_alive = worker.receive_result()

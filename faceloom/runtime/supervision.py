@@ -78,7 +78,7 @@ class Watch:
         return self._metrics
 
     def check(self) -> None:
-        """Raise :class:`UserError` if another driver has taken over."""
+        """Raise :class:`UserError` if another driver has taken over, or if the lease cannot be renewed."""
         self._lease.check()
 
     def report(self, progress: Progress) -> None:

@@ -22,9 +22,9 @@ _NEEDED_COLUMNS = ("clip_id", "part", "track", "of_clip", "copy_of", "file_check
 def find_cross_dataset_copies(tables: Mapping[int, SampleTable]) -> dict[int, pa.Table]:
     """Find the samples to leave out of training because another dataset of the mix has the same footage.
 
-    A copy counts only if the mix trains on its better version, since the footage would otherwise be lost. If several
-    datasets have the same clip of an identical file, the first one keeps it. No ledger is read unless at least two
-    datasets have relations.
+    Only datasets that have relations are compared, and no ledger is read unless there are at least two of them. A copy
+    counts only if the mix trains on its better version, since the footage would otherwise be lost. If several datasets
+    have the same clip of an identical file, the first one keeps it.
 
     Args:
         tables: The table of samples of each dataset, by its index in the mix.

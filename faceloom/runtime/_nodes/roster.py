@@ -84,7 +84,9 @@ def check_nodes(*pools: Resources, wait: bool = False, wait_s: float | None = No
 
 
 def record_work_started() -> None:
-    """Record that work has succeeded, so that the set-up is no longer refused when only barred nodes are left."""
+    """Record that a block of results was committed, so that the set-up is no longer refused when only barred nodes are
+    left.
+    """
     if roster := _find_roster():
         roster.has_begun = True
 
@@ -201,7 +203,7 @@ class _NodeRoster:
     Attributes:
         job: The id of the Ray job.
         bars: The barred nodes.
-        has_begun: Whether any work has succeeded.
+        has_begun: Whether any block of results has been committed.
     """
 
     def __init__(self, scope: RequirementScope, job: str) -> None:
