@@ -39,7 +39,7 @@ logger = logging.getLogger(__name__)
 
 _CHUNK_BYTES = 8 << 20
 _MAX_ATTEMPTS = 2
-"""How often a file is downloaded before a wrong sha256 is reported as an error."""
+"""How many times a file is downloaded before a wrong sha256 is reported as an error."""
 _CACHE_FILE_PATTERN = re.compile(r"[0-9a-f]{64}(\.part|\.ranges)?")
 _PART_SUFFIX = ".part"
 _RANGES_SUFFIX = ".ranges"
@@ -52,7 +52,7 @@ slow, because the folder may hold an index for each of 10⁵ tars.
 """
 _MAX_UNCOUNTED_BYTES = 16 << 20
 """The upper limit on what a process may add between two scans of the folder."""
-_LOOK_S = 0.05
+_POLL_INTERVAL_S = 0.05
 """The interval at which a waiting call checks again for a lock or for room."""
 _PATIENCE_S = 10.0
 """How long a download waits for room that only readers occupy. They keep a copy open for milliseconds."""
@@ -142,6 +142,8 @@ class ShardCache:
     def _cache_range(self, sha256: str, size: int, start: int, data: bytes) -> None:
         """Store ``data`` at offset ``start`` in the sparse copy of a remote file, if there is room.
 
+        The first range of a file needs room for the whole file, so other copies may be evicted.
+
         Args:
             size: The size of the whole remote file, in bytes.
 
@@ -191,7 +193,7 @@ class ShardCache:
             while not self._try_lock(descriptor):
                 if not _is_same_file(descriptor, part_path):
                     return None
-                time.sleep(_LOOK_S)
+                time.sleep(_POLL_INTERVAL_S)
             if not _is_same_file(descriptor, part_path):  # The previous lock holder renamed or removed it.
                 return None
             if (self.folder / sha256).exists():  # A download finished just before this call began.
@@ -289,7 +291,7 @@ class ShardCache:
                         os.ftruncate(descriptor, 0)
                         if error.errno not in _DISK_FULL_ERRNOS or not should_wait:
                             raise
-            time.sleep(_LOOK_S)
+            time.sleep(_POLL_INTERVAL_S)
         if excess_bytes > 0 and not self._warned:
             self._warned = True
             logger.warning(

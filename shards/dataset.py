@@ -145,7 +145,8 @@ class ManifestSummary(Record):
 class _Revision(Record):
     """A set of clips that were processed again, in new blocks and under new ids.
 
-    Their earlier ledger rows stay in the files, but no longer count.
+    Their earlier ledger rows stay in the files, but no longer count. :attr:`DatasetRecord.unlisted` uses this class
+    too, with only ``replaced`` and ``parts``, for rows that stop counting without a successor.
     """
 
     sources: tuple[str, ...] = ()
@@ -240,15 +241,16 @@ class DatasetRecord(SealedRecord):
     ledger: tuple[str, ...] = ()
     """The sha256 of each block's ledger fragment, in block order. It is empty until the run is complete."""
     continues: tuple[str, ...] = Field((), exclude_if=lambda continues: not continues)
-    """The checksums that the dataset had before clips were added or taken down, oldest first. What was derived from its
-    parts at that time remains valid.
+    """The checksums that the dataset had before each of its changes, such as added clips, a takedown or a repair,
+    oldest first. What was derived from its unchanged parts at that time remains valid.
     """
     grown_from: Mapping[str, int] = Field({}, exclude_if=lambda grown_from: not grown_from)
     """Maps an earlier checksum to the number of blocks that the dataset had then. A training run that began then keeps
-    reading these blocks. A checksum is listed only if nothing but ``removals`` has changed its blocks since.
+    reading these blocks. A checksum is listed only if nothing but ``removals`` has changed the tars of its blocks
+    since.
     """
     removals: tuple[_TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
-    """The takedowns, oldest first. Released versions recorded none."""
+    """The takedowns, and the repairs that removed samples, oldest first. Released versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` take precedence over those with the same names. See
     :mod:`faceloom.storage._replacing`.

@@ -125,10 +125,12 @@ class LayerRecord(SealedRecord):
 
         Args:
             base: The dataset's current record.
-            may_lag: Also accept a layer that was made before clips were added to the dataset.
+            may_lag: Also accept a layer that was made from an earlier version of the dataset, for example before clips
+                were added.
 
         Raises:
-            UserError: If the record is missing, was changed after it was written, or belongs to another base.
+            UserError: If the record is missing or unreadable, was changed after it was written, or belongs to another
+                layer or dataset. Without ``may_lag``, also if it belongs to an earlier version of the dataset.
         """
         root = location(root)
         path = layer_record_path(root, layer)

@@ -9,7 +9,7 @@ its digest, the seed and the number of consumed positions.
 that are not empty are permuted with the key (seed, epoch, digest). Consecutive shards in that order form a shuffle
 *window*: ``WINDOW_SHARDS`` of them or, without ``fixed_windows``, at least enough for 4 096 samples. The samples of a
 window are permuted among themselves. So a reader needs only the indexes of one window, or of two while it goes from one
-to the next. No two epochs, seeds or datasets have the same order.
+to the next. Each epoch, seed and dataset is shuffled with its own keys.
 
 **Several datasets.** Positions come in periods of ``PERIOD`` *slots*. Each dataset has a *quota* of slots in every
 period: its fraction of the total weight, rounded by largest remainder. The slots of a period are assigned to the

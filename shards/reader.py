@@ -60,7 +60,7 @@ from faceloom.storage._threads import map_ahead
 logger = logging.getLogger(__name__)
 
 OPEN_SHARDS = 64
-"""How many shards a dataset keeps open. A process may be allowed only 1 024 descriptors."""
+"""The number of shards whose local tars a dataset keeps open. A process may be allowed only 1 024 descriptors."""
 
 _MAX_CACHED_INDEXES = 512
 """How many shards' indexes a dataset keeps. That covers two shuffle windows, even if a shard has only 16 samples."""
@@ -70,7 +70,7 @@ _AFTER_FORK_LOCK = threading.Lock()
 """Lets one thread reset a dataset's open files after a fork. The child gets this lock in the released state."""
 if not WINDOWS:
     os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]
-_NAMED = 20
+_MAX_NAMED_SAMPLES = 20
 """How many excluded samples a warning names."""
 _T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
@@ -154,9 +154,11 @@ class ShardedDataset:
         self.arrays, self.sample_nbytes = self._watch.read_with_retry(lambda _: self._inspect_first_shard())
 
     arrays: Mapping[str, tuple[torch.dtype, tuple[int, ...]]]
-    """The dtype and shape of each field that is an array, taken from the first shard."""
+    """The dtype and shape of each field that is an array, taken from the first shard that opens and has a sample left."""
     sample_nbytes: int
-    """The mean size of a sample in the first shard, summed over the fields."""
+    """The mean size of a sample, summed over the fields, in the first shard that opens and has a sample left. It is 0
+    if the dataset had no sample left when it was opened.
+    """
 
     @property
     def root(self) -> str:
@@ -500,7 +502,7 @@ class ShardedDataset:
         """Log a warning that counts the samples which a requested layer lacks, and names the first of them."""
         names = []
         with contextlib.suppress(DamageError):  # With a damaged index, their number is still known.
-            for (key, layer), _ in zip(self.excluded(), range(_NAMED), strict=False):
+            for (key, layer), _ in zip(self.excluded(), range(_MAX_NAMED_SAMPLES), strict=False):
                 names.append(f"{key} (not in {layer})")
         if len(names) < self.excluded_count:
             names.append("…")

@@ -14,10 +14,11 @@ from faceloom.host._pyav import open_input
 from faceloom.shards._reading.decord_reader import decord_errors, open_reader
 
 _MAX_FRAMES = 10_000
-"""Decoding stops after this many frames."""
+"""The decoding of a whole video stops after this many frames."""
 _MAX_PREALLOCATED_BYTES = 2 << 30
 """The limit on the memory that is allocated for frames on the word of a video's header, which may be wrong."""
 _MAX_PIXELS = 8192 * 4352
+"""The number of pixels in the largest frame that is decoded, which is about 8K."""
 # The dataset may come from others, so only MP4 is read, no playlist that makes FFmpeg read other files, and only sizes
 # that fit into memory.
 _FFMPEG_LIMITS = {"protocol_whitelist": "", "max_pixels": str(_MAX_PIXELS)}

@@ -56,7 +56,11 @@ def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded]
 
 
 def fragment_run(root: Path, layer: str, part: int) -> str:
-    """Return the ``run`` id that the fragment of ``part`` records. Raise :class:`UserError` if it cannot be read."""
+    """Return the ``run`` id that the fragment of ``part`` records, or "" if it has none. See :func:`write_fragment`.
+
+    Raises:
+        UserError: If the fragment cannot be read.
+    """
     path = layer_ledger_path(root, layer, part)
     try:
         metadata = pq.read_schema(parquet_source(path)).metadata or {}

@@ -59,15 +59,19 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         After an error, what was committed stays, and the same command resumes from there.
 
         Raises:
-            UserError: If another driver is writing this layer, if workers cannot start, if the base layer cannot be
-                read, or if this layer cannot be written.
+            UserError: If another driver is writing this layer, if the dataset or the layer's settings have changed
+                since planning, if workers cannot start, if the base layer cannot be read, or if this layer cannot be
+                written.
         """
         with self._watch:
             self._run()
         return self.progress
 
     def _run(self) -> None:
-        """Check that the plan is still valid, make the missing parts and complete the record. The lease must be held."""
+        """Check that the plan is still valid, make the missing parts and complete the record. The lease must be held.
+
+        The record is first saved as incomplete, so readers refuse the layer until the run has finished.
+        """
         plan = self._plan
         # Between planning and taking the lease, a takedown may have removed samples, or a run with other settings may
         # have written parts.

@@ -7,8 +7,9 @@ tables, such as its *fragment* of the ledger (the table of per-clip results). Th
   :data:`VOLUME_BLOCKS` consecutive blocks. A header in its metadata says how to split it into blocks again.
 - *Indexes*, in large datasets. They hold hashes of the values in key columns, to find the blocks that contain a value.
 
-A file's name includes a hash of all that it was made from. So a reader computes the name, never meets an outdated file,
-and reads the blocks themselves if there is no such file. The folder may be deleted at any time.
+The name of such a file includes a hash of all that it was made from. So a reader computes the name, never meets an
+outdated file, and reads the blocks themselves if there is no such file. The folder may be deleted at any time. Other
+steps keep saved results in it too (:mod:`faceloom.shards._format.memos`).
 """
 
 import json
@@ -56,7 +57,7 @@ INDEX_BLOCKS = 4096
 """The number of blocks that one index file covers."""
 LEAST_INDEXED = 257
 """The number of blocks in the smallest dataset that gets an index."""
-_AT_ONCE = 8
+_MAX_CONCURRENT_VOLUMES = 8
 """How many volumes of a remote dataset are fetched at the same time."""
 _STREAM_BATCH_ROWS = 4096
 _VOLUME_NAME_PATTERN = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
@@ -275,7 +276,8 @@ class Catalogue:
     def _list_indexes(self, extract: CatalogueTable) -> dict[Path, list[_CatalogueVolume]]:
         """Map the path of each index file that ``extract`` should have to the volumes that it covers.
 
-        An index's name does not match that of a volume, so code that removes rows from the catalogue deletes it whole.
+        A dataset with fewer than :data:`LEAST_INDEXED` blocks has none. An index's name does not match that of a
+        volume, so :func:`remove_volumes` deletes every index, whichever blocks it covers.
         """
         indexes = {}
         volumes = self._list_volumes(extract) if len(self._record.ledger) >= LEAST_INDEXED else []
@@ -302,7 +304,7 @@ class Catalogue:
         self, volumes: Sequence[_CatalogueVolume], columns: Sequence[str] | None
     ) -> Iterator[pa.Table | None]:
         """Yield the stored table of each volume, or None if its file is missing or damaged."""
-        step = _AT_ONCE if is_remote(self._root) else 1
+        step = _MAX_CONCURRENT_VOLUMES if is_remote(self._root) else 1
         for start in range(0, len(volumes), step):
             indices = range(len(volumes))[start : start + step]
             yield from map_parts(self._root, lambda index: _read_volume_file(volumes[index].path, columns), indices)
@@ -321,7 +323,10 @@ def may_have_catalogue(root: Path) -> bool:
 
 
 def remove_volumes(root: Path, parts: Iterable[int]) -> None:
-    """Delete every file of the catalogue that may hold data of ``parts``, including outdated and half-written ones."""
+    """Delete every file of the catalogue that may hold data of ``parts``, including outdated and half-written ones.
+
+    Unless ``parts`` is empty, that includes all files that are not volumes, such as indexes and memos.
+    """
     volume_starts = {part - part % VOLUME_BLOCKS for part in parts}
     for name in file_names(root / CATALOGUE_FOLDER) if volume_starts else ():
         if (match := _VOLUME_NAME_PATTERN.fullmatch(name)) is None or int(match[2]) in volume_starts:

@@ -56,7 +56,10 @@ def check_catalogue(root: Path, nbytes: int) -> Iterator[Problem]:
 
 
 def erase_blocks(root: Path, parts: Collection[int]) -> None:
-    """Erase the rows of ``parts`` from all volumes right away, without reading the other blocks' own files again."""
+    """Erase the rows of ``parts`` from all volumes right away, without reading the other blocks' own files again.
+
+    An affected volume that cannot be rewritten is deleted. Files that are not volumes, such as indexes, are not changed.
+    """
     volume_starts = {part - part % catalogue.VOLUME_BLOCKS for part in parts}
     matches = map(_VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
     names = [match[0] for match in matches if match and int(match[2]) in volume_starts]

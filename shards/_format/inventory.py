@@ -70,7 +70,7 @@ class Inventory:
 
     Attributes:
         files: Their paths, relative to the dataset.
-        chosen: Whether ``--person`` has chosen anybody, or None if that is unknown.
+        chosen: Whether ``--person`` has chosen among the dataset's people, or None if that is unknown.
     """
 
     files: frozenset[str] = frozenset()

@@ -33,7 +33,7 @@ _ANY_CHECKSUM = "any"
 _COPIES_FILE = "copies.parquet"
 """Written by the step that looks for near-duplicates."""
 _SOURCES_FILE = "sources.parquet"
-"""Only a build writes this file, so it distinguishes a build's dataset from others."""
+"""Only a build creates this file, so it distinguishes a build's dataset from others."""
 
 
 class BuildJob(JobLease):
@@ -45,7 +45,7 @@ class BuildJob(JobLease):
     Args:
         doing: The name of the command.
         watched: The files and folders of which the job's work changes at least one. If the command is refused before
-            any has changed, it leaves no job file.
+            any has changed, it leaves no job file, unless it resumed an earlier job.
     """
 
     def __init__(self, dataset: Path, doing: str, watched: Iterable[Path]) -> None:
@@ -85,8 +85,9 @@ def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> Abst
 def was_left_unfinished(dataset: Path) -> bool:
     """Return whether an earlier release, which recorded no job, stopped the build of a complete dataset after curation.
 
-    This can be detected only for a first build, and only by the missing result of the search for near-duplicates, which
-    every finished build has run.
+    This can be detected only for a first build with ``copies.keep=best``, which searches for near-duplicates before it
+    finishes. Such a build counts as stopped if it has no audit page, and the result of that search is neither stored
+    nor listed in the inventory (the list of files that the dataset must have).
     """
     with suppress(OSError, UserError):
         if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES_FILE) or not has_file(dataset, _SOURCES_FILE):

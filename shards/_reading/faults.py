@@ -11,7 +11,7 @@ logger = logging.getLogger("faceloom.shards.faults")
 FEW_SERVED = 10_000
 """The allowed fraction is applied to at least this many samples, so that a few early failures do not stop a run."""
 
-_NAMED = 5
+_MAX_QUOTED_MESSAGES = 5
 """How many damage messages the final error quotes."""
 
 
@@ -55,5 +55,5 @@ class DamageLimit:
             raise DamageError(
                 f"{self.replaced} of {self.served} samples were damaged, more than the allowed share of "
                 f"{self.max_share:g}; `faceloom verify` lists all damage of a dataset or export. The first:\n"
-                + "\n".join(f"  {message}" for message in list(self._messages)[:_NAMED])
+                + "\n".join(f"  {message}" for message in list(self._messages)[:_MAX_QUOTED_MESSAGES])
             )

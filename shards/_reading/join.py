@@ -97,9 +97,9 @@ class Join:
 
     Attributes:
         digest: A sha256 that identifies the records of the dataset and the layers, and the skipped samples.
-        sizes: For each part, the number of samples that all layers have and that are not skipped. It follows from the
-            records alone, whatever has happened to the files since. Indexes have to be read only if a layer lacks
-            samples of a part, and another layer does too or some samples are skipped.
+        sizes: For each part, the number of samples that all layers have and that are not skipped. It usually follows
+            from the records alone, whatever has happened to the files since. Indexes have to be read only if a layer
+            lacks samples of a part, and another layer does too or some samples are skipped.
         base: The checksum of the version of the dataset that the reader sees.
         is_revised: Whether the dataset records samples that were replaced, or whose clips are no longer listed.
         gaps: What takedowns have removed since ``base``.

@@ -50,7 +50,7 @@ def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
     Raises:
         UserError: If there are no such files. The errors of :meth:`ShardCache.open` are passed on too.
     """
-    names = _files(url, wanted)
+    names = _list_files(url, wanted)
     file_cache = shared_cache()
     logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, file_cache.folder)
     folder = _get_process_scratch().file() / PurePosixPath(url).name
@@ -68,7 +68,7 @@ def borrowed_folder(url: str, copies: ShardCache) -> Iterator[Path]:
     descriptors: list[int] = []
     folder = _get_process_scratch().file()
     try:
-        _link_cached_copies(url, _files(url, bool), folder, copies, descriptors)
+        _link_cached_copies(url, _list_files(url, bool), folder, copies, descriptors)
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -76,7 +76,7 @@ def borrowed_folder(url: str, copies: ShardCache) -> Iterator[Path]:
             os.close(descriptor)
 
 
-def _files(url: str, is_wanted: Callable[[str], bool]) -> list[str]:
+def _list_files(url: str, is_wanted: Callable[[str], bool]) -> list[str]:
     """Return the paths, relative to ``url``, of the files below it that ``is_wanted`` accepts.
 
     Raises:

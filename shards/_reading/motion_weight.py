@@ -52,8 +52,8 @@ def motion_weight(
     Args:
         flow: The stored flow F, ``[13, 60, 90]`` in pixels.
         p995: The 99.5th percentile of the clip's flow, in pixels.
-        delta: δ, which defaults to the value in :data:`DELTAS`. It is at most 1, so that the weight is 1 where nothing
-            moves, including the bars that pad the frame.
+        delta: δ, which defaults to the value in :data:`DELTAS`. Keep it at most 1, so that the weight is 1 where
+            nothing moves, including the bars that pad the frame.
         face: The result of :func:`face_region`, which the variant ``face`` requires.
     """
     F = flow.astype(np.float32)

@@ -2,7 +2,7 @@
 
 The arrays take a few dozen bytes per sample and field. A dataset of 10⁵ tars has gigabytes of indexes, and an epoch
 visits each tar once. So a reader parses the index of a tar when it gets to it (2 ms for 256 samples of 16 fields), and
-drops it with the tar.
+keeps only the indexes that it has used recently.
 """
 
 import math
