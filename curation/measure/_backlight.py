@@ -10,7 +10,9 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
 
 _SAMPLED_TENTHS = np.array([1, 5, 9])
-"""The positions of the sampled frames, in tenths of the window. The measure ``picture`` has just read the same frames."""
+"""The positions of the sampled frames, in tenths of the window. They are among the frames that the measure ``picture``
+reads.
+"""
 _BOX_MARGIN = 0.2
 """The fraction of the face's box that is ignored on each side, because the box shows background beside the cheeks."""
 

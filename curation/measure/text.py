@@ -5,8 +5,8 @@ A *measure* is a plug-in that scores *windows*, which are a few seconds of one f
 *look* is one sampled frame.
 
 The text detector also mistakes eyes, teeth and patterns for text, so a detected line counts only if the recogniser can
-read it. That would miss monograms and unknown scripts or fonts. So an unreadable line also counts if the detector is
-certain of it, and another sampled frame has a line in the same place.
+read it. That would miss monograms and unknown scripts or fonts. So an unreadable line outside the face also counts if
+the detector is certain of it, and another sampled frame has a readable or equally certain line in the same place.
 """
 
 from collections.abc import Iterable
@@ -101,7 +101,7 @@ line in its place.
 """
 _MIN_SAME_PLACE_IOU = 0.4
 """The intersection over union from which two lines count as being in the same place."""
-_CHANCE = 0.4
+_CHANCE_CONFIDENCE = 0.4
 """The confidence that the recogniser reaches by chance."""
 _MIN_EVIDENCE = 0.6
 """A line is readable if its number of characters, times their confidence above chance, reaches this value.
@@ -207,7 +207,9 @@ def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
     for line in candidates[:_MAX_LINES_READ]:
         reading = finder.read(picture, line.corners)
         is_in_face = _is_inside_box(face, line.corners.mean(axis=0))
-        if reading.characters * (reading.confidence - _CHANCE) >= (_MIN_FACE_EVIDENCE if is_in_face else _MIN_EVIDENCE):
+        if reading.characters * (reading.confidence - _CHANCE_CONFIDENCE) >= (
+            _MIN_FACE_EVIDENCE if is_in_face else _MIN_EVIDENCE
+        ):
             readable_lines.append(line.corners)
         elif line.score >= _MIN_CERTAIN_SCORE and not is_in_face:
             certain_lines.append(line.corners)

@@ -122,10 +122,11 @@ class Words(Measure):
         return _PhraseScorer(fetch_model(self.model, _MODEL_KEY), encoder_info.fingerprint, texts, device)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """Return the score of each phrase for the window's middle frame.
+        """Return the score of each phrase for one frame of the window, which is the middle one unless stored tokens are
+        used.
 
         For the face, a sample's stored tokens are used if they come from the same encoder, which saves running the
-        vision tower.
+        vision tower. They show the frame that was drawn to represent the person.
         """
         siglip: _PhraseScorer = self.loaded
         one_frame_per_s = window.fps / window.length

@@ -1,7 +1,8 @@
 """Data structures for what a walk through the footage finds.
 
 A *source* is a video, a playlist, a sequence of frames or a photo. Its *key* is its path relative to the root of the
-walk, in which an archive appears as a folder with the archive's stem.
+walk, in which an archive appears as a folder with the archive's stem. The key of a sequence is its folder if that is
+below the root and holds no other numbered images, and otherwise the pattern of its file names.
 """
 
 from collections.abc import Collection, Iterator
@@ -21,7 +22,8 @@ class FolderFiles:
 
     prefix: str
     names: list[str]
-    """The names of the files, except opened archives and the files that belong to ``sources``.
+    """The names of the files that no step of the walk has removed yet. Opened archives and the files that belong to
+    ``sources`` are removed, and so are some that are left out, such as hidden files.
 
     The listing cache may share this list, so replace it instead of modifying it in place.
     """
@@ -34,8 +36,8 @@ class FolderFiles:
         return is_hidden(self.prefix)
 
     def list_videos(self) -> Iterator[tuple[str, str]]:
-        """Yield ``(name, key)`` for each source: first the files with a video's suffix, and then the entries of
-        ``sources``.
+        """Yield ``(name, key)`` for each source: first the files with a video's suffix, except macOS's ``._NAME``
+        files, and then the entries of ``sources``.
         """
         yield from ((name, self.prefix + name) for name in self.names if is_video(name) and not is_companion(name))
         yield from self.sources.items()

@@ -12,7 +12,7 @@ _HIDDEN_REASON = "hidden, since its name or a folder's begins with a dot; if it 
 def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
     """Remove the hidden files from ``contents``, and report those that would otherwise be footage.
 
-    macOS's ``._NAME`` files stay, because they are reported later with a reason of their own.
+    macOS's ``._NAME`` files stay, because those with a video's suffix are reported later with a reason of their own.
 
     Args:
         contents: The folders, which are modified in place.

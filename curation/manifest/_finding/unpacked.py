@@ -31,7 +31,8 @@ _CHUNK_BYTES = 8 << 20
 def drop_unpacked(listing_cache: ListingCache, contents: FolderContents) -> None:
     """Remove and report the archive members that are copies of another source, or whose key another source already has.
 
-    A member is a copy if the source with its key or file name has the same size and checksum.
+    A member is a copy if the source with its key or file name has the same size and checksum. If an archive has no
+    source left, its other files are also removed, without a report, where their names occur elsewhere.
     """
     namesakes = list(_find_namesakes(contents))
     copies = _find_copies(listing_cache, [(member, namesake) for member, namesake, _ in namesakes])
@@ -109,7 +110,9 @@ def _checksum_source(listing_cache: ListingCache, path: str) -> int:
 
 
 def _checksum_file(path: str, size: int) -> tuple[int, int]:
-    """Return a file's ``(size, CRC-32)``. For a member of a zip or a .tgz, the CRC comes from the archive's index."""
+    """Return a file's ``(size, CRC-32)``. For a member of any archive but a plain tar, the CRC comes from the archive's
+    index. Other files are read in full.
+    """
     if (archive_and_member := split_member_path(path)) and (
         index := read_index(archive_and_member[0], fresh=False)
     ).kind != "tar":

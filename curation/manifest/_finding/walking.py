@@ -1,7 +1,8 @@
 """Walk a folder or an archive, and find the kinds of footage that the listing settings ask for.
 
-Files with a video's suffix always count. Other *shapes* of footage need ``listing.all_shapes``: archives, HLS playlists
-and videos without a suffix. Numbered frames need ``listing.frames_fps``.
+Files with a video's suffix need no setting. Other *shapes* of footage need ``listing.all_shapes``: archives, HLS
+playlists and videos without a suffix. Numbered frames need ``listing.frames_fps``. With ``listing.as_shown``, hidden
+files are left out, Parquet files of videos count as archives, and folders with a video's suffix are entered.
 
 In paths, ``talks.zip!`` is the root of an archive. A file's *key* is its path relative to the root of the walk, in
 which that archive appears as the folder ``talks/``.

@@ -56,7 +56,10 @@ _TIME_ALIASES: Columns = {
     "start_frame": ("first_frame", "frame_start"),
     "end_frame": ("frame_end",),
 }
-"""The column names that mean times whatever their values are. Of several entries for the same part, the first is used."""
+"""The column names that mean times without any sign from their values, unless the cells hold whole ranges.
+
+Of several entries for the same part, the first is used.
+"""
 _SPAN_PARTS = ("start", "end", "duration", "span")
 _TIME_UNITS = ("s", "", "ms", "us", "ns", "min", "frame")
 """The units of time columns, in order of preference. "" means that none is stated."""
@@ -205,7 +208,9 @@ class ColumnLayout:
         return "span" in filled_parts or len(filled_parts) == 2
 
     def refuse_misspelt(self) -> None:
-        """Raise :class:`UserError` if an unassigned heading looks like a misspelling of a column that the list lacks."""
+        """Raise :class:`UserError` if an unassigned top-level heading looks like a misspelling of a column that the
+        list lacks.
+        """
         for heading in (candidate for candidate in self.unassigned_headings if candidate in self._top_headings):
             missing_columns = {name: aliases for name, aliases in _COLUMN_ALIASES.items() if name not in self.named}
             if not self.has_complete_span and self.sample.has_times(heading) and not parse_time_heading(heading):

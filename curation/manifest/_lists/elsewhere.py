@@ -114,11 +114,11 @@ class MisplacedFileFinder:
         parent = str(self._folder).rstrip("/").rpartition("/")[0]
         self._parent = parent if tries_parent and not parent.endswith(":/") else ""
         """The folder above the list, or "" if it is not tried."""
-        self._from_parent = ""
+        self._from_parent_example = ""
         """A description of the first path that was resolved from the parent folder."""
-        self._twins = ""
+        self._ambiguous_path_example = ""
         """A description of the first path that fits different files from the list's folder and from its parent."""
-        self._passed_over = ""
+        self._passed_over_example = ""
         """A description of the first file that was found from the parent folder, but was not used."""
         self._num_found_in_place = 0
         self._files_by_stem_and_folder: dict[str, dict[str, list[_IndexedFile]]] = {}
@@ -150,8 +150,8 @@ class MisplacedFileFinder:
         elif self._survey.stamp(path_text)[0] >= 0:
             if is_video(path_text) or not path.is_dir():
                 self._num_found_in_place += 1
-                if self._num_found_in_place <= _MAX_PARENT_CHECKS or self._from_parent:
-                    self._note_twin(path_text, path_text)
+                if self._num_found_in_place <= _MAX_PARENT_CHECKS or self._from_parent_example:
+                    self._note_ambiguous_path(path_text, path_text)
                 return path_text
             self._has_folders = True
             return (self._search(path_text) if self._survey.listing.frames_fps else None) or path_text
@@ -167,15 +167,17 @@ class MisplacedFileFinder:
             if not any(
                 map(is_video, (self._survey.list_folder(path_text.rpartition("/")[0]) or FolderListing()).names)
             ):
-                self._from_parent = self._from_parent or f"{written_path} is {path_from_parent}"
+                self._from_parent_example = self._from_parent_example or f"{written_path} is {path_from_parent}"
                 return path_from_parent
-            self._passed_over = self._passed_over or f"{path_from_parent} is not taken for {written_path}"
+            self._passed_over_example = (
+                self._passed_over_example or f"{path_from_parent} is not taken for {written_path}"
+            )
 
         self._lacks_files = True
         self._survey.may_hold_more = True
         if found_path:
             self._found_by_name_example = self._found_by_name_example or f"{written_path} is {found_path}"
-            self._note_twin(path_text, found_path)
+            self._note_ambiguous_path(path_text, found_path)
             return found_path
         # `problems` is empty if no archive was opened. A remote file is then listed anyway, and fails during curation.
         return path_text if is_remote and not self._survey.problems else None
@@ -190,9 +192,9 @@ class MisplacedFileFinder:
         """Yield notices on how files were found or missed, and what a search left out. Call this after the last row."""
         if self._found_by_name_example:
             yield Notice(f"files were found by name: {self._found_by_name_example}")
-        if self._from_parent:
-            yield Notice(f"paths were read from the folder above the list: {self._from_parent}")
-        for doubt in filter(None, (self._twins, self._passed_over)):
+        if self._from_parent_example:
+            yield Notice(f"paths were read from the folder above the list: {self._from_parent_example}")
+        for doubt in filter(None, (self._ambiguous_path_example, self._passed_over_example)):
             yield Notice(f"{doubt}; if the paths begin in the folder above, move the list there")
         if self._has_folders and not self._survey.listing.frames_fps:
             yield Notice(f"some rows name folders; {FRAMES_FPS_ADVICE}")
@@ -220,16 +222,16 @@ class MisplacedFileFinder:
             else None
         )
 
-    def _note_twin(self, path: str, used_path: str) -> None:
+    def _note_ambiguous_path(self, path: str, used_path: str) -> None:
         """Record the first case in which ``path``, read from the parent folder, is a different file than the one that
         is used.
 
         Remote paths are not checked.
         """
-        if self._twins or "://" in path or not (path_from_parent := self._find_from_parent(path)):
+        if self._ambiguous_path_example or "://" in path or not (path_from_parent := self._find_from_parent(path)):
             return
         if os.path.realpath(path_from_parent) != os.path.realpath(used_path):
-            self._twins = (
+            self._ambiguous_path_example = (
                 f"{path.removeprefix(self._given)} fits two files: {used_path} is used, and not {path_from_parent}"
             )
 

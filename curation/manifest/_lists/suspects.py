@@ -248,7 +248,8 @@ class _TimeColumnDetector:
                 )
 
     def find_possible_pair(self) -> dict[str, str]:
-        """Find two unexplained columns, anywhere in the row, whose values lie within their videos' durations.
+        """Find two unexplained columns, anywhere in the row, whose values mostly lie within their videos' durations, if
+        those are known.
 
         This is only a weak sign, because two scores may do that too.
 
@@ -305,8 +306,8 @@ class _TimeColumnDetector:
 
         is_rising = sum(a < b for a, b in rows) >= 0.9 * len(rows) and is_mostly_true(b - a >= 1 for a, b in rows)
         if not is_rising:
-            # Only videos with a known duration count as evidence here, because many pairs of scores would pass for an
-            # offset and a duration.
+            # Many pairs of scores would pass for an offset and a duration. So unless the first column tells otherwise
+            # identical clips apart, only videos with a known duration count as evidence.
             values_with_durations = list(
                 zip(self._pair_with_durations(first), self._pair_with_durations(second), strict=False)
             )

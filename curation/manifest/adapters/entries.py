@@ -11,10 +11,11 @@ from faceloom.curation.manifest.clips import Clip
 
 @dataclass(frozen=True, slots=True)
 class LeftOut:
-    """A video, or a row of an annotation file, that does not become a clip.
+    """A video, another file or a folder that may hold footage, or a row of an annotation file, that does not become a
+    clip.
 
     Attributes:
-        name: The file's path relative to the dataset's folder, or ``file:line`` followed by the subject of the row.
+        name: The path relative to the dataset's folder, or ``file:line``, which the subject of the row may follow.
         reason: Why it is left out. An adapter uses only a few different texts, because reports group by them.
     """
 

@@ -103,7 +103,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         UserError: If ``root`` is neither a folder nor an archive, or if its table of sequences cannot be read.
     """
     root = location(root)
-    tree = read_tree(root, lambda cell_description: cell_description in (_CALIBRATION_FILE, _SEQUENCES_FILE))
+    tree = read_tree(root, lambda name: name in (_CALIBRATION_FILE, _SEQUENCES_FILE))
     yield from tree.passed_over
     sequences: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for key in tree.videos:

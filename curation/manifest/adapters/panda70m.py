@@ -95,10 +95,12 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     rest.
 
     A clip's source key is its file's stem. Older CSV files lack these two columns. Their clips are listed without the
-    filters, and it is unknown whether they are single shots.
+    filters, and it is unknown whether they are single shots. The clips of a row are left out if no ``.json`` beside
+    them states the URL that they were downloaded from.
 
     Raises:
-        UserError: If ``root`` has no CSV file or several, or if a clip was downloaded with a different one.
+        UserError: If ``root`` is not a folder, has no CSV file or several, or if a clip was downloaded with a different
+            one.
     """
     root = location(root)
     root = folder_of(root)
