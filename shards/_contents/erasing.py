@@ -230,7 +230,8 @@ def erase_catalogue(erasure: DatasetErasure, _name: str) -> None:
 def erase_rows(erasure: DatasetErasure, name: str) -> None:
     """Prepare the per-part tables in the folder ``name`` without the rows of the removed clips and their tracks.
 
-    Tables without a column ``clip_id`` stay as they are.
+    Tables without a column ``clip_id`` stay as they are, and so do those of trusted parts in which nothing changes. If
+    any table must be read, the temporary files that killed writers left in the folder are deleted right away.
     """
     if tables := part_tables(erasure.root / name, but=erasure.trusted_parts(name) - erasure.parts):
         remove_temporaries(erasure.root / name)

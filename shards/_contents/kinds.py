@@ -49,6 +49,7 @@ from faceloom.storage._replacing import NEXT_FOLDER
 CARD_NAME = "README.md"
 """The dataset card."""
 SHARDS_CARD_NAME = ".huggingface.yaml"
+"""The file that declares the samples' format to Hugging Face's ``datasets``, in the folder of the tars."""
 
 
 class Handling(Enum):

@@ -71,8 +71,9 @@ def refuse_existing(out: Path) -> None:
 def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
     """Provide a folder for a new dataset, which becomes ``out`` at the end of the ``with`` block.
 
-    The block must write the files and set :attr:`Unfinished.record`. If it fails, its files are deleted. Otherwise the
-    new dataset is registered in ``source`` as a repack.
+    The remains of an interrupted attempt are deleted first. The block must write the files and set
+    :attr:`Unfinished.record`. If it fails, its files are deleted, unless it was writing to a bucket and was interrupted
+    or lost its lock. Otherwise the new dataset is registered in ``source`` as a repack.
 
     Raises:
         UserError: If the dataset cannot be written, or the block meets damage in ``source``.
@@ -100,7 +101,10 @@ def _explain_write_errors(out: Path) -> Iterator[None]:
 
 @contextmanager
 def _build_beside(out: Path) -> Iterator[Unfinished]:
-    """Provide a hidden folder beside the local path ``out``. Rename it to ``out`` on success, and delete it on failure."""
+    """Provide a hidden folder beside the local path ``out``. Rename it to ``out`` on success, and delete it on failure.
+
+    A hidden folder that an earlier attempt left is deleted first.
+    """
     new_dataset = Unfinished(out.with_name(f".{out.name}{_MARKER_NAME}"))
     if new_dataset.folder.exists():
         shutil.rmtree(new_dataset.folder)
@@ -115,7 +119,11 @@ def _build_beside(out: Path) -> Iterator[Unfinished]:
 
 @contextmanager
 def _build_in_place(out: Path) -> Iterator[Unfinished]:
-    """Provide the remote folder ``out`` itself, locked and marked as unfinished until its record is written."""
+    """Provide the remote folder ``out`` itself, locked and marked as unfinished until its record is written.
+
+    The files of an interrupted attempt are deleted first, and other content raises :class:`UserError`. If the ``with``
+    block raises an ``Exception``, its files are deleted where possible.
+    """
     with lease_for_writing(out, "shards repack") as lease:
         refuse_existing(out)
         _remove_repack_files(out)

@@ -63,6 +63,8 @@ def forget_lost_files(root: Path, name: str) -> list[str]:
     """Remove the lost files of the kind ``name`` from the inventory, so that their loss is accepted, and return their
     paths.
 
+    For the reviewers' decisions, this also resets the expected number of decisions to 0, even if their file exists.
+
     Raises:
         UserError: If the inventory does not list files of this kind.
     """

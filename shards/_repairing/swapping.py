@@ -49,9 +49,12 @@ def read_prepared_outcomes(root: Path, part: int) -> pa.Table:
 def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> DatasetRecord:
     """Put the prepared blocks ``parts`` in place, and return the dataset's new record.
 
-    If the blocks have their old bytes, the record stays the same, and so does everything that depends on it. Otherwise
-    the dataset continues under a new checksum. If its tars only have gaps, the layers are rewritten with the same gaps
-    where possible. If not, the layers lose the parts whose tars have changed.
+    A block counts as unchanged if it has its old bytes, or if its tar does and its old fragment is intact, which is
+    then kept. If all are unchanged, the record stays the same, and so does everything that depends on it.
+
+    Otherwise the dataset continues under a new checksum, and the changed blocks lose their stored analysis and their
+    files in the catalogue (the cache of small tables). If the tars only have gaps, the layers are rewritten with the
+    same gaps where possible. If not, the layers lose the parts whose tars have changed.
 
     The caller must hold the dataset's lease, the lock that keeps other writers out.
     """
@@ -135,6 +138,7 @@ def _make_successor_record(
     """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
 
     If an unfinished run is adding clips to the dataset, an updated record for that run is also written into ``next/``.
+    Otherwise any such record that a finished run has left is deleted.
 
     Args:
         outcomes_by_part: The ledger rows of each changed block.

@@ -17,8 +17,8 @@ _Settings = TypeVar("_Settings", TrainConfig, CodecConfig)
 def choose_precision(job: Job, on_old_gpu: bool) -> TrainConfig:
     """Return the job's configuration with ``dtype`` and ``codec.dtype`` set to ``fp32`` where that is needed.
 
-    A new run needs it on an old GPU. A resumed run needs it if it began with it, on any GPU. Values that the user has
-    set stay.
+    A new run needs it on an old GPU. A resumed run needs it if it began with it, on any GPU. A run that starts from
+    another run's checkpoint follows that run in ``codec.dtype``. Values that the user has set stay.
     """
 
     def choose(settings: _Settings, stored_settings: Mapping[str, Any]) -> _Settings:

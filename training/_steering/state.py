@@ -140,7 +140,8 @@ class RunStateWriter:
 def read_run_state(run: Path) -> JobStatus:
     """Return whether an incomplete run is running, stopped or failed.
 
-    If it was killed on another machine, this watches its heartbeat for 10 s.
+    If it was killed on another machine, this watches its heartbeat for 10 s, or for 90 s if an earlier Faceloom version
+    started it in remote storage.
     """
     folder = run / HEARTBEATS
     driver = lease_file.sighting(folder / _DRIVER_FILE)
@@ -152,7 +153,10 @@ def read_run_state(run: Path) -> JobStatus:
 
 
 def _infer_state_from_ranks(folder: Path) -> JobStatus:
-    """Infer the state of a run of an earlier Faceloom version, from the files in which its ranks recorded their phases."""
+    """Infer the state of a run of an earlier Faceloom version, from the files in which its ranks recorded their phases.
+
+    Unless the first rank's file says that it has ended, this waits for that file to change; see :func:`_wait_for_change`.
+    """
     paths = [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
     if not paths:
         return _make_status("stopped")

@@ -26,7 +26,10 @@ LAUNCHER_KEY = "launcher"
 
 
 def read_status(run: Path) -> dict[str, Any]:
-    """Return what ``faceloom status RUN --json`` prints. Raise :class:`UserError` if the folder holds no run."""
+    """Return what ``faceloom status RUN --json`` prints. Raise :class:`UserError` if the folder holds no run.
+
+    For an incomplete run, this may wait for a heartbeat; see :func:`read_run_state`.
+    """
     record = read_record(run)
     total_steps = sum(stage["steps"] for stage in record["config"]["stages"])
     complete_status = JobStatus("train", "train", "complete")

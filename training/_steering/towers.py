@@ -153,8 +153,9 @@ def _find_start_towers(start: Path, weights: bool) -> Sequence[TowerIdentity]:
 def _find_model_towers(init: str, data_tower: TowerIdentity) -> tuple[Sequence[TowerIdentity], bool]:
     """Return the SigLIP models with which the model ``init`` was trained, and whether that is certain.
 
-    A plain CogVideoX has none. If the model does not record them, the paper's SigLIP is assumed, or those in its folder
-    if the paper's differs from ``data_tower``. That counts as certain only for the release.
+    There are none for ``scratch``, a model that is not found, a plain CogVideoX, and an export that was trained on
+    other face tokens. If any other model does not record them, the paper's SigLIP is assumed, or those in its folder if
+    the paper's differs from ``data_tower``. That counts as certain only for the release.
     """
     transformer = None if init == "scratch" else find_part(init, "transformer")
     if transformer is None:

@@ -24,7 +24,8 @@ _METRICS = ("lip_gap_correlation", "expression", "relative_pose_deg", "identity_
 def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> dict[str, float]:
     """Compare a generated video with its driving video and its reference portrait.
 
-    A warning is logged for metrics that have too few frames.
+    A warning is logged for metrics that have too few frames. The first video with a face may cause dlib's face
+    recognition models to be downloaded.
 
     Args:
         generated: The generated video, uint8 ``[T, H, W, 3]``.

@@ -38,7 +38,7 @@ SOURCE_FIELDS = frozenset({"video.mp4", *LANDMARK_FIELDS})
 
 
 class SampleEncoder:
-    """A worker that encodes the samples of one dataset.
+    """A worker that encodes the samples of one dataset. Creating it downloads the VAE if that is needed and missing.
 
     Args:
         root: The dataset's folder or URL.

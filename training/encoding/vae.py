@@ -135,7 +135,7 @@ def to_frames(pixels: "Tensor") -> np.ndarray:
 def fetch_vae(codec: CodecConfig) -> None:
     """Download the codec's VAE if it is a model on the Hugging Face hub that this machine lacks.
 
-    Loading never downloads, because planning a run also loads the VAE.
+    Loading never downloads from the hub, because planning a run also loads the VAE.
 
     Raises:
         UserError: If the download fails.

@@ -3,8 +3,8 @@
 A run reads the files of its own checkpoint. These values serve the estimates that are made before anything is
 downloaded, and give models that are trained from scratch everything except their sizes.
 
-They come from ``config.json`` and ``scheduler_config.json`` of THUDM/CogVideoX-5b-I2V. Only the entries that differ
-from diffusers' defaults are listed, and those whose defaults differ between versions.
+They come from the ``config.json`` files and ``scheduler_config.json`` of THUDM/CogVideoX-5b-I2V. Entries that are not
+listed are left to diffusers' defaults. Some listed ones equal these defaults, which can differ between versions.
 """
 
 from types import MappingProxyType

@@ -17,10 +17,10 @@ _GRID_SIDE = math.isqrt(FACE_TOKENS)
 class FaceProjector(DeviceAndDtype, nn.Sequential):
     """An MLP that maps face tokens ``[B, 729, 1152]`` to ``[B, tokens, text_embed_dim]``.
 
-    Its layers are ``Linear(1152, 3456) → SiLU → Linear(3456,
-    text_embed_dim)``, with the names and shapes of ``patch_embed.pose_proj`` in SkyReels-A1. Only the last layer starts
-    at zero, which makes the initial output zero. SkyReels-A1's code zeroes both layers. Because SiLU(0) = 0, every
-    gradient except that of the last bias then stays zero forever.
+    Its layers are ``Linear(1152, 3456)``, ``SiLU`` and ``Linear(3456, text_embed_dim)``, with the names and shapes of
+    ``patch_embed.pose_proj`` in SkyReels-A1. Only the last layer starts at zero, which makes the initial output zero.
+    SkyReels-A1's code zeroes both layers. Because SiLU(0) = 0, every gradient except that of the last bias then stays
+    zero forever.
 
     Args:
         tokens: The number of output tokens: 729, or for small models 81, 9 or 1, which are means over squares of patches.

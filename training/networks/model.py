@@ -159,7 +159,9 @@ def build_model(
 ) -> PortraitModel:
     """Build the model with its initial weights, in float32.
 
-    The same configuration and checkpoint give identical bits in every process. Memory holds only one copy of the weights.
+    The same configuration and checkpoint give identical bits in every process. Memory holds only one copy of the
+    weights. On ``cpu``, a known pipeline and the VAE from which the guider starts are downloaded if this machine lacks
+    them.
 
     Args:
         grid: The height and width of the latents.
