@@ -212,7 +212,7 @@ def animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: 
     """Generate the video of a prepared pair, and write it atomically.
 
     Frames are streamed, so only the landmarks of the whole video are held in memory. On the CPU, the same files,
-    settings and weights give byte-identical output.
+    settings, weights and number of threads give byte-identical output.
 
     Raises:
         UserError: If the settings do not fit the model, memory runs out, or a file cannot be written.

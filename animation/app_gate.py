@@ -43,9 +43,10 @@ _CONTENT_SECURITY_POLICY = (
 
 
 class Gate:
-    """ASGI middleware that answers 404 to requests that the page does not need, and 400 to jobs that name files by URL.
+    """ASGI middleware that answers 404 to HTTP requests that the page does not need, and drops WebSocket connections.
 
-    It also adds security headers to the app's responses, which tell the browser from where the page may load content.
+    It answers 400 to a job that names a file by URL, is too large or is not valid JSON. It also adds security headers
+    to the app's responses, which tell the browser from where the page may load content.
     """
 
     def __init__(self, app: App) -> None:

@@ -144,7 +144,10 @@ class Maker:
 
 
 def check_limits(kind: Literal["portrait", "driving"], path: Path, config: AnimateConfig) -> None:
-    """Raise :class:`UserError` if a file exceeds the limits in ``config.app``. The file is not decoded."""
+    """Raise :class:`UserError` if a file cannot be opened, or exceeds the limits in ``config.app``.
+
+    Only the header of an image is read, and only the first frame of a video is decoded.
+    """
     limits = config.app
     size_mb = path.stat().st_size / 1e6
     if size_mb > limits.max_mb:

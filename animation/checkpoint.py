@@ -181,7 +181,8 @@ def find_checkpoint(
     """Locate and check the parts of a checkpoint.
 
     Args:
-        checkpoint: A folder, a URL, or the id of a pipeline in the local Hugging Face cache.
+        checkpoint: A folder, the URL of a folder (which is downloaded), or the id of a pipeline in the local Hugging
+            Face cache.
         siglip_model: The folder or id of a SigLIP model, to use in place of the checkpoint's ``siglip*`` folder. If an
             export records which SigLIP it was trained with, only those weights are accepted.
         adapter: The folder or URL of an adapter. The result then describes the landmarks that the adapter was trained on.

@@ -175,7 +175,10 @@ def plans(sizes: Sizes, *, cpu: bool = False, dtype: str = "bf16") -> Iterator[M
 
 
 def sizes_of(found: "Found") -> Sizes:
-    """Return the sizes of a checkpoint's weights, from the headers of its files. SigLIP's size is assumed, not read."""
+    """Return the sizes of a checkpoint's weights, from the headers of its files.
+
+    SigLIP's size is assumed, not read. For a model without a VAE, only the transformer is counted.
+    """
     from faceloom.training.networks.pretrained import Weights
 
     if found.vae is None:

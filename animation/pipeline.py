@@ -198,7 +198,12 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
     ) -> Iterator[np.ndarray]:
         """Return an iterator over the generated frames, uint8 ``[H, W, 3]``, one for each drawing.
 
-        Each window is computed when its frames are needed. On one machine, the same arguments give bit-identical frames.
+        Each window is computed when its frames are needed. On one machine and with the same number of threads, the same
+        arguments give bit-identical frames.
+
+        The small CPU model of ``--config preview`` has no windows and no denoising. It uses only ``canvas``, the
+        drawings and ``on_step``, which then counts frames. It raises :class:`UserError` if the portrait is in profile,
+        or if its drawing lacks an eye or the nose.
 
         Args:
             canvas: The portrait in the model's frame of :attr:`height` × :attr:`width` px, uint8 ``[H, W, 3]``.

@@ -38,11 +38,14 @@ _FEATHER_FRACTION = 0.08
 _HAIR_MARGIN_SCALE = 4 / 3
 """The factor by which a window is enlarged to include the hair.
 
-With the default settings, 0.83 face heights are then clear above the forehead. The crops of the training data aim at
-0.42, which would take a smaller face than they have.
+With the default settings, 0.83 face heights then lie between the forehead and the blended band at the top.
 """
 _FACE_CENTRE_Y = 0.48
-"""The distance of the face's centre from the top of the window, as a fraction of the window's height."""
+"""The distance of the face's centre from the top of the window, as a fraction of the window's height.
+
+The crops of the training data aim at 0.42. To leave the same room for the hair with that value, the face would have to
+be smaller than it is in those crops.
+"""
 
 Stitch = Literal["auto", "always", "never"]
 
@@ -113,7 +116,11 @@ class Portrait:
 
     @property
     def _face_bounds(self) -> Box:
-        """The box within which the face may move without taking the head into a black bar or a seam, in px of the canvas."""
+        """The box within which the face may move, in px of the canvas.
+
+        It excludes the black bars. For a stitched portrait with ``keep_look``, it also keeps the head away from the
+        seams.
+        """
         left, right = self.window.valid_x0x1
         if not (self.stitched and self._keeps_look):
             return Box(left, 0, right, HEIGHT)

@@ -28,7 +28,8 @@ _BLUR_SIGMA_CELLS = 6
 def stitch(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> Iterator[NDArray[np.uint8]]:
     """Yield, for each generated frame, a copy of the portrait's image ``[H, W, 3]`` with that frame in its crop window.
 
-    The window's edges are feathered, except where they are edges of the image. Nothing outside the window changes.
+    The window's edges are feathered, except where they are edges of the image. With the setting ``keep_look``, the
+    frame's colours are first matched to the image along the seams. Nothing outside the window changes.
 
     Args:
         frames: The model's frames, uint8 ``[480, 720, 3]``.

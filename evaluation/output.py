@@ -117,7 +117,7 @@ def summary(evaluation: Evaluation, config: EvaluateConfig) -> dict[str, Any]:
     hashes.
 
     A metric's mean and median are over the videos that have a value that counts, and its ``videos`` is their number.
-    Its coverage is over the frames of all videos that did not fail.
+    Its coverage is over the frames that it considered in all videos, including those that got no value.
     """
     failures = [{"video": report.name, "reason": report.failure} for report in evaluation.reports if report.failure]
     return {

@@ -95,7 +95,8 @@ def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth:
 def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) -> list[Pair]:
     """Read pairs from a table with the columns ``name``, ``result``, ``reference``, ``driving`` and optionally ``truth``.
 
-    Paths are relative to the table's folder. An empty cell means that there is no such file.
+    Paths are relative to the table's folder. Every row needs a name and a result. In the other columns, an empty cell
+    means that there is no such file.
 
     Args:
         say: Receives a note about columns that are not used.

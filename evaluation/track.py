@@ -83,8 +83,9 @@ class FaceTracker:
         self._reader = FaceReader("mediapipe", "faceloom evaluate", _task_file=location(task_file))
 
     def track(self, footage: Footage) -> FaceTrack:
-        """Track a face through all frames, starting with the largest face in the first frame that has one. Gaps are not
-        filled.
+        """Track a face through all frames, starting with the largest face in the first frame that has one.
+
+        If that face is lost, the largest one in the frame takes over, whoever's it is. Gaps are not filled.
         """
         return self._read_track(len(footage), lambda: self._reader.moving(lambda: footage, _max_gap=0))
 

@@ -27,8 +27,8 @@ class Candidate(NamedTuple):
 def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: None) -> list[Candidate]:
     """Read the candidates of a table with the columns ``video`` and ``driving``. A pair that is listed twice counts once.
 
-    Paths are relative to the table's folder, and the files need not exist. The table of ``faceloom animate --batch``
-    has no column ``video``, so each video is then ``NAME.mp4`` from the column ``name``.
+    Paths are relative to the table's folder, and the files need not exist. If there is no column ``video``, as in the
+    table of results that ``faceloom animate --batch`` writes, each video is ``NAME.mp4``, from the column ``name``.
 
     Args:
         say: Receives a note about columns that are not used.

@@ -36,7 +36,8 @@ RULES = (
 )
 """The rules in the order in which they are checked.
 
-A statistic that could not be measured passes its rule, such as the correlation of lips that do not move.
+A statistic that could not be measured passes its rule, as the lip correlation does if the lips in the driving video do
+not move.
 """
 
 

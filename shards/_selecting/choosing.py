@@ -3,11 +3,12 @@
 The seed and a sample's id give it a place in a random order, so the order in which the dataset lists its samples does
 not matter. If there are only caps per person or per source, samples are taken in that order while they fit.
 
-``--take`` maximises coverage of the *categories*, such as person, pose and language. Coverage is the sum, over all
-categories, of the mean of 1 + 1/2 + … + 1/n over the category's values, where n samples with that value are chosen. A
-sample's *gain* is the coverage that it adds. Each further sample of a kind gains less, so a greedy choice is a good
-one. It goes through the samples in passes, and takes those whose gain reaches a threshold that falls from pass to pass.
-In each pass, clearer faces come first.
+``--take`` seeks a high coverage of the *categories*, such as person, pose and language. Each value of a category
+contributes 1 + 1/2 + … + 1/n, where n samples with that value are chosen. A category's total is divided by its number
+of values, or by the expected number of samples if that is less, and coverage is the sum over all categories. A sample's
+*gain* is the coverage that it adds. Each further sample of a kind gains less, so a greedy choice is a good one. It goes
+through the samples in passes, and takes those whose gain reaches a threshold that falls from pass to pass. In each
+pass, clearer faces come first.
 """
 
 import hashlib

@@ -89,7 +89,7 @@ def list_identifying_columns(table: SampleTable) -> list[str]:
     """Return the columns by which a condition can name particular footage.
 
     These are ids, paths and labels, and the non-numeric columns of tables that the user has added. Measured values and
-    fractions are left out, because they judge a file and not what it shows.
+    the user's numeric columns are left out, because they judge a file and not what it shows.
     """
     user_columns = (
         column for measure in table.sources.measures if measure.declaration is None for column in measure.columns

@@ -59,7 +59,10 @@ _EXPRESSION_BINS = ("weak", "medium", "strong"), (0.65, 1.0)
 _ACTIVITY_BINS = ("calm", "moderate", "lively"), (0.05, 0.08)
 """The names of the bins of ``expression_activity``, and the edges between them."""
 _FRAMING_BINS = ("medium shot", "medium close-up", "close-up"), (0.3, 0.5)
-"""The names and edges of the bins of the face's height as a fraction of the crop's. They are the same as in captions."""
+"""The names and edges of the bins of the face's height as a fraction of the crop's.
+
+Captions use the same names and edges, but also consider how much of the body is visible.
+"""
 _TEXT_COLUMNS = (
     *("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of", "person_id", "may_show"),
     _LANGUAGE_COLUMN,
