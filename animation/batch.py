@@ -91,47 +91,9 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
     except OSError as error:
         raise UserError(f"cannot create {folder}: {error.strerror}; choose another --out") from None
 
-    # A batch that has begun keeps its value of `keep_look`, unless the user sets it explicitly.
-    if (
-        saved_portrait_settings := _read_settings(folder).get("portrait")
-    ) and "keep_look" not in config.portrait.model_fields_set:
-        portrait_config = config.portrait.model_copy(
-            update={"keep_look": saved_portrait_settings.get("keep_look", False)}
-        )
-        config = config.model_copy(update={"portrait": portrait_config})
-
-    # Collect the settings that affect the videos. They must match those of an earlier run in this folder. The seed is
-    # left out because each row records its own.
-    output_settings = config.model_dump(
-        mode="json",
-        exclude={
-            "batch": {"workers", "cpus", "gpus", "deadline_s", "wait_s"},
-            "load": {"device"},
-            "seed": True,
-            "app": True,
-        },
-    )
-    for name in ("offload", "tiling"):
-        # `auto` is recorded as False, the former default, so that a batch begun by Faceloom's first release can be
-        # resumed.
-        output_settings["load"][name] = (
-            output_settings["load"][name] not in ("auto", False) and output_settings["load"][name]
-        )
-    siglip_model = config.load.siglip_model
-    if (
-        config.fps is not None
-        and config.fps > find_checkpoint(checkpoint, siglip_model, config.load.adapter).trained_on.fps
-    ):
-        # Faceloom's first release generated these frames with the model, so its videos differ.
-        output_settings["interpolated"] = True
-    if adapter := config.load.adapter:
-        output_settings["load"]["adapter"] = checkpoint_digest(Path(local_model(adapter)))
-        if "://" not in adapter:  # Make the path absolute, because workers have another working directory.
-            load_config = config.load.model_copy(update={"adapter": str(Path(adapter).absolute())})
-            config = config.model_copy(update={"load": load_config})
-    if siglip_model and Path(siglip_model).is_dir():
-        load_config = config.load.model_copy(update={"siglip_model": str(Path(siglip_model).absolute())})
-        config = config.model_copy(update={"load": load_config})
+    config = _restore_keep_look(config, folder)
+    output_settings = _collect_output_settings(checkpoint, config)
+    config = _make_model_paths_absolute(config)
 
     sample_flags = [is_sample_file(row.portrait) and is_sample_file(row.driving) for row in rows]
     # Pairs from a held-out dataset get the timing of training (see `faceloom.animation.windows`). A batch that has
@@ -145,19 +107,93 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
         "checkpoint": checkpoint_digest(checkpoint),
         "config": json.dumps(output_settings, sort_keys=True),
     }
+    valid_results = _read_valid_results(folder, run, rows)
+    plan = BatchPlan(str(checkpoint.absolute()), config, tuple(rows), folder, run, valid_results)
+    _check_overwrites(plan)
+    return plan
+
+
+def _restore_keep_look(config: AnimateConfig, folder: Path) -> AnimateConfig:
+    """Return the settings with the ``keep_look`` of the batch that has begun in the folder, unless the user has set it."""
+    saved_portrait_settings = _read_settings(folder).get("portrait")
+    if not saved_portrait_settings or "keep_look" in config.portrait.model_fields_set:
+        return config
+    portrait_config = config.portrait.model_copy(update={"keep_look": saved_portrait_settings.get("keep_look", False)})
+    return config.model_copy(update={"portrait": portrait_config})
+
+
+def _collect_output_settings(checkpoint: Path, config: AnimateConfig) -> dict[str, Any]:
+    """Return the settings that affect the videos, which must match those of an earlier run in the same folder.
+
+    The seed is left out because each row records its own. An adapter is represented by its digest, for which a remote
+    one is downloaded.
+    """
+    output_settings = config.model_dump(
+        mode="json",
+        exclude={
+            "batch": {"workers", "cpus", "gpus", "deadline_s", "wait_s"},
+            "load": {"device"},
+            "seed": True,
+            "app": True,
+        },
+    )
+    load_settings = output_settings["load"]
+    for name in ("offload", "tiling"):
+        # `auto` is recorded as False, the former default, so that a batch begun by Faceloom's first release can be
+        # resumed.
+        if load_settings[name] in ("auto", False):
+            load_settings[name] = False
+
+    adapter = config.load.adapter
+    if (
+        config.fps is not None
+        and config.fps > find_checkpoint(checkpoint, config.load.siglip_model, adapter).trained_on.fps
+    ):
+        # Faceloom's first release generated these frames with the model, so its videos differ.
+        output_settings["interpolated"] = True
+    if adapter:
+        load_settings["adapter"] = checkpoint_digest(Path(local_model(adapter)))
+    return output_settings
+
+
+def _make_model_paths_absolute(config: AnimateConfig) -> AnimateConfig:
+    """Return the settings with absolute paths to a local adapter and SigLIP model.
+
+    Workers need these, because they have another working directory.
+    """
+    adapter = config.load.adapter
+    if adapter and "://" not in adapter:
+        load_config = config.load.model_copy(update={"adapter": str(Path(adapter).absolute())})
+        config = config.model_copy(update={"load": load_config})
+    siglip_model = config.load.siglip_model
+    if siglip_model and Path(siglip_model).is_dir():
+        load_config = config.load.model_copy(update={"siglip_model": str(Path(siglip_model).absolute())})
+        config = config.model_copy(update={"load": load_config})
+    return config
+
+
+def _read_valid_results(folder: Path, run: Mapping[str, str], rows: list[Row]) -> dict[str, dict[str, Any]]:
+    """Return the rows of the folder's table of results that are still valid for the requested pairs, keyed by name.
+
+    Raises:
+        UserError: If the table cannot be read, or if its videos were made with other code, weights or settings.
+    """
     earlier_results = read_results(folder, run)
-    valid_results = {
+    return {
         row.name: earlier_results[row.name]
         for row in rows
         if row.name in earlier_results and still_holds(earlier_results[row.name], row, folder)
     }
-    plan = BatchPlan(str(checkpoint.absolute()), config, tuple(rows), folder, run, valid_results)
 
-    input_paths = {path.resolve() for row in rows for path in (row.portrait, row.driving)}
+
+def _check_overwrites(plan: BatchPlan) -> None:
+    """Raise :class:`UserError` if a remaining pair's video would replace an input, or a non-empty file that Faceloom did
+    not write.
+    """
+    input_paths = {path.resolve() for row in plan.rows for path in (row.portrait, row.driving)}
     for row in plan.left:
-        out = row.pair(folder).out
+        out = row.pair(plan.folder).out
         refuse_foreign(out, is_video, inputs=[out] if out.resolve() in input_paths else ())
-    return plan
 
 
 class BatchRunner(SinglePoolRunner[Row, Outcome]):
