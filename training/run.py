@@ -344,31 +344,57 @@ class _TrainingRun:
                 with self._explain_out_of_memory(position.stage, activation_choice):
                     result = stage.step(timed_batches, position.stage_step)
                 position = position.after_step(config.batch.size)
+
                 is_stage_end = position.stage_step == stage_config.steps
                 is_save_overdue = self._checkpoints.overdue()
                 should_stop = reporter.step(
                     position, result, batches.replaced, stop.requested, is_stage_end, is_save_overdue
                 )
+
+                # Saving and validating do not count as training time.
                 with reporter.paused():
-                    is_save_due = position.stage_step == stop_step or self._checkpoints.due(position.step)
+                    is_last_step = position.stage_step == stop_step
+                    is_save_due = is_last_step or self._checkpoints.due(position.step)
                     if is_save_due or should_stop or reporter.saving:
                         heartbeat.beat(position.step, "uploading metrics", _SAVE_TIMEOUT_S)
-                        facts = {
-                            **position.facts(),
-                            "data": _make_loader_state(data, position),
-                            "ema_updates": stage.ema_updates,
-                            **({} if is_save_due else {INTERIM: True}),
-                        }
-                        # Upload the metrics first, because a run that resumes from this checkpoint must find those of
-                        # the steps before it.
-                        self._upload_metrics()
-                        release_memory(world.device)
-                        is_last_save = should_stop or position.stage_step == stop_step
-                        should_stop |= saver.save(position.step, stage.state(), facts, is_last_save)
+                        should_stop |= self._save_checkpoint(
+                            saver, stage, data, position, is_due=is_save_due, is_last=should_stop or is_last_step
+                        )
                     self._checkpoints.poll()
                     if not should_stop and position.stage_step in validation_steps:
                         validate(position)
         return position, should_stop
+
+    def _save_checkpoint(
+        self,
+        saver: CheckpointSaver,
+        stage: Stage,
+        data: TrainingData,
+        position: Position,
+        *,
+        is_due: bool,
+        is_last: bool,
+    ) -> bool:
+        """Upload the metrics, and save a checkpoint of the current step. A collective call.
+
+        Args:
+            is_due: Whether the schedule of steps asks for this checkpoint. Otherwise it is marked as interim.
+            is_last: Whether the model is discarded after this save, which therefore blocks until it has succeeded.
+
+        Returns:
+            Whether the save had to be retried and a signal has asked the run to stop.
+        """
+        facts = {
+            **position.facts(),
+            "data": _make_loader_state(data, position),
+            "ema_updates": stage.ema_updates,
+            **({} if is_due else {INTERIM: True}),
+        }
+        # Upload the metrics first, because a run that resumes from this checkpoint must find those of the steps before
+        # it.
+        self._upload_metrics()
+        release_memory(self._world.device)
+        return saver.save(position.step, stage.state(), facts, is_last)
 
     @contextmanager
     def _explain_out_of_memory(self, stage_index: int, activation_choice: ActivationChoice | None) -> Iterator[None]:
