@@ -35,6 +35,7 @@ from faceloom.training.ranks._activations.selective import KeptActivations
 
 _GUIDER_FRAMES = 9
 """The largest number of drawings that the guider encodes at once."""
+_TORCH_DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
 
 
 @dataclass(frozen=True)
@@ -177,67 +178,29 @@ def _plan_stage(
     Returns:
         The stage's plan, and the names of the parameters that it trains.
     """
-    grid = (LATENT_HEIGHT // config.data.shrink, LATENT_WIDTH // config.data.shrink)
-    dtype = {"fp32": torch.float32, "bf16": torch.bfloat16}[config.dtype]
-    model = build_model(config.model, config.codec, grid, guider=has_guider, device="meta")
-    buffer_bytes = sum(buffer.nbytes for buffer in model.buffers())  # training does not cast them
-    model = add_adapter(model, config.lora, config.model.seed).to(dtype)
-    for name, parameter in model.named_parameters():
-        parameter.requires_grad_(stage.trains(name))
+    model, buffer_bytes = _build_meta_model(config, stage, has_guider=has_guider)
     sizes = {name: parameter.numel() for name, parameter in model.named_parameters()}
     trained_names = {name for name, parameter in model.named_parameters() if parameter.requires_grad}
-
     num_blocks = len(model.transformer.transformer_blocks)
     flops = _count_model_flops(model, config.data.shrink, stage.landmarks == "rendered")
 
-    memory = _estimate_state_bytes(config, stage, machines, model, trained_names, trained_before) | {
-        "position embedding": buffer_bytes
-    }
-    guider_cache_bytes, guider_peak_bytes = (
-        _estimate_guider_activations(model, config.batch.micro, trained_names)
-        if stage.landmarks == "rendered"
-        else (0, 0)
-    )
-
-    # Activations are smallest if all blocks are recomputed, and largest if none is.
-    activations = _measure_transformer_activations(model, config.batch.micro, dtype)
-    block = model.transformer.transformer_blocks[0]
-    bytes_per_channel = config.batch.micro * flops.tokens * dtype.itemsize
-    gradient_bytes = _count_gradient_channels(block) * bytes_per_channel
-    min_activation_bytes = activations.checkpointed + gradient_bytes
-    max_activation_bytes = activations.kept + gradient_bytes
-    block_costs = _BlockBytes(
-        num_blocks, block.attn1.inner_dim * bytes_per_channel, max_activation_bytes - min_activation_bytes
-    )
-
-    # Choose the activations to keep. `auto` fills the memory that is left over.
-    checkpointing = config.parallel.activation_checkpointing
-    kept_activations = KeptActivations.from_setting(checkpointing, num_blocks)
+    # Estimate the memory, and choose the activations to keep.
+    memory = _estimate_state_bytes(config, stage, machines, model, trained_names, trained_before)
+    memory["position embedding"] = buffer_bytes
     states_bytes = sum(memory.values())
-    if checkpointing == "auto" and states_bytes + guider_peak_bytes <= machines.memory:
-        kept_activations = block_costs.choose_kept_activations(
-            int(config.parallel.memory_share * machines.memory)
-            - states_bytes
-            - guider_cache_bytes
-            - min_activation_bytes
-        )
-    activation_bytes = min_activation_bytes + block_costs.count_kept_bytes(kept_activations)
-    other_activation_bytes = max_activation_bytes if checkpointing else min_activation_bytes
+    activations = _estimate_activation_bytes(config, stage, model, trained_names, flops.tokens)
+    kept_activations = _resolve_kept_activations(config, activations, states_bytes, machines.memory)
+    # For comparison, take the opposite setting: all activations are kept if checkpointing is on, and none if it is off.
+    opposite_peak_bytes = activations.count_peak(keeps_all=bool(config.parallel.activation_checkpointing))
 
+    # Estimate the operations and the speed, which depend on what is recomputed.
     recomputed = flops._count_recomputed(
         trained_names.__contains__, kept_activations.attention / num_blocks, kept_activations.everything / num_blocks
     )
     sample_flops = flops.training(trained_names.__contains__)
     mfu = machines.mfu or machines.utilisation * sample_flops / (sample_flops + recomputed)
     flops_per_s = machines.peak and machines.gpus * machines.peak * mfu
-    # The backward pass reaches the guider only after it has finished the blocks.
-    peak_item = (
-        {"activations": activation_bytes + guider_cache_bytes}
-        if activation_bytes + guider_cache_bytes > guider_peak_bytes
-        else {"activations of the guider": guider_peak_bytes}
-    )
-    num_earlier_steps = sum(earlier_stage.steps for earlier_stage in config.stages[: config.stages.index(stage)])
-    num_validations = len(list_validation_steps(config.validation, stage, num_earlier_steps))
+
     stage_plan = StagePlan(
         name=stage.name,
         steps=stage.steps,
@@ -249,16 +212,36 @@ def _plan_stage(
         recomputed_flops=recomputed,
         step_flops=config.batch.size * (sample_flops + recomputed),
         step_s=config.batch.size * sample_flops / flops_per_s if flops_per_s else None,
-        memory=memory | peak_item,
-        memory_otherwise=states_bytes + max(other_activation_bytes + guider_cache_bytes, guider_peak_bytes),
+        memory=memory | activations.make_peak_item(kept_activations),
+        memory_otherwise=states_bytes + opposite_peak_bytes,
         mfu=mfu if flops_per_s else None,
-        validation_flops=num_validations
-        * machines.gpus
-        * count_forward_passes(config.validation, machines.gpus)
-        * flops.forward,
+        validation_flops=_count_validation_passes(config, stage, machines.gpus) * flops.forward,
         kept=kept_activations,
     )
     return stage_plan, trained_names
+
+
+def _build_meta_model(config: TrainConfig, stage: StageConfig, *, has_guider: bool) -> tuple[PortraitModel, int]:
+    """Build a stage's model on the meta device, in the training dtype and with only its trained parameters unfrozen.
+
+    Returns:
+        The model with any LoRA adapter, and the bytes of its buffers in their original dtype, because training does not
+        cast them.
+    """
+    grid = (LATENT_HEIGHT // config.data.shrink, LATENT_WIDTH // config.data.shrink)
+    base_model = build_model(config.model, config.codec, grid, guider=has_guider, device="meta")
+    buffer_bytes = sum(buffer.nbytes for buffer in base_model.buffers())
+    model = add_adapter(base_model, config.lora, config.model.seed).to(_TORCH_DTYPES[config.dtype])
+    for name, parameter in model.named_parameters():
+        parameter.requires_grad_(stage.trains(name))
+    return model, buffer_bytes
+
+
+def _count_validation_passes(config: TrainConfig, stage: StageConfig, num_gpus: int) -> int:
+    """Return the number of forward passes in all validations of a stage, on all GPUs."""
+    num_earlier_steps = sum(earlier_stage.steps for earlier_stage in config.stages[: config.stages.index(stage)])
+    num_validations = len(list_validation_steps(config.validation, stage, num_earlier_steps))
+    return num_validations * num_gpus * count_forward_passes(config.validation, num_gpus)
 
 
 @dataclass(frozen=True)
@@ -295,6 +278,76 @@ class _BlockBytes:
             num_attention, int((available_bytes - num_attention * self.attention) / self._non_attention_bytes)
         )
         return KeptActivations(num_attention + 1, num_everything + 1)
+
+
+@dataclass(frozen=True)
+class _ActivationBytes:
+    """The bytes of one micro-batch's activations, in the transformer and in the guider.
+
+    The two peaks do not add up, because the backward pass reaches the guider only after it has finished the blocks.
+    """
+
+    minimum: int
+    """The transformer's peak if all blocks are recomputed."""
+    block_costs: _BlockBytes
+    """What keeping activations adds to that minimum."""
+    guider_cache: int
+    """What the guider keeps while the transformer runs."""
+    guider_peak: int
+    """The guider's own peak."""
+
+    def make_peak_item(self, kept_activations: KeptActivations) -> dict[str, int]:
+        """Return the higher of the transformer's and the guider's peak, as an item of :attr:`StagePlan.memory`."""
+        transformer_peak = self.minimum + self.block_costs.count_kept_bytes(kept_activations) + self.guider_cache
+        if transformer_peak > self.guider_peak:
+            return {"activations": transformer_peak}
+        return {"activations of the guider": self.guider_peak}
+
+    def count_peak(self, *, keeps_all: bool) -> int:
+        """Return the higher of the two peaks if the blocks keep all their activations, or if all are recomputed."""
+        kept_bytes = self.block_costs.everything if keeps_all else 0
+        return max(self.minimum + kept_bytes + self.guider_cache, self.guider_peak)
+
+
+def _estimate_activation_bytes(
+    config: TrainConfig, stage: StageConfig, model: PortraitModel, trained_names: set[str], num_tokens: int
+) -> _ActivationBytes:
+    """Estimate the activation memory of one micro-batch, whose samples have ``num_tokens`` tokens each."""
+    guider_cache_bytes, guider_peak_bytes = (
+        _estimate_guider_activations(model, config.batch.micro, trained_names)
+        if stage.landmarks == "rendered"
+        else (0, 0)
+    )
+
+    # Activations are smallest if all blocks are recomputed, and largest if none is.
+    dtype = _TORCH_DTYPES[config.dtype]
+    activations = _measure_transformer_activations(model, config.batch.micro, dtype)
+    blocks = model.transformer.transformer_blocks
+    bytes_per_channel = config.batch.micro * num_tokens * dtype.itemsize
+    gradient_bytes = _count_gradient_channels(blocks[0]) * bytes_per_channel
+    min_bytes = activations.checkpointed + gradient_bytes
+    max_bytes = activations.kept + gradient_bytes
+    block_costs = _BlockBytes(len(blocks), blocks[0].attn1.inner_dim * bytes_per_channel, max_bytes - min_bytes)
+    return _ActivationBytes(min_bytes, block_costs, guider_cache_bytes, guider_peak_bytes)
+
+
+def _resolve_kept_activations(
+    config: TrainConfig, activations: _ActivationBytes, states_bytes: int, gpu_bytes: int
+) -> KeptActivations:
+    """Return the activations that ``parallel.activation_checkpointing`` keeps.
+
+    ``auto`` fills the memory that is left over. It keeps nothing if the guider's peak does not fit.
+
+    Args:
+        states_bytes: The bytes per GPU of everything but activations.
+        gpu_bytes: The memory of one GPU, or 0 if unknown.
+    """
+    checkpointing = config.parallel.activation_checkpointing
+    if checkpointing != "auto" or states_bytes + activations.guider_peak > gpu_bytes:
+        return KeptActivations.from_setting(checkpointing, activations.block_costs.blocks)
+    usable_bytes = int(config.parallel.memory_share * gpu_bytes)
+    available_bytes = usable_bytes - states_bytes - activations.guider_cache - activations.minimum
+    return activations.block_costs.choose_kept_activations(available_bytes)
 
 
 def _estimate_state_bytes(
