@@ -25,7 +25,8 @@ OVERLAP_REASON = "two people speak at once"
 
 
 def describe_other_voice(columns: Mapping[str, Any]) -> str | None:
-    """Return why a window's audio has another voice than its person's, or None if it has none or that is unknown.
+    """Return why a window's audio has another voice than its person's, or None if that is unknown, or lasts no longer
+    than :data:`MAX_OVERLAP_S` and :data:`MAX_LISTENING_S` allow.
 
     Args:
         columns: The window's values in the ledger, by column name.

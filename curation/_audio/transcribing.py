@@ -127,7 +127,10 @@ class LazyTranscriber:
         return [self._pieces[index] for index in indices]
 
     def _transcribe_chunk(self, start_s: float, end_s: float) -> _ChunkTranscript:
-        """Transcribe one chunk, and retry the speech that Whisper missed.
+        """Transcribe one chunk, and retry up to :data:`_MAX_RETRIES` spans of speech that Whisper missed.
+
+        Nothing is retried if Whisper gave no words at all. If it takes the chunk for non-speech, nothing counts as
+        missed either.
 
         The arguments count from the beginning of the recording. The times in the result are absolute: they include
         ``self.start_s``.

@@ -59,7 +59,9 @@ _POWER_FLOOR = 0.1
 _TALK_FLUTTER_CM = 0.016
 """The mean flutter above which lips count as talking, provided that they also open far."""
 _FAINT_FLUTTER_CM = 0.012
-"""The mean flutter below which lips count as resting."""
+"""The reference level for lips that do not open far: the further their mean flutter is below it, the stronger is the
+evidence that they rest.
+"""
 _MAX_FLUTTER_CM = 0.07
 """The flutter is clipped to this value, so that one quick grimace does not count as many syllables."""
 _CLEAR_TALK_RANGE_CM = 0.9
@@ -148,7 +150,7 @@ def attribute_voices(
     num_steps = len(audio_values)
     speech_fraction = _average_per_moment(speech_in_steps(probabilities, num_steps))
 
-    # Collect the evidence for each person. The main person gets the index 0.
+    # Collect the evidence for each person. The person of ``own_lips`` gets the index 0.
     other_evidence = [
         _compute_lip_evidence(lips, audio_values, start_s, lip_sync)
         for lips in other_lips

@@ -50,6 +50,7 @@ class SourcePieceIndex:
 
     Attributes:
         rows: The current ledger rows of these sources, and all current rows that record a cut, each with its ``part``.
+            Restored rows (those that were replaced, but count again) are omitted.
         taken_down: What takedowns keep out of the dataset.
     """
 

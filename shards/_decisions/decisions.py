@@ -71,7 +71,7 @@ class FaceSpan(BaseModel):
         sample: The id of the sample that the reviewer saw. A place without a time is found by this id. That applies to
             a sample without a stretch, as in a repacked dataset.
         file: The checksum of the video that the reviewer saw, if that has been overwritten since. The place is then
-            also found by ``sample``.
+            found only by ``sample``, even if it has a time.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)

@@ -7,6 +7,9 @@ A sample is left out if:
 - it shows somebody whom ``--person`` did not choose;
 - it is a *worse copy*, that is, a near-duplicate of better samples.
 
+The last two reasons do not apply to a sample that a reviewer has cut by hand. A worse copy is also used after all if one
+of its better samples is replaced or not chosen, or if one is dropped and a reviewer has approved the copy.
+
 Dropped and replaced samples are called *barred*, together with the worse copies of dropped samples. A *part* is the
 number of a block of clips.
 

@@ -74,7 +74,7 @@ STILL_LANE_COLUMNS = ["lane_id", "clip_id", "chosen", *PEOPLE_SPAN_COLUMNS]
 STILLS_PER_PERSON_KEY = b"wanted"
 """The metadata key of the number of stills that each person should get."""
 UNUSED_OUTCOME = "unused"
-"""The outcome of a photo that has not been tried. Until it is, its row has the id of its lane."""
+"""The outcome of a photo that has not been tried. Until it is, its ``still_id`` is the id of its lane."""
 
 StillRow = dict[str, Any]
 
@@ -172,7 +172,8 @@ def resolve_still_decisions(
 ) -> list[StillRow]:
     """Return the rows of the kept stills, photos first, with the reviewers' decisions applied.
 
-    A reviewer's caption replaces the stored one, and each row gets four more keys:
+    A still whose lane is not in ``people`` is omitted. A reviewer's caption replaces the stored one, and each row gets
+    four more keys:
 
     - ``person``: the id of the person whom it shows.
     - ``left_out``: the reason why an export leaves it out, or None.

@@ -214,7 +214,8 @@ def people_of(decision: ReviewDecision, lanes: FaceSpanIndex, people: pa.Table) 
 def find_people_at_anchors(
     lanes: FaceSpanIndex, person: pa.ChunkedArray | pa.Array, anchors: Iterable[FaceSpan]
 ) -> list[str]:
-    """Return the id of the person who is seen at most of the places ``anchors``, or several ids in a tie.
+    """Return the id of the person who is seen at more of the places ``anchors`` than anybody else, or several ids in a
+    tie.
 
     The list is empty if no lane lies at any of them.
 

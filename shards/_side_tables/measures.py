@@ -424,8 +424,10 @@ def write_parts(
 
 
 def remove_measure_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] = ()) -> None:
-    """Remove some clips from all measures of ``root``, and write the files that change below ``into``, under the same
-    names.
+    """Write each file of the measures of ``root`` that changes when some clips are removed, below ``into`` and under
+    the same name.
+
+    In ``root`` itself, only the temporary files that interrupted writes have left are deleted.
 
     Args:
         gone: The ids of the clips to remove.

@@ -110,7 +110,7 @@ def key_of(kind: str, name: str) -> str:
       persons are named ``DATASET/NAME``.
     - ``closed``: a source that keeps its samples but gives no new ones, because a face was taken down from it that
       nothing would recognise in another time span.
-    - ``lost``: a source of which any ledger row was removed.
+    - ``lost``: a source that has lost some footage, but was not taken down as a whole.
     - ``lane`` and ``doubtful``: a lane that was taken down, and one that may show the person. Both are named by
       :func:`make_lane_keys`.
     - ``beside``: a track that stays, but whose crop may show the person.
@@ -174,7 +174,7 @@ class KeptOut:
         to new samples, or if its person's name was taken down from another list.
 
         Args:
-            clip: A row of a ledger or manifest, with those of :data:`COLUMNS` that are known.
+            clip: A row of a ledger or manifest, with those of :data:`COLUMNS`, ``path`` and ``outcome`` that are known.
         """
         if (
             "path" in clip
@@ -246,11 +246,15 @@ class KeptOut:
         return np.fromiter((key_of(kind, name) in self.keys for name in names.to_pylist()), bool, len(names))
 
     def without(self, table: pa.Table) -> pa.Table:
-        """Return a ledger or manifest without the rows that must stay out."""
+        """Return a ledger or manifest without the rows that :meth:`rows` marks."""
         return table.filter(pa.array(~self.rows(table))) if self.keys else table
 
     def rows(self, table: pa.Table) -> npt.NDArray[np.bool_]:
-        """Return a boolean mask of the rows of a ledger or manifest that must stay out."""
+        """Return a boolean mask of the rows of a ledger or manifest that were taken down.
+
+        The column ``path`` is not read. So unlike :meth:`has`, this does not check for archives, closed sources, or
+        names that were taken down from another list.
+        """
         if not self.keys:
             return np.zeros(len(table), bool)
         columns = [name for name in (*COLUMNS, "outcome") if name in table.column_names]

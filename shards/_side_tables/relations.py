@@ -63,7 +63,8 @@ def _make_damage_error(root: Path, error: Exception) -> UserError:
 def related(rows: pa.Table, relations: pa.Table) -> pa.Table:
     """Return the ledger ``rows`` with the columns ``copy_of`` and ``person_group`` added.
 
-    A sample gets the values of its track (all samples of one face in one shot), or else of its clip.
+    A sample gets the values of its track (all samples of one face in one shot), or those of its clip if it has no track
+    id. They are null if ``relations`` has no such row.
     """
     relation_indices = pc.index_in(get_track_ids(rows), relations["clip_id"].combine_chunks())
     for name in COLUMNS:

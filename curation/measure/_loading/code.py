@@ -169,10 +169,11 @@ class SerialisedMeasure:
 
 
 def hash_measure_files(measure: Measure) -> list[str]:
-    """Return a hash of each user file that defines the measure's class or one of its bases. Comments and layout do not
-    count.
+    """Return a hash of each user file that defines the measure's class, or a base of it that is itself a
+    :class:`Measure`. Comments and layout do not count.
 
-    Faceloom's own files are left out. Its measures have a revision instead, which stays the same across releases.
+    The files of other mixins and of imported helpers are not hashed, and neither is ``__main__``. Faceloom's own files
+    are left out too. Its measures have a revision instead, which stays the same across releases.
     """
     normalised_sources = (
         ast.unparse(ast.parse(_get_module_source(module).text)) for module in _list_user_modules(measure)
@@ -253,7 +254,8 @@ def _iter_global_names(code: CodeType) -> Iterator[str]:
 
 
 def _list_user_modules(measure: Measure) -> list[ModuleType]:
-    """Return the user's ``.py`` modules that define the measure's class and its bases, those of the bases first.
+    """Return the user's ``.py`` modules that define the measure's class and those of its bases that are measures too,
+    the bases' modules first.
 
     Faceloom's modules and ``__main__`` are left out.
     """

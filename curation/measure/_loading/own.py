@@ -344,7 +344,7 @@ def worker_device() -> str:
 
 def _describe_threshold(measure: Measure, setting: str) -> dict[str, Any]:
     """Return the kind and bounds of a numeric setting, whose name may be dotted. The result is empty if there is no
-    such setting.
+    such setting, or if it is not numeric.
     """
     *parents, name = setting.split(".")
     owner: Any = measure

@@ -37,11 +37,11 @@ MAKERS = ("animated", "still", "noise")
 """The scored videos: the model's animation, the first frame repeated, and the first frame repeated with added noise."""
 METRICS = ("truth_mae", "truth_lip_gap_correlation", "truth_expression", "truth_pose_deg")
 FACE_SHARE = "face_share"
-"""The key in the results for the fraction of the frames in which a face was found."""
+"""The key in the results for the fraction of the frames in which a face was found in both the scored and the true video."""
 LEAST_CORRELATION = 0.7
 """The mean correlation that the gap between the animated lips must have with the true gap."""
 LEAST_FACE_SHARE = 0.95
-"""The mean fraction of the animated frames in which a face must be found."""
+"""The lowest mean :data:`FACE_SHARE` that the animations may have."""
 
 _NOISE_STD = 8.0
 """The standard deviation of the noise baseline, in pixel values from 0 to 255."""
@@ -59,8 +59,8 @@ def animate_held_out(
 ) -> Results:
     """Animate the first frame of each clip with the clip's own motion, and compare the result with the clip.
 
-    If ``out`` already has results for the latest checkpoint, these are returned. Problems that the user can fix raise
-    :class:`UserError`.
+    If ``out`` already has results for the latest checkpoint, these are returned. If ``out/model`` is not an export of
+    that checkpoint, it is deleted and exported again. Problems that the user can fix raise :class:`UserError`.
 
     Args:
         run: The training run whose latest checkpoint is used.

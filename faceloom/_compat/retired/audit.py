@@ -95,7 +95,7 @@ def write_rejected(dataset: AnyPath, out: AnyPath, rows: pa.Table, by_source: bo
         by_source: Name each sheet after its source rather than its clip id.
 
     Raises:
-        UserError: If ``out`` cannot be written, or if the models are missing.
+        UserError: If ``out`` cannot be written, the models are missing, or one of the rows was taken down.
     """
     return _write_sheets(location(dataset), location(out), rows, [[None]] * len(rows), by_source)
 

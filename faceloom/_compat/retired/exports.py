@@ -18,8 +18,8 @@ from faceloom.storage.location import AnyPath, location
 
 
 def is_drop(reason: object) -> bool:
-    """Return whether ``reason`` says that a sample is left out because it, or its better near-duplicate, was dropped or
-    replaced.
+    """Return whether ``reason`` says that a sample is left out because it was dropped in review or replaced, or because
+    its better near-duplicate was dropped.
     """
     return read_state({"outcome": "left out", "message": reason}) is ClipExportState.DROPPED
 

@@ -61,7 +61,8 @@ class Passed:
     Attributes:
         probed: The metadata of the source file.
         sampling: The analysed frames and their times.
-        windows: The windows that become samples, the best first.
+        windows: The windows that become samples: the best first, or in chronological order if every second of the clip
+            was tried.
     """
 
     reader: FrameReader
