@@ -1,6 +1,7 @@
 """Cut the kept clips of a dataset from their sources again, at the frame rate and size that another model needs.
 
-An exported clip begins where its *sample*, the dataset's own version of the clip, begins. This module uses these terms:
+An exported clip usually begins where its *sample*, the dataset's own version of the clip, begins. One that is cut from
+a longer span around the sample (``window.longer_s``) may begin earlier. This module uses these terms:
 
 - A *target* describes a trainer and one of its models. Its *parts* are the files that it reads of a clip, such as the
   video, the audio or a reference image. (``KeptClip.part`` is something else: the dataset block that holds the sample.)
@@ -300,8 +301,9 @@ class ClipCutter:
     def _place_precut(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
         """Move the files of a clip's precut into the export, and return their checksums.
 
-        Returns None if there is no intact precut, or if this export cannot use precuts. Only a build's export, which
-        records checksums, may use them.
+        Returns None if there is no intact precut, or if this export cannot use precuts. A precut that is found is
+        removed from the dataset, even if its files turn out to be damaged. Only a build's export, which records
+        checksums, may use precuts.
         """
         if self._earlier is None or not can_precut_videos(self._target, self._shapes):
             return None
@@ -692,7 +694,9 @@ class ClipCutter:
     def _write_reference(self, spec: ClipCutSpec) -> ReferenceOrigin | None:
         """Write a clip's reference image, and return its origin if the export records origins.
 
-        The image comes from one of the clip's candidate samples if possible, and otherwise from its own source.
+        The image comes from one of the clip's candidate samples if possible. Otherwise it is the dataset's stored
+        ``reference.jpg`` if clips have the crops of their samples, or else a frame that is decoded from the clip's
+        source.
         """
         kept_clip = spec.kept
         path = self._output_path("reference", spec.kept)
@@ -721,8 +725,10 @@ class ClipCutter:
     def _read_reference_image(self, spec: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
         """Decode a reference image from a clip's source, and return it as RGB with its origin.
 
-        It is the reference frame of another sample of the same face, if that has a stored crop of the clip's size. A
-        frame of the clip itself is used otherwise, and also if only the clip's own reference frame has open eyes.
+        It is the reference frame of the sample that provides the clip's ``reference.jpg`` (another sample of the same
+        face, if there is one), in that sample's stored crop. A frame of the clip itself is used instead if that crop or
+        that sample's source frames have another size, if the export chooses its own crops, or if only the clip's own
+        reference frame has open eyes.
         """
         reference_meta = self._load_reference_meta(spec.kept)
         only_own_eyes_open = spec.meta.get(_EYES_OPEN_KEY) and not reference_meta.get(_EYES_OPEN_KEY, True)

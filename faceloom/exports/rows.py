@@ -1,6 +1,6 @@
 """Read the rows that a trainer would read: those of a list file (JSON, JSON Lines or CSV), or the videos of a folder.
 
-A *row* is one training example, and a *target* describes the trainer. Only one row is in memory at a time. Whatever the
+A *row* is one training example, and a *target* describes the trainer. Rows are read one at a time. Whatever the
 trainer could not read becomes a :class:`Fault` of the row, and reading continues after it if possible.
 """
 

@@ -166,6 +166,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
     def _follow_dataset(self) -> bool:
         """Remove what the dataset leaves out, and plan the clips that are needed after all. Return whether any part is
         left.
+
+        The tar shards of a packed export are updated too.
         """
         plan = self._plan
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
@@ -338,7 +340,10 @@ _COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(_commit_on_node)
 
 
 def _finish_without_cutting(plan: ExportPlan) -> bool:
-    """Complete the export if no clip must be cut, and return whether it is complete. This needs no Ray cluster."""
+    """Complete the export if no clip must be cut, and return whether it is complete. This needs no Ray cluster.
+
+    Even if clips remain to be cut, those that were set aside or removed are taken out of a packed export's tar shards.
+    """
     # Remove clips from their tars now, because the workers for the remaining clips may never start.
     must_pack = plan.target._packed and bool(
         plan._followed.set_aside or plan._followed.removed or plan._followed.mending
