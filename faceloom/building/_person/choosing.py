@@ -60,8 +60,9 @@ class PersonChoiceResult:
 def choose_people(request: BuildRequest, query: PersonQuery, config: CurationConfig) -> PersonChoiceResult:
     """Mark the people whom ``--person`` names as chosen in the build's complete dataset.
 
-    An earlier choice stays if the option was not passed, or if it cannot be resolved. In that last case, the error is
-    returned in the result.
+    An earlier choice stays if the option was not passed, or if it cannot be resolved. A build that was begun with
+    photos starts with nobody chosen. If the option cannot be resolved, or nobody is chosen, the error is returned in
+    the result. Passing the option also deletes the contact sheet of an earlier run.
 
     Raises:
         UserError: If the dataset is damaged or in use.

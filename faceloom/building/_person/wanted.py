@@ -268,7 +268,7 @@ def _select_photos_of_one_person(
     """Return the photos that are not profiles and lie within ``stranger_distance`` of the most typical one.
 
     Raises:
-        UserError: If all photos are profiles, or at most half of the others are that close.
+        UserError: If all photos are profiles, or if no more than half of the remaining photos are that close.
     """
     if not (photos := [photo for photo in photos if photo.turn_deg <= _MAX_TURN_DEG]):
         raise UserError(f"--person {folder}: the face is turned too far to be recognised; give a photo from the front")

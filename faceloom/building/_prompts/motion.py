@@ -1,4 +1,4 @@
-"""Get the landmarks, blendshapes and head pose for the time span of an exported clip.
+"""Get the landmarks, blendshapes and head pose for the duration of an exported clip, from the start of its sample.
 
 They come from the sample itself. If the clip is longer than the sample, they come from the *analysis*, the face tracks
 that curation stored for the footage.

@@ -115,6 +115,8 @@ class BuildPrompts:
         """Store the options before curation, so that a resumed run has them, and return how the writers should caption
         samples.
 
+        Caption files that killed writers have left for unfinished blocks are deleted.
+
         Args:
             view: The crop and length that the captions should describe, or None.
             committed: The blocks that have already been written.

@@ -48,7 +48,7 @@ _MAX_WORK_S = 3600.0
 _MIN_GAIN_FRACTION = 0.01
 """A gain below this fraction of the footage is not worth another build."""
 _LOOSENING_FACTOR = 1.5
-"""The factor by which one step loosens a threshold."""
+"""The factor by which one step loosens a threshold that is not an angle."""
 _ANGLE_LOOSENING_FACTOR = 1.25
 _RULES_BY_ADJUSTABLE_SETTING = {
     "motion.max_yaw_deg": ("yaw", "pose"),
@@ -67,7 +67,7 @@ _RULES_BY_ADJUSTABLE_SETTING = {
 }
 """The thresholds that are a matter of taste, each with the rules whose losses it reduces.
 
-Other thresholds are never suggested, because they reject footage that is plainly unusable.
+Apart from those of measures, other thresholds are never suggested, because they reject footage that is plainly unusable.
 """
 _FIXED_MEASURES = frozenset({"company", "cover", "picture", "speaker"})
 """The built-in measures whose thresholds are not a matter of taste."""
@@ -106,8 +106,9 @@ def suggest_changes(
 ) -> Iterator[str]:
     """Yield the lines that suggest the best changes to a finished build, each with its gain and its command.
 
-    If the build has no samples and one step of loosening gains nothing, two steps are tried. An error during the search
-    is reported as a note instead of being raised.
+    Nothing is suggested if the dataset cannot be reselected, or if it was built for a trainer but this run has no
+    ``--for``. If the build has no samples and one step of loosening gains nothing, two steps are tried. An error during
+    the search is reported as a note instead of being raised.
 
     Args:
         config: The build's settings.

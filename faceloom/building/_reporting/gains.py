@@ -38,7 +38,7 @@ from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 _LEDGER_S = 1200.0
-"""The duration of the footage whose ledger is read."""
+"""The ledger is read in whole parts, until they hold this many seconds of footage or none are left."""
 _CENSUS_RULES = frozenset(rule.name for rule in RULES if rule.scope == "census")
 """The rules that reject footage before any face is tracked."""
 _WINDOW_RULES = frozenset(rule.name for rule in RULES if rule.scope == "window")

@@ -29,7 +29,7 @@ class SecondCut:
     """The prediction for a rebuild with other settings.
 
     Attributes:
-        command: The command that makes this build, or None if the dataset is not that of a finished build.
+        command: The command that makes this build, or None if it is unknown, as for a dataset outside a build folder.
     """
 
     report: SelectionReport
