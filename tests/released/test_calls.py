@@ -107,7 +107,7 @@ def test_the_demo_says_what_was_unexpected(tmp_path, monkeypatch):
     assert demo.unexpected(rows[1:]) == ["woman.mp4: expected kept, was not decided"]
     written = demo.demo_clips(tmp_path)[-1]
     assert (demo.DEMO[-1].make(), demo.DEMO[-1].licence) == (Path(written.path).read_bytes(), written.licence)
-    monkeypatch.setattr(demo, "_outdated", lambda *_: False)
+    monkeypatch.setattr(demo, "_is_outdated", lambda *_: False)
     assert demo.landmark_videos(tmp_path, tmp_path / "out") == [
         tmp_path / "out/woman.mp4",
         tmp_path / "out/astronaut.mp4",
