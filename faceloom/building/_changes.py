@@ -55,7 +55,9 @@ _MEASURE_PLACEHOLDER = "FILE.py:CLASS"
 
 
 def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
-    """Return the recipe that reproduces the settings of an existing build, except those that the hardware chose.
+    """Return the recipe that reproduces the settings of an existing build.
+
+    Settings that the hardware chose are left out, and so are those of :data:`_UNRECOVERED_PREFIXES`, such as ``run.*``.
 
     Each of the user's own measures is represented only by a placeholder.
 

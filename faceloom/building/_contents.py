@@ -20,10 +20,12 @@ from faceloom.shards._side_tables.worse_copies import COPIES_NAME
 def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
     """Raise :class:`UserError` if the dataset has lost a file.
 
-    The prompts file is not checked, because the prompts step deals with its loss.
+    The prompts file is not checked, because the prompts step deals with its loss. In a dataset without an inventory, a
+    missing table of copies (near-duplicates) is accepted.
 
     Args:
-        cuts_stills: Whether this run makes stills (single images of a person). Lost stills are then accepted.
+        cuts_stills: Whether this run makes stills (single images of a person). Lost stills are then removed from the
+            inventory instead of being reported.
     """
     if not has_file(dataset, INVENTORY_NAME):
         # An older version may have been killed before it looked for copies.

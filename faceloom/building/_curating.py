@@ -90,7 +90,8 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
 def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> None:
     """Save the state of the sources, and copy the manifest into the output folder without the clips that were taken down.
 
-    This also registers the new dataset with the builds that it reuses.
+    Nothing is copied if the footage is that copy itself. This also registers the new dataset with the builds that it
+    reuses.
 
     Args:
         seen: The new contents of ``sources.parquet``.

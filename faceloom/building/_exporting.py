@@ -224,7 +224,9 @@ def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
 
 
 def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
-    """Carry out an export plan, starting or joining a cluster only if a clip must be cut.
+    """Carry out an export plan. A cluster is started or joined if a clip must be cut.
+
+    Within :func:`allow_cluster`, rewriting the tars of a packed export may use a cluster, too.
 
     Args:
         unchanged: The summary to use if nothing has changed.

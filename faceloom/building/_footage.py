@@ -53,7 +53,7 @@ def list_footage(
         photos: Whether photos are listed as clips.
 
     Returns:
-        Warnings about the videos that were not listed.
+        Warnings about the videos that were not listed, followed by the listing's other notes.
 
     Raises:
         UserError: If the footage is missing, has no clips, or does not suit the options.

@@ -36,7 +36,9 @@ _HELD_MIB_PER_CPU = 128
 _MAX_KEPT_MIB = 2560
 """The largest default cache of decoded frames in a face worker. One piece of a long 1080p video fits into it."""
 _CPUS_PER_GPU_WORKER = 4
-"""A GPU is shared only while the cluster has this many CPUs for each of its workers, because face workers must feed them.
+"""The CPUs per flow worker that the cluster needs before :func:`_choose_workers_per_gpu` lets several share a GPU.
+
+With fewer, the face workers could not feed them.
 """
 
 
@@ -177,7 +179,8 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     """Return the default settings that fit the pools to the cores and memory. They do not affect what is stored.
 
     Where memory is scarce, a worker reserves as large a fraction of its node's CPUs as it needs of the memory. Unlike a
-    fixed number of workers, this holds on each node, including nodes that join later.
+    fixed number of workers, this holds on each node, including nodes that join later. If the flow pool runs on GPUs,
+    the result also has its fraction of a GPU per worker, and sets ``flow.device`` and ``face.device`` to ``cuda``.
 
     Raises:
         UserError: If the flow pool is to run on GPUs, but torch cannot use those of this machine.

@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
 
 def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> None:
-    """Print what a run would do, a forecast, and the missing models. This writes no output and downloads no model.
+    """Print what a run would do, a forecast, and the missing models, without writing to ``--out`` or downloading a model.
 
-    If the dataset has damaged blocks, only those are reported.
+    If the dataset has damaged blocks (groups of clips that are committed together), only those are reported.
 
     Args:
         machine: The value of ``--machine``, which describes other hardware to plan for.

@@ -1,8 +1,9 @@
 """Run the steps of a build in order.
 
 A build repairs its dataset, lists the footage, curates it, runs the finishing steps (which include the export), and
-prints a summary. Invalid requests are refused before anything in the output is replaced. A *job* is the lease that
-keeps a second command out and records the build's state.
+prints a summary. Most options are checked before the first step. The footage, and conflicts with the dataset's saved
+settings, are checked after the repair and before any new clip is curated. A *job* is the lease that keeps a second
+command out and records the build's state.
 
 Code that needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
 """

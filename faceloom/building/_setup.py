@@ -153,7 +153,7 @@ class BuildSetup:
         with (
             attempts(self.config.storage) as transfers,
             use_listing_cache(self.request.dataset, self._join_running_cluster),
-            ExitStack() as self._until_the_end,
+            ExitStack() as self._exit_stack,
         ):
             manifest = transfers.scratch.file(".parquet")
             try:
@@ -338,7 +338,7 @@ class BuildSetup:
         if is_checking_nodes():
             require_on_nodes("source", *plan._list_first_files())
         if self.request.target is not None and plan.config.storage.kept_mib and plan._original_manifest._has_urls():
-            self._until_the_end.enter_context(cache_sources_on_nodes(plan.config.storage))
+            self._exit_stack.enter_context(cache_sources_on_nodes(plan.config.storage))
         plan, sizes = self.fit_plan(manifest, plan)
         bring_to_node(flow_weights(plan.config))
         return plan, sizes

@@ -102,7 +102,7 @@ class Budget:
 
 
 def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], object]) -> Budget:
-    """Estimate the remaining work of ``plan`` from a trial on ``count`` of its clips, which are the same on every call.
+    """Estimate the remaining work of ``plan`` from a trial on ``count`` of its clips, which are drawn with a fixed seed.
 
     The trial's dataset lies in the output of ``plan``, which all nodes can write to, and is deleted afterwards.
 

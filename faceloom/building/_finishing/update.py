@@ -122,7 +122,7 @@ def run_finishing_steps(
 def update_export(dataset: Path, export: Path, address: str | None = None) -> list[str]:
     """Make an export follow the review decisions and captions of its dataset.
 
-    Ray is started, or joined at ``address``, only if a clip must be cut.
+    Ray is started, or joined at ``address``, if a clip must be cut. Making stills and rewriting tars may use it, too.
 
     Returns:
         The lines to print. The first summarises the changes.

@@ -73,10 +73,10 @@ def estimate_wall_time(
     gpu_s = work.flow_gpu_s + work.whisper_gpu_s
     gpu_loads = (work.flow_gpu_s, flow_gpus), (work.whisper_gpu_s, whisper_gpus), (gpu_s, flow_gpus + whisper_gpus)
 
-    # Without a flow pool, the face workers do its work too.
     num_cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
     face_s = work.face_s + work.whisper_gpu_s
     max_parallel = max(1.0, work.samples)
+    # Without a flow pool, the face workers do its work too.
     face_s += 0.0 if sizes.flow else work.flow_s
     busy_s = {
         # CUDA keeps a core busy while it waits.

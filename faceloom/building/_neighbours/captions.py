@@ -1,6 +1,6 @@
 """Keep the captions of a dataset's samples in sync with the sidecar files next to their videos.
 
-This happens on every run of a build, and the captions are stored like those of ``faceloom captions``.
+With ``beside.captions``, every run of a build does this. The captions are stored like those of ``faceloom captions``.
 
 A *source* is one video or photo. The *ledger* is the dataset's table of per-clip results, a *part* holds the files of
 one block of clips, and the *catalogue* caches the parts' small tables in *volumes* of many blocks. A *lease* is a lock

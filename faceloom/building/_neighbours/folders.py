@@ -181,8 +181,8 @@ def split_video_path(path: str) -> tuple[str, str, str]:
     return folder, normalise_nfc(name), normalise_nfc(name.rpartition(".")[0] or name)
 
 
-def read_small_file(path: str, most_bytes: int) -> bytes | None:
-    """Return the content of a local or remote file, or None without reading it if it is larger than ``most_bytes``.
+def read_small_file(path: str, max_bytes: int) -> bytes | None:
+    """Return the content of a local or remote file, or None without reading it if it is larger than ``max_bytes``.
 
     Raises:
         OSError: If the file cannot be read, or is local and not a regular file.
@@ -190,9 +190,9 @@ def read_small_file(path: str, most_bytes: int) -> bytes | None:
     file = location(path)
     if is_remote(file):
         size = current().run(f"reading {file}", file.stat).st_size
-        data = None if size > most_bytes else read_bytes(file, 0, size) if size else b""
+        data = None if size > max_bytes else read_bytes(file, 0, size) if size else b""
     elif not stat.S_ISREG((status := file.stat()).st_mode):  # Reading a pipe could block forever.
         raise OSError(0, "it is not a file")
     else:
-        data = None if status.st_size > most_bytes else file.read_bytes()
+        data = None if status.st_size > max_bytes else file.read_bytes()
     return data

@@ -74,7 +74,8 @@ class SidecarFiles:
         join: Connects to the build's cluster if that is running, so that it can read many files.
 
     Raises:
-        UserError: If the manifest cannot be read.
+        UserError: If the manifest cannot be read, or if the lines of a ``videos.txt`` that names listed videos do not
+            pair up with those of its captions.
     """
 
     def __init__(
@@ -220,7 +221,10 @@ class SidecarFiles:
         yield from self.format_lines()
 
     def apply(self, dataset: Path) -> None:
-        """Update the captions of a complete dataset to match the files, and store the caches of what was listed and read."""
+        """Store the caches of what was listed and read, and update the captions of a complete dataset to match the files.
+
+        Without ``beside.captions``, the captions stay as they are.
+        """
         self._folders.survey.answers.store()
         if len(self._download_sources):
             self._store_download_cache(dataset)

@@ -284,8 +284,8 @@ def find_taken_down_files(
     """Return a mask of the new or changed files from which clips were taken down under another name.
 
     Args:
-        known: For each dataset, its curated sources and its ``sources.parquet``. The last listing must include all
-            takedowns. It provides the checksums that the receipts of released versions lack.
+        known: For each dataset, its curated sources and its ``sources.parquet``. That of the last dataset must include
+            all takedowns. It provides the checksums that the receipts of released versions lack.
     """
     taken_down_sources = known[-1][1].filter(pc.field("taken_down").is_valid())
     taken_down = KeptOut.of(receipts)

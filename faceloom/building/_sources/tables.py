@@ -45,10 +45,10 @@ def list_sources(manifest: Manifest) -> pa.Table:
 
     Returns:
         The sources' names and paths, and these columns. ``source`` is the hash, and ``row`` the first row in the
-        manifest. ``size`` is the video's bytes. ``whole`` says whether the key stands for a whole file. ``stamp``
-        covers the file's name without its folder, and its audio file; it is null if the storage gives no version. If a
-        list gives the clips of one source different files, the path is null, so that it is neither compared nor
-        followed.
+        manifest. ``size`` is the video's bytes, or negative if the file is missing or its size is unknown. ``whole``
+        says whether the key stands for a whole file. ``stamp`` covers the file's name without its folder, and the
+        storage versions of it and of its audio file; it is null if the storage gives no version of the video. If a list
+        gives the clips of one source different files, the path is null, so that it is neither compared nor followed.
     """
     clips = pa.Table.from_batches(
         batch for _, batch in manifest._iter_row_batches(None, [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, "t0_s", "t1_s"])

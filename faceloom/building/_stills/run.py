@@ -111,9 +111,10 @@ class StillsSummary:
 def update_stills(
     dataset: Path, request: StillsRequest, address: str | None, console: Console | None = None
 ) -> StillsSummary:
-    """Find, crop and caption the stills that the dataset lacks.
+    """Find, crop and caption the stills that the dataset lacks, and delete the images that its table no longer names.
 
-    Ray is started, or joined at ``address``, only if there is more than a little work.
+    Ray is started, or joined at ``address``, to search for the stills of more than a few people (of two or more, if
+    there is an ``address``), or to run a local captioning model.
 
     Raises:
         UserError: If the step cannot finish. The same call resumes it.
@@ -135,20 +136,20 @@ class _StillsUpdate:
     """Holds the rows of the table of stills while they are updated. :meth:`close` saves them.
 
     Attributes:
-        _wishes: What this run asks for.
+        _request: What this run asks for.
         _stored: The table as it was last read or written.
-        _wanted: The number of stills per person.
-        _cast: Knows the dataset's people and review decisions, and finds who lacks stills.
+        _stills_per_person: The number of stills that each person should get.
+        _planner: Knows the dataset's people and review decisions, and finds who lacks stills.
         _searched: The stamps of the shortfalls for which a search found nothing more.
         _compared: The stamps of the sets of stills that have been checked for near-duplicates.
     """
 
     def __init__(self, dataset: Path, request: StillsRequest) -> None:
         self._dataset = dataset
-        self._wishes = request
+        self._request = request
         self._stored = read_stills(dataset)
-        self._wanted = get_stills_per_person(self._stored) if request.stills is None else request.stills
-        self._cast = StillsPlanner(dataset, self._wanted)
+        self._stills_per_person = get_stills_per_person(self._stored) if request.stills is None else request.stills
+        self._planner = StillsPlanner(dataset, self._stills_per_person)
 
         # Forget the earlier searches if failures are retried, or if no stills are wanted.
         metadata = self._stored.schema.metadata or {}
@@ -156,14 +157,14 @@ class _StillsUpdate:
             _has_defects(self._stored) and metadata.get(_FAILED_WITH_KEY) != identify_installation().encode()
         )
         should_retry = request.retry_failed or has_outdated_defects
-        metadata = {} if should_retry or not self._wanted else metadata
+        metadata = {} if should_retry or not self._stills_per_person else metadata
         self._searched, self._compared = (
             set(metadata.get(key, b"").decode().split()) for key in (_SEARCHED_KEY, _COMPARED_KEY)
         )
 
         # Keep the rows whose image exists. A row without an image is kept while stills are wanted, unless it is
         # retried.
-        current_lanes = read_replaced(dataset).drop_replaced(self._cast.people)
+        current_lanes = read_replaced(dataset).drop_replaced(self._planner.people)
         image_files = file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
@@ -171,13 +172,13 @@ class _StillsUpdate:
             if (
                 row["file"] in image_files
                 if row["file"]
-                else self._wanted and not (should_retry and row["outcome"] == "failed")
+                else self._stills_per_person and not (should_retry and row["outcome"] == "failed")
             )
         ]
 
         # A photo that fails a filter was kept only because it was approved. Reject it if the approval was withdrawn.
         for row in self._rows:
-            if row["file"] and row["rule"] and row["still_id"] not in self._cast.approved:
+            if row["file"] and row["rule"] and row["still_id"] not in self._planner.approved:
                 row |= reject_still(row, row["rule"], row["reason"])
         self._register_photos(current_lanes)
 
@@ -185,7 +186,7 @@ class _StillsUpdate:
         """Try photos and frames for each person who needs stills, unless the same search has already been made."""
         shortfalls = [
             shortfall
-            for shortfall in self._cast.find_shortfalls(self._table())
+            for shortfall in self._planner.find_shortfalls(self._table())
             if shortfall.stamp not in self._searched
         ]
         if not shortfalls:
@@ -206,7 +207,7 @@ class _StillsUpdate:
                 self._save()
                 next_save_s = _SAVE_GROWTH * (time.monotonic() - start_s) + _MIN_SAVE_INTERVAL_S
 
-        self._searched = {shortfall.stamp for shortfall in self._cast.find_shortfalls(self._table())}
+        self._searched = {shortfall.stamp for shortfall in self._planner.find_shortfalls(self._table())}
 
     def reject_alike(self) -> bool:
         """Reject the chosen stills that are near-duplicates of another still of the same person, and return whether
@@ -222,8 +223,8 @@ class _StillsUpdate:
             rows_by_person[row["person"]].append(row)
         for rows in rows_by_person.values():
             if _hash_still_ids(kept_rows := rows) not in self._compared:
-                kept_rows = [row for row in rows if row["still_id"] in self._cast.approved]
-                for row in (candidate for candidate in rows if candidate["still_id"] not in self._cast.approved):
+                kept_rows = [row for row in rows if row["still_id"] in self._planner.approved]
+                for row in (candidate for candidate in rows if candidate["still_id"] not in self._planner.approved):
                     # Approving a second photo of a burst must not cause the first one to be rejected.
                     if any(
                         are_near_duplicates(row, other)
@@ -248,15 +249,15 @@ class _StillsUpdate:
         rows = [
             row for row in self._rows if row["file"] and row["still_id"] in chosen_ids and not _has_user_caption(row)
         ]
-        return caption_stills(self._dataset, rows, console, address, again=self._wishes.ask_again)
+        return caption_stills(self._dataset, rows, console, address, again=self._request.ask_again)
 
     def report(self, notes: Sequence[str]) -> StillsSummary:
         """Return the number of chosen stills and the summary's lines, which include ``notes``."""
-        if not self._wanted:
+        if not self._stills_per_person:
             return StillsSummary()
         chosen_rows = self._list_chosen()
         table = self._table()
-        planner = self._cast
+        planner = self._planner
         table = table.filter(is_among(table["lane_id"], planner.lane_ids))
         lines = [*describe_stills(self._dataset, table, chosen_rows, planner.served), *notes]
         if planner.unserved:
@@ -284,7 +285,7 @@ class _StillsUpdate:
         tried_lanes = {row["lane_id"] for row in self._rows if row["outcome"] != UNUSED_OUTCOME}
         rows = [row for row in self._rows if row["outcome"] != UNUSED_OUTCOME or row["lane_id"] not in tried_lanes]
         metadata = {
-            STILLS_PER_PERSON_KEY: str(self._wanted),
+            STILLS_PER_PERSON_KEY: str(self._stills_per_person),
             _SEARCHED_KEY: " ".join(sorted(self._searched)),
             _COMPARED_KEY: " ".join(sorted(self._compared)),
         }
@@ -294,14 +295,14 @@ class _StillsUpdate:
 
     def _list_chosen(self) -> list[StillRow]:
         """Return the rows of the stills that exports get, with their ``person``, after applying the review decisions."""
-        return [row for row in self._cast.judge(self._table()) if not row["left_out"]]
+        return [row for row in self._planner.judge(self._table()) if not row["left_out"]]
 
     def _iter_valid_rows(self, current_lanes: pa.Table) -> Iterator[StillRow]:
         """Yield the stored rows whose lanes still exist, with the lanes' current ids.
 
         If a source was curated again, its rows stay only if the file's bytes are the same.
         """
-        rows = remap_still_lanes(self._stored, self._cast.people, current_lanes)
+        rows = remap_still_lanes(self._stored, self._planner.people, current_lanes)
         has_new_id = pc.and_not(
             *(pc.is_in(current_lanes["lane_id"], table["lane_id"]) for table in (rows, self._stored))
         )
@@ -318,10 +319,10 @@ class _StillsUpdate:
         """
         known_lanes = {row["lane_id"] for row in self._rows}
         photos = current_lanes.filter(pc.and_(current_lanes["chosen"], are_photos(current_lanes["source_key"])))
-        for lane in photos.slice(0, MAX_STILLS if self._wanted else 0).to_pylist():
+        for lane in photos.slice(0, MAX_STILLS if self._stills_per_person else 0).to_pylist():
             if lane["lane_id"] not in known_lanes:
                 self._rows.append(make_blank_still(lane) | {"outcome": UNUSED_OUTCOME})
-        captions = self._wishes.photo_captions
+        captions = self._request.photo_captions
         for row in self._rows:
             if caption := captions.get(source := (row["dataset"], row["source_key"])):
                 row |= {"caption": caption.text, "caption_source": caption.source}
@@ -336,7 +337,7 @@ class _StillsUpdate:
             if row["outcome"] != UNUSED_OUTCOME:
                 tried_rows[row["lane_id"]].append(row)
         still_decisions = (
-            decision for decision in self._cast.decisions if decision.of == "still" and decision.action != "caption"
+            decision for decision in self._planner.decisions if decision.of == "still" and decision.action != "caption"
         )
         last_actions = {place.sample: decision.action for decision in still_decisions for place in decision.places}
         dropped_ids = frozenset(still_id for still_id, action in last_actions.items() if still_id and action == "drop")
@@ -344,7 +345,13 @@ class _StillsUpdate:
             rows = [row for lane in shortfall.lanes["lane_id"].to_pylist() for row in tried_rows.get(lane, ())]
             ledgers = {part: ledger[part] for part in shortfall.lanes["part"].to_pylist() if part < len(ledger)}
             yield StillsJob(
-                self._wanted, shortfall.lanes, ledgers, shortfall.kept, rows, dropped_ids, self._cast.approved
+                self._stills_per_person,
+                shortfall.lanes,
+                ledgers,
+                shortfall.kept,
+                rows,
+                dropped_ids,
+                self._planner.approved,
             )
 
 
