@@ -90,8 +90,8 @@ class Follower:
 def map_points_to_crop(points: np.ndarray, crop_xywh: Sequence[float], size: tuple[int, int]) -> np.ndarray:
     """Convert keypoints ``[T, 62, 3]`` from source pixels to the pixels of a resized crop.
 
-    Keypoints outside the crop are hidden, and the neck is hidden if either shoulder is. This imitates Wan's pose model,
-    which has low confidence in what it cannot see.
+    Keypoints that are clearly outside the crop are hidden, and the neck is hidden if either shoulder is. This imitates
+    Wan's pose model, which has low confidence in what it cannot see.
 
     Args:
         crop_xywh: The crop, in source pixels.

@@ -3,7 +3,7 @@ them in tasks.
 
 A *shard* is one tar, and ``shards.json`` lists them all. A *part* is the files of one block of consecutive clips in the
 dataset, and a *volume* is a group of consecutive parts with its own shards and its own table of their contents. The
-*outcomes* say which clips are exported. The driver process never parses an individual clip's row.
+*outcomes* say which clips are exported. The driver process passes them to the tasks unparsed.
 
 The order of the writes makes this safe to kill. First, ``shards.json`` drops its hashes of the changed volumes. Then
 their tables record what has to be done, and finally the tars are rewritten. So the next run finishes the work, even if

@@ -35,7 +35,9 @@ from faceloom.storage._whole_files import map_parts
 SHARD_BYTES = 500_000_000
 """The approximate size that a shard should have."""
 FEWEST_CLIPS = 32
-"""The number of clips that a shape needs within a volume to get its own shards. Rarer shapes share ``mixed`` shards."""
+"""The number of clips that a shape needs within a volume to get its own shards. Rarer shapes share ``mixed`` shards,
+unless the volume has only one shape, or already has a shard of that shape.
+"""
 _MAX_MEASURED_CLIPS = 32
 """The size of a group's clips is estimated from the files of at most this many of them."""
 _MIXED = "mixed"
@@ -132,8 +134,9 @@ def plan_volume(
 
 
 def commit_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
-    """Mark a volume's slots as settled after its shards were rewritten, and mark its lost clips as waiting to be cut
-    again.
+    """Mark a volume's slots as settled after its shards were rewritten, and remove those of clips that are gone.
+
+    Lost clips are marked as waiting to be cut again, both in their slots and in the outcomes.
 
     Args:
         rewritten: The volume's number, and the ids of the clips that were lost or damaged.

@@ -53,6 +53,9 @@ def write_all_lists(
 
     The clips are streamed, and are not held in memory. Nothing is written for a target that packs its clips into tars.
 
+    Per-bucket lists that are no longer used are deleted. A README or configuration file that the user has edited is not
+    replaced, except for ``dataset.toml``; see :func:`write_dataset_toml`.
+
     Args:
         out: The export's folder.
         lengths: The frame counts that the export's clips may have.

@@ -40,14 +40,16 @@ class Loader:
     short_sound: str = ""
     """The effect of audio that is too short for its video."""
     no_caption: str = ""
-    """The effect of a row without a caption. It is empty if that has the same effect as any other broken row."""
+    """The effect of a row without a caption. If it is empty, ``--check`` reports :attr:`broken` for a video without a
+    caption file, :data:`ON_ROW` for a null caption in a list, and "leaves it out" for an image.
+    """
     empty_caption: str = NO_TEXT_EFFECT
     """The effect of a caption that is present but empty."""
     videos: frozenset[str] = frozenset({".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".gif"})
     """The file extensions of the videos that the trainer reads. It is empty if the trainer accepts any extension."""
     lists: tuple[str, ...] = ()
     """The file extensions of the lists of clips that the trainer reads. If it is empty, the trainer reads every video
-    in a folder.
+    in a folder, or the per-bucket lists of ``TrainerAdapter.bucket_lists``.
     """
     beside: str = ""
     """The extension of the caption file next to each video. It is empty if there are no such files."""

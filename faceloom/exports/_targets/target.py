@@ -302,8 +302,9 @@ class Target:
     def _choose_lengths(self) -> Lengths:
         """Return the frame counts for ``--frames auto``.
 
-        They range from about 2.5 s to 5 s, or to the model's usual length if that is longer. A trainer that accepts no
-        clips as short as 2.5 s gets all lengths up to the export limit instead.
+        They range from the longest that fits into 2.6 s to the longest that fits into 5 s, or to the model's usual
+        length if that is longer. A trainer that accepts no clips as short as 2.6 s gets all lengths up to the export
+        limit instead. Clips in tars get only lengths of 8n + 1 frames, if there are any in that range.
         """
         min_frames, max_frames = (self.frames_in(seconds) for seconds in _AUTO_RANGE_S)
         max_frames = max(max_frames, self.usual_frames) if min_frames else self.frames_in(_MAX_CLIP_S)

@@ -15,7 +15,7 @@ TRAINERS = {
     "webdataset": (),
 }
 """Maps each trainer to the models that it supports besides its default one. Each trainer has a module of its name in
-this folder.
+this folder, with underscores for hyphens.
 """
 
 

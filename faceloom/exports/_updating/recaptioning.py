@@ -60,7 +60,8 @@ def resolve_export_captions(
 
     Args:
         rows: The samples' rows in the dataset's ledger, its table of per-clip results.
-        default: The export's ``--caption``, which is used for samples without a caption of their own.
+        default: The export's ``--caption``, which is used for samples without a usable caption. A custom one also
+            replaces placeholder captions.
     """
     stored_captions = captions.read(part, rows)
     resolved_captions = {
@@ -118,7 +119,8 @@ def find_outdated_prompts(
     """Yield each part that has exported clips with outdated prompts, together with their new captions by clip id.
 
     Args:
-        default: The export's ``--caption``, which is used for samples without a caption of their own.
+        default: The export's ``--caption``, which is used for samples without a usable caption. A custom one also
+            replaces placeholder captions.
     """
     table = SampleTable(dataset)
     columns = ["part", "clip_id", "caption", "caption_from"]

@@ -114,7 +114,7 @@ def sync_stills(
             for still in removed_stills
             if is_edited(out / _get_caption_name(still), still.prompt)
         )
-        move_files(out, [(still_id, f"{ASIDE}/{still_id}") for still_id in edited_caption_names])
+        move_files(out, [(name, f"{ASIDE}/{name}") for name in edited_caption_names])
         _delete_stills(out, target, removed_stills)
         storage.remove_files(
             stale_images + [out / _get_caption_name(still) for still in set(recaptioned_stills) - set(edited_stills)]
@@ -149,6 +149,8 @@ def restore_stills_list(dataset: Path, out: Path) -> list[ExportedStill]:
 def remove_taken_down_stills(dataset: Path, out: Path, target: Target, before_change: Callable[[], None]) -> bool:
     """Delete the export's files of the stills that the dataset has lost, or withholds after a takedown.
 
+    If a listed still is removed, the backups of edited files are deleted too, except those of ``dataset.toml``.
+
     Args:
         before_change: Called before listed stills are removed.
 
@@ -175,7 +177,8 @@ def remove_orphaned_stills(dataset: Path, out: Path, target: Target) -> None:
     """Delete the export's unlisted stills whose images are still in the dataset's folder, but have no row there.
 
     This happens in a backup that was refreshed by copying over it. Only those images in the dataset distinguish such
-    stills from the user's own.
+    stills from the user's own. If there are any, the backups of edited files are deleted too, except those of
+    ``dataset.toml``.
     """
     if names := [name for name in storage.file_names(dataset / STILLS_FOLDER) if STILL_FILE.fullmatch(name)]:
         known_ids = {*read_stills(dataset)["still_id"].to_pylist(), *(still.still_id for still in list_stills(out))}
@@ -241,7 +244,7 @@ def _get_checksum_and_size(still: StillRow) -> tuple[str, Size]:
 
 
 def _delete_stills(out: Path, target: Target, stills: Sequence[ExportedStill]) -> None:
-    """Delete the images, caption files and cached latents of stills.
+    """Delete the images, caption files and cached latents of stills. A cache that many stills share is emptied.
 
     The latents must go now, because a later takedown would not know that these stills were in the export.
     """

@@ -2,13 +2,13 @@
 
 The order of the steps makes a kill harmless. First the *record* (``export.json``) is marked as incomplete. Then the
 *rows*, which hold the outcome of each clip, are changed. Then the files are moved to match the rows, and last the
-trainer's lists are written. The next run thus finds correct rows, and finishes the rest. Only the files of erased clips
-are removed before their rows, because nothing else records them.
+trainer's lists are written. The next run thus finds correct rows, and finishes the rest. The files of erased clips and
+of stale parts, however, are removed before their rows, because nothing else records them.
 
 A *part* is one block of the dataset, and its *fragment* is the table of its rows. A part is *stale* if the dataset no
-longer has the block that it was cut from. A *takedown* removes footage from the dataset for good, and leaves a
-*receipt*. A clip is *bereft* if its reference or paired video may come from such footage. A clip that is *set aside* is
-left out but keeps its files.
+longer has the block that it was cut from, and a clip is *erased* if the dataset no longer has its sample. A *takedown*
+removes footage from the dataset for good, and leaves a *receipt*. A clip is *bereft* if its reference or paired video
+may come from such footage. A clip that is *set aside* is left out but keeps its files.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -83,7 +83,8 @@ def apply_changes(
     Args:
         record: The record to store at the end. It is marked as incomplete if a clip must still be cut.
         relist: Write the trainer's lists even if nothing has changed.
-        looks: For a takedown, compare all files with the rows, and delete the files of erased clips in any case.
+        looks: For a takedown, compare all files with the rows. The files of erased clips are then deleted even if the
+            dataset has no new receipt.
 
     Raises:
         UserError: If the export cannot be written, or a table is damaged.
@@ -108,8 +109,9 @@ class _UpdateWriter:
         )
         self._record = record.model_copy(update={"complete": record.complete and has_all_clips})
         # The record as it was before this update, and as it currently is on disk.
-        self._before = self._stored = read_record(out)
+        self._before = self._stored_record = read_record(out)
         self._followed = ExportChanges()
+        """What this update has changed so far."""
         self._has_changed = False
         self._looks = looks
 
@@ -189,7 +191,7 @@ class _UpdateWriter:
         Only the lists of a complete export agree with its rows, so this is the last moment at which edits can be
         detected.
         """
-        if not self._stored.complete:
+        if not self._stored_record.complete:
             return
         base = self._changes.base
         parts = sorted(self._changes.parts + self._changes.stale)
@@ -198,13 +200,13 @@ class _UpdateWriter:
             self._followed.copies += back_up_edited_lists(self._out, self._target, parts)
             if is_legacy_dataset_toml(self._out):
                 self._write_lists(unchanged=True)
-        self._store(self._stored.model_copy(update={"complete": False}))
+        self._store(self._stored_record.model_copy(update={"complete": False}))
 
     def _store(self, record: ExportRecord) -> None:
         """Write ``record`` as the export's record, unless it equals the stored one."""
-        if record != self._stored:
+        if record != self._stored_record:
             _store_record(self._out, record)
-            self._stored = record
+            self._stored_record = record
 
     def _write_lists(self, *, unchanged: bool = False) -> None:
         """Write the trainer's lists and configurations from the rows.
@@ -226,7 +228,8 @@ class _UpdateWriter:
     def _discard(self, parts: Sequence[int], should_discard: Callable[[str], bool]) -> None:
         """Remove the files of clips that are about to lose their rows.
 
-        After a takedown the files are deleted, and otherwise they are moved to :data:`UNKNOWN`.
+        After a takedown the files are deleted, and otherwise they are moved to :data:`UNKNOWN`. In both cases, the
+        trainer's caches in which many clips share a file are emptied.
 
         Args:
             should_discard: Takes the id of a clip in ``parts``, and returns whether it is removed.
@@ -252,7 +255,8 @@ class _UpdateWriter:
     def _erase_traces(self) -> None:
         """Delete whatever else may show or name something that was taken down.
 
-        This covers stills, the stored selection, backups, files without a row, temporary files and logs.
+        This covers stills, entries of the stored selection, the folder :data:`UNKNOWN`, backups, temporary files, logs
+        and, in an incomplete export, files without a row.
         """
         out = self._out
         old_record = self._before
@@ -277,9 +281,11 @@ class _UpdateWriter:
                     path.unlink()
 
     def _remove_stray_files(self) -> None:
-        """Compare all files with the rows, and remove the strays.
+        """Compare all files with the rows, and remove the *strays*, which disagree with them.
 
-        A copy of an export that was refreshed by copying over it has the new rows, but still the old files.
+        A copy of an export that was refreshed by copying over it has the new rows, but still the old files. If there
+        were strays, the backups of edited captions and lists are deleted too, as are the caches in which many clips
+        share a file.
         """
         applied_changes = self._followed
         applied_changes.strays, applied_changes.unexplained = remove_strays(
