@@ -90,34 +90,28 @@ def compare_rows(
     index = IdIndex(known_clips["clip_id"])
     replaced = IdIndex(list_replaced_ids(record.revisions))
     moved_sources = MovedSources(root) if len(absent) else None
-    tables = []
+    clip_batches = []
     unmatched_batches = []
     replaced_starts = []
     labels = defaultdict[int, dict[str, Row]](dict)
 
+    # Match the ledger's current clips by their ids.
     for batch in _iter_ledger_batches(root):
         is_clip = batch["of_clip"].is_null()
         is_current = replaced.find(batch["clip_id"]).is_null()
         rows = batch.filter(pc.and_(is_clip, is_current))
         replaced_starts.append(batch.select(_CLIP_START_COLUMNS).filter(pc.and_not(is_clip, is_current)))
+
         positions = index.find(rows["clip_id"])
         if moved_sources is not None:
-            has_same_path = pc.equal(moved_sources.update_paths(rows)["path"], known_clips["path"].take(positions))
-            positions = null_unless(
-                pc.or_(
-                    pc.less(positions, len(listed)), pc.and_not(has_same_path, np.isin(hash_sources(rows), retired))
-                ),
-                positions,
-            )
+            # The id of an absent row counts only if it stands for the same file. Listed clips precede the absent rows.
+            is_same_file = _flag_same_files(rows, known_clips["path"].take(positions), moved_sources, retired)
+            positions = null_unless(pc.or_(pc.less(positions, len(listed)), is_same_file), positions)
         listed_rows = known_clips.take(positions).cast(CLIPS)
-        tables.append(with_columns(rows.select(_CLIP_COLUMNS), listed=listed_rows["clip_id"].is_valid()))
+
+        clip_batches.append(with_columns(rows.select(_CLIP_COLUMNS), listed=listed_rows["clip_id"].is_valid()))
         unmatched_batches.append(rows.filter(listed_rows["clip_id"].is_null()) if erases else rows.schema.empty_table())
-        has_lost_name = pc.and_(rows["person_id"].is_valid(), listed_rows["person_id"].is_null())
-        may_differ = pc.or_(has_lost_name, pc.not_equal(_join_labels(rows), _join_labels(listed_rows)))
-        may_differ = pc.and_(may_differ, listed_rows["clip_id"].is_valid())
-        for row, clip in zip(
-            rows.filter(may_differ).to_pylist(), listed_rows.filter(may_differ).to_pylist(), strict=True
-        ):
+        for row, clip in _pair_possibly_relabelled(rows, listed_rows):
             if new_labels := _compute_new_labels(row, clip, erases=erases):
                 labels[row["part"]][row["clip_id"]] = new_labels
 
@@ -125,20 +119,67 @@ def compare_rows(
     found_ids = list[str]()
     moved_ids = list[str]()
     unmatched_rows = pa.concat_tables(unmatched_batches)
-    for row, clip in _match_spans(
-        root, unmatched_rows.filter(~np.isin(hash_sources(unmatched_rows), retired)), listed, absent
-    ):
-        (found_ids if clip else moved_ids).append(row["clip_id"])
-        if clip and (new_labels := _compute_new_labels(row, clip, erases=erases)):
+    is_retired = np.isin(hash_sources(unmatched_rows), retired)
+    for row, enclosing_clip in _match_spans(root, unmatched_rows.filter(~is_retired), listed, absent):
+        if not enclosing_clip:
+            moved_ids.append(row["clip_id"])
+            continue
+        found_ids.append(row["clip_id"])
+        if new_labels := _compute_new_labels(row, enclosing_clip, erases=erases):
             labels[row["part"]][row["clip_id"]] = new_labels
 
-    clips = pa.concat_tables(tables)
+    clips = _add_span_matches(pa.concat_tables(clip_batches), found_ids, moved_ids)
+    revised = _hash_revised_sources(pa.concat_tables(replaced_starts), listed)
+    return Difference(clips, revised, dict(labels))
+
+
+def _flag_same_files(
+    rows: pa.Table, listed_paths: pa.ChunkedArray, moved_sources: MovedSources, retired: pa.ChunkedArray
+) -> pa.ChunkedArray:
+    """Return a mask of the ledger rows whose file has the listed path, after any recorded move.
+
+    Args:
+        listed_paths: One path for each row. Where it is null, so is the mask.
+        retired: The hashes of the sources that never match.
+    """
+    has_same_path = pc.equal(moved_sources.update_paths(rows)["path"], listed_paths)
+    return pc.and_not(has_same_path, np.isin(hash_sources(rows), retired))
+
+
+def _pair_possibly_relabelled(rows: pa.Table, listed_rows: pa.Table) -> Iterator[tuple[Row, Row]]:
+    """Return the pairs of a ledger row and its listed clip whose labels may differ, judging by a quick comparison.
+
+    Args:
+        listed_rows: The listed clip of each ledger row. Where it is null, the row is skipped.
+    """
+    has_lost_name = pc.and_(rows["person_id"].is_valid(), listed_rows["person_id"].is_null())
+    may_differ = pc.or_(has_lost_name, pc.not_equal(_join_labels(rows), _join_labels(listed_rows)))
+    is_candidate = pc.and_(may_differ, listed_rows["clip_id"].is_valid())
+    return zip(rows.filter(is_candidate).to_pylist(), listed_rows.filter(is_candidate).to_pylist(), strict=True)
+
+
+def _add_span_matches(clips: pa.Table, found_ids: list[str], moved_ids: list[str]) -> pa.Table:
+    """Return the clips with the columns ``source``, ``listed`` and ``moved`` that :class:`Difference` describes.
+
+    Args:
+        clips: The ledger's clips. Their column ``listed`` says whether they were matched by id.
+        found_ids: The clips that are listed under another id.
+        moved_ids: The clips that only overlap a listed clip.
+    """
     is_found, has_moved = (pc.is_in(clips["clip_id"], pa.array(ids, pa.string())) for ids in (found_ids, moved_ids))
-    clips = with_columns(clips, source=hash_sources(clips), listed=pc.or_(clips["listed"], is_found), moved=has_moved)
-    old_starts = pa.concat_tables(replaced_starts)
-    listed_starts = listed.select(_CLIP_START_COLUMNS).filter(pc.is_in(listed["source_key"], old_starts["source_key"]))
-    revised = old_starts.filter(np.isin(hash_texts(*old_starts.columns), hash_texts(*listed_starts.columns)))
-    return Difference(clips, pa.array(hash_sources(revised)), dict(labels))
+    return with_columns(clips, source=hash_sources(clips), listed=pc.or_(clips["listed"], is_found), moved=has_moved)
+
+
+def _hash_revised_sources(replaced_starts: pa.Table, listed: pa.Table) -> pa.Array:
+    """Return the source hash of each replaced clip that starts where a listed clip does.
+
+    Args:
+        replaced_starts: The :data:`_CLIP_START_COLUMNS` of the replaced clips.
+    """
+    has_replaced_clips = pc.is_in(listed["source_key"], replaced_starts["source_key"])
+    listed_starts = listed.select(_CLIP_START_COLUMNS).filter(has_replaced_clips)
+    is_still_listed = np.isin(hash_texts(*replaced_starts.columns), hash_texts(*listed_starts.columns))
+    return pa.array(hash_sources(replaced_starts.filter(is_still_listed)))
 
 
 def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> tuple[str, ...]:
