@@ -75,12 +75,13 @@ class BatchPlan:
 def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], folder: AnyPath) -> BatchPlan:
     """Create the output folder, and work out which pairs still have to be animated.
 
-    A pair is done if the folder's table of results lists its video, and that video exists and is no older than its
-    inputs.
+    A pair is done if the folder's table of results lists it as animated with the same input paths and seed, and its
+    video exists and is no older than its inputs.
 
     Raises:
-        UserError: If the folder cannot be created, if its videos were made with other code, weights or settings, or if
-            a file that would be overwritten is an input or was not made by Faceloom.
+        UserError: If the device is ``cuda`` but workers reserve no GPU, if the folder cannot be created, if its table
+            cannot be read, if its videos were made with other code, weights or settings, or if a file that would be
+            overwritten is an input or was not made by Faceloom.
     """
     checkpoint = location(checkpoint)
     folder = location(folder)
@@ -209,6 +210,8 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
 
     def run(self) -> list[Mapping[str, Any]]:
         """Animate the remaining pairs, and return the rows of the table of results, in the order of the batch.
+
+        Temporary files that killed writers left in the output folder are deleted before and after the work.
 
         Raises:
             UserError: If another driver is using the folder, workers cannot start, or the table cannot be written.

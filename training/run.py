@@ -115,6 +115,8 @@ _NO_VALIDATION_NOTE = (
 def train(job: Job) -> bool:
     """Run the training job together with all other ranks.
 
+    A rehearsal first deletes the checkpoints, metrics and record that an earlier rehearsal left in the run's folder.
+
     Returns:
         True if the run is complete, or False if a signal stopped it.
 
@@ -209,6 +211,9 @@ class _TrainingRun:
     def _train(self, metrics_folder: Path) -> bool:
         """Resume from the latest checkpoint, print the run's notes, and train stage after stage.
 
+        A run without a checkpoint of its own may start from another run's. A rehearsal that passes deletes its
+        checkpoints.
+
         A rehearsal that has passed deletes its checkpoints.
 
         Args:
@@ -216,6 +221,9 @@ class _TrainingRun:
 
         Returns:
             True if the run is complete, or False if a signal stopped it.
+
+        Raises:
+            UserError: If the disk has no room for the next checkpoint, or if one that was just saved is damaged.
         """
         config = self._config
         world = self._world
@@ -307,6 +315,9 @@ class _TrainingRun:
         self, position: Position, checkpoint: Checkpoint | None, metrics: Metrics, heartbeat: Heartbeat, stop: Stop
     ) -> tuple[Position, bool]:
         """Build the current stage, and train it until it ends or a signal arrives. A rehearsal takes only one step.
+
+        Checkpoints are saved and the model is validated along the way. The last step is always saved, which blocks until
+        the storage accepts it. After a signal, validation is skipped.
 
         Args:
             checkpoint: The checkpoint to load first, or None to start from the initial weights.
@@ -504,7 +515,11 @@ class _TrainingRun:
             ), other_person_clips
 
         def validate(position: Position) -> None:
-            """Validate the model, with its averaged weights if it has any. The clips are opened on first use."""
+            """Validate the model, with its averaged weights if it has any.
+
+            The clips are opened on first use. If that fails, this validation is skipped with a warning, and the next
+            one tries again. A rehearsal raises the error instead.
+            """
             nonlocal cached_validation
             heartbeat.beat(position.step, "validating", _VALIDATION_TIMEOUT_S)
             if not (
@@ -627,7 +642,7 @@ def _read_gpu_spec(device: torch.device) -> GpuSpec | None:
 
 
 def _read_resumed_digest(job: Job) -> str | None:
-    """Return the digest of the data plan of the run that ``job`` resumes, or None if it starts a new run."""
+    """Return the digest of the data plan of the run that ``job`` resumes, or None if there is no such run."""
     if not job.resume or RECORD not in file_names(job.out):
         return None
     return str(read_record(job.out)["deciding"].get("samples"))
@@ -639,7 +654,10 @@ def _make_loader_state(data: TrainingData, position: Position) -> dict[str, Any]
 
 
 def _describe_sharding(config: TrainConfig, world: World) -> str | None:
-    """Return a note if a stage would shard the model across nodes only because that is the default. A collective call."""
+    """Return a note if a stage would shard the model across nodes only because that is the default. A collective call.
+
+    There is no note if the ranks cannot be divided evenly among the nodes.
+    """
     sharded_stages = [stage.name for stage in config.stages if stage.strategy == "fsdp"]
     if not sharded_stages or config.parallel.replicas > 1 or "replicas" in config.parallel.model_fields_set:
         return None

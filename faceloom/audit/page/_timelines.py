@@ -101,7 +101,7 @@ class TimelineSourceSampler:
     """Chooses the source videos that get a timeline, and holds their ledger rows.
 
     It takes as many as fit into the page: first those that the user has named, then the top sources of each cause, and
-    then those that lose the most time overall.
+    then those that lose the most time overall. Named sources are taken even if they do not fit.
 
     Args:
         sources: The number of source videos in the ledger.
@@ -246,7 +246,8 @@ def build_timelines(
 ) -> dict[str, Any]:
     """Return the page's JSON data on time: the totals per cause, and the timelines with their thumbnails.
 
-    If the user has named clips or sources, each of their stretches gets a thumbnail, and no other does.
+    If the user has named clips or sources, only their stretches get thumbnails. A source that is withheld after a
+    takedown, or that cannot be read, gets a note instead of thumbnails.
 
     Args:
         breakdown: The total time per cause in the whole dataset.
@@ -489,7 +490,7 @@ def _choose_pictured_sources(sources: Sequence[TimelineSource], table: pa.Table)
     """Choose up to :data:`PICTURED_SOURCES` sources from which thumbnails are read.
 
     Each source with a cause that no earlier choice has is taken first, and the first sources then fill the remaining
-    places. A source that cannot be read gets a note, and is skipped.
+    places. Withheld sources are skipped. So is a source that cannot be read, which gets a note.
     """
     chosen_sources: dict[int, TimelineSource] = {}
     covered_rules: set[str | None] = set()
@@ -511,7 +512,7 @@ def _choose_portrait_photos(
 ) -> list[TimelineSource]:
     """Choose a photo for each person in the gallery who has no portrait, preferring photos with few other people in them.
 
-    At most :data:`PICTURED_SOURCES` photos are returned.
+    Withheld photos are skipped, and at most :data:`PICTURED_SOURCES` are returned.
     """
     if not photos or not people:
         return []

@@ -162,7 +162,8 @@ def _render_config_files(export: ExportContents) -> Mapping[str, str]:
     """Return the text of ``dataset.toml``, keyed by its file name.
 
     The clips form a single dataset if they have one length, and the buckets of one resolution include all their sizes.
-    Otherwise each combination of size and length is a dataset with its own list, for these reasons:
+    So do the clips of an export that records no buckets. Otherwise each combination of size and length is a dataset with
+    its own list, for these reasons:
 
     - With several ``target_frames`` in one dataset, the trainer would use the beginning of a long clip once for each.
     - Videos are always scaled to the resolution's area, whatever ``enable_bucket`` and ``bucket_no_upscale`` say.
@@ -213,6 +214,8 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
     """Yield the rows of each dataset in a musubi-tuner configuration, and the faults of the configuration itself.
 
     Relative paths in it are resolved from the current directory, as the trainer resolves them from where it is started.
+    A file that cannot be parsed yields only that fault. A dataset with neither videos nor an ``image_directory`` is
+    skipped.
 
     Args:
         requested_lengths: The length from ``--frames``, which overrides the configuration, or None.

@@ -82,7 +82,8 @@ def compare_rows(
         retired: The hashes of the sources that are missing and belong to no list. An absent file with such a name may
             be another video.
         erases: Whether the listing may change and remove labels. Otherwise it only sets a known licence and adds
-            missing labels, because a folder cannot say that a video has none.
+            missing labels, because a folder cannot say that a video has none. Clips are then also matched only by id,
+            and not by their time spans.
     """
     # Look up the absent rows by id too. Most have the ids of the ledger, and this is far cheaper than comparing time
     # spans.
@@ -186,7 +187,7 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
     """Return the sorted ids of the rows of overwritten videos that are to count again.
 
     These are the rows that the record has already restored, and those of the source ``keys``. A video's rows are left
-    out if that same video is in the dataset again.
+    out if that same video is in the dataset again. If it was overwritten several times, only its latest rows count.
 
     Raises:
         UserError: If the file of one of ``keys`` was never overwritten.
@@ -248,7 +249,8 @@ def _join_labels(rows: pa.Table) -> pa.ChunkedArray:
 def _compute_new_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
     """Return the labels that the ledger ``row`` should get from the listed ``clip``, or None if it already has them.
 
-    Curation moves the name to ``may_show`` if it finds several faces, and the name then stays in that column.
+    Curation moves the name to ``may_show`` if it finds several faces, and the name then stays in that column. A
+    downloaded video keeps its address if the new labels lack one, and then also its licence if the new one is unknown.
 
     Args:
         erases: Whether the listing may change and remove labels, and not only set a known licence and add missing labels.
