@@ -138,9 +138,9 @@ def match_rows(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table, he
             headings.add(match.heading)
             entries_by_target[match.level, match.number].append((match.looseness, entry_index, match.heading))
 
-    # The extra last column is what the index -1, which means "none", selects.
     # Choose one entry for each sample, clip and video. The most exact name wins, and a tie between different values
-    # leaves the video without an entry.
+    # leaves the video without an entry. The array's extra last column is what the index -1, which means "none",
+    # selects.
     entry_by_level = np.full((len(_MatchLevel), len(ledger) + 1), -1)
     for (level, number), competing_entries in entries_by_target.items():
         (min_looseness, entry_index, best_heading), *other_entries = sorted(competing_entries)

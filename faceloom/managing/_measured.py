@@ -22,10 +22,11 @@ def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[
     """Return a row with ``clip_id`` and a measure's ``columns`` for each sample of ``part``. A row may have further
     columns.
 
-    The list is empty if the dataset lacks these columns, or if the measure has no file for this part.
+    The list is empty if the dataset lacks these columns, or if they come from an imported table that has no file for
+    this part.
 
     Raises:
-        UserError: If the measure's run is unfinished.
+        UserError: If the measure's run is unfinished, or if the dataset has grown or was curated again since.
     """
     (table,) = ClipTable(dataset, [part]).iter_samples(columns)
     if columns[0] not in table.column_names:

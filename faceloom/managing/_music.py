@@ -21,7 +21,7 @@ def find_music(dataset: Path, part: int, above: float = MIN_MUSIC_SCORE) -> set[
         above: The music score that a sample must exceed.
 
     Raises:
-        UserError: If the measure's run is unfinished.
+        UserError: If the measure's run is unfinished or out of date.
     """
     rows = read_measure_rows(dataset, part, ACOUSTICS_MEASURE, [MUSIC_COLUMN])
     # Check the type, because a user's own measure of the same name may store text in this column.

@@ -28,7 +28,7 @@ def find_other_voices(dataset: Path, part: int) -> dict[str, str]:
     """Map the id of each sample with another voice in one part (block of clips) to the reason for that finding.
 
     Raises:
-        UserError: If the measure's run is unfinished.
+        UserError: If the measure's run is unfinished or out of date.
     """
     rows = read_measure_rows(dataset, part, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
     return {row["clip_id"]: reason for row in rows if (reason := describe_other_voice(row))}
@@ -38,7 +38,7 @@ def describe_other_voices(dataset: Path) -> str | None:
     """Return a phrase that counts the kept samples with another voice by reason, or None if there are none.
 
     Raises:
-        UserError: If the measure's run is unfinished.
+        UserError: If the measure's run is unfinished or out of date.
     """
     reasons: Counter[str] = Counter()
     columns = [LISTENING_COLUMN, OVERLAP_COLUMN]

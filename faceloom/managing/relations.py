@@ -91,7 +91,8 @@ def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> 
     ``min_similarity``.
 
     Raises:
-        UserError: If a dataset is missing, incomplete or damaged, is passed twice, or is in use by a takedown.
+        UserError: If a dataset is missing, incomplete or damaged, is passed twice, or is in use by a takedown or by
+            another such search.
     """
     datasets = list(map(find_dataset, roots))
     if len({root.absolute() for root in datasets}) < len(datasets):

@@ -1,4 +1,6 @@
-"""Measure the levels of an audio file as a trainer hears it, which is one track with its channels averaged."""
+"""Measure the levels of a file's first audio track for ``--check``, and find whether it is silent or clipped, or
+cancels out when a trainer averages its channels.
+"""
 
 from dataclasses import dataclass
 from itertools import groupby

@@ -8,8 +8,8 @@ from faceloom.managing.captions._replies import clean_stored_caption
 def choose_caption(text: str, source: str, export_caption: str) -> str:
     """Return the caption that a clip gets in an export.
 
-    This is the dataset's cleaned caption, unless it is empty or a captioning model's refusal. A custom ``--caption``
-    also replaces a placeholder caption.
+    This is the dataset's cleaned caption, or ``export_caption`` if the former is empty or a captioning model's refusal.
+    A custom ``--caption`` also replaces a placeholder caption.
 
     Args:
         text: The caption that the dataset stores.

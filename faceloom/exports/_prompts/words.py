@@ -101,7 +101,7 @@ def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dic
     ``faceloom measure``.
 
     Raises:
-        UserError: If a transcript is damaged, or if transcription is unfinished.
+        UserError: If a transcript is damaged, or if transcription is unfinished or out of date.
     """
     wanted_ids = set(clip_ids)
     transcripts = {}

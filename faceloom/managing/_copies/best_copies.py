@@ -59,7 +59,8 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         return copies
     with lease_for_writing(root, command, command):
         record = DatasetRecord.load_complete(root)
-        # After such a change, old tracks may count again, so no earlier row can be reused.
+        # If the last change amended the labels, or which rows count, old tracks may count again. No earlier row can
+        # then be reused.
         if any(change.cause in ("rows", "labels") for change in record.history[-1:]):
             copies = SCHEMA.empty_table()
         copies = _update_copy_rows(CopySearch(root, record), copies)

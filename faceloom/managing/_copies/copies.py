@@ -55,7 +55,7 @@ _PORTION = 1 << 22
 """The approximate number of looks that are sorted at a time. It is limited because their meetings take memory."""
 _MAX_NEIGHBOURS = 1 << 14
 """If more looks than this agree in one half of the hash, each is compared only with this many neighbours in the sorted
-order.
+order. The limit does not apply to a search with ``pairwise`` or with a mask of clips.
 """
 _OFFSET_BIN_LOOKS = 4
 """The width of the bins into which the offsets of two clips' meetings are grouped. One meeting per bin is tested."""

@@ -4,8 +4,8 @@ A *lane* is one face tracked through one shot. A *piece* is a set of a cluster's
 they share a source or a name, or were one person before. Pieces are merged only if their *clear* (unambiguous) lanes
 are within the narrow limit from :mod:`faceloom.managing._people.crowding`.
 
-The parts of a cluster remain each other's *doubts*, the people whom a lane may also show. So a takedown, which removes
-a person from a dataset, finds as much as without this setting.
+The largest parts of a cluster (up to :data:`_NAMED`) remain *doubts* of all its other lanes: people whom these may also
+show. So a takedown, which removes a person from a dataset, finds as much of such a person as without this setting.
 """
 
 from itertools import pairwise

@@ -234,8 +234,8 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
     """Return the person ids that the new ``lanes`` inherit from an earlier build, as rows like those of
     :func:`_select_inherited_columns`.
 
-    A matched lane appears under its new id. A lane whose video was overwritten passes its person's id to nobody, but
-    that id stays taken.
+    A matched lane appears under its new id. A lane whose video was overwritten with footage that lacks its person
+    passes that person's id to nobody, but the id stays taken.
     """
     people = read_people(reused_root)
     renaming = SourceRenaming(reused_root, root)
@@ -315,8 +315,8 @@ def _build_people_table(
 ) -> pa.Table:
     """Build the table of people from a clustering, without the reviewers' decisions.
 
-    Lanes of the previous table that are missing from ``rows`` are kept. Each person gets the name and the ``chosen``
-    flag that most of their lanes have.
+    Lanes of the previous table that are missing from ``rows`` are kept. Each person gets the commonest name and the
+    commonest ``chosen`` flag among those of their lanes that have one.
 
     Args:
         rows: The lanes that were clustered. The next three arguments are the result of :func:`cluster_lanes` for them.
