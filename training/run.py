@@ -214,8 +214,6 @@ class _TrainingRun:
         A run without a checkpoint of its own may start from another run's. A rehearsal that passes deletes its
         checkpoints.
 
-        A rehearsal that has passed deletes its checkpoints.
-
         Args:
             metrics_folder: Where metrics are written. On rank 0, it is a local folder if the run's own is remote.
 

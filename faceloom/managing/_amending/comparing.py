@@ -242,8 +242,8 @@ def _join_labels(rows: pa.Table) -> pa.ChunkedArray:
     ``person_id`` as in ``may_show``.
     """
     name = pc.coalesce(rows["person_id"], rows["may_show"])
-    columns = rows["licence"], rows["labels"], name, pc.coalesce(rows["may_show"], name)
-    return pc.binary_join_element_wise(*columns, "\0", null_handling="replace")
+    may_show = pc.coalesce(rows["may_show"], name)
+    return pc.binary_join_element_wise(rows["licence"], rows["labels"], name, may_show, "\0", null_handling="replace")
 
 
 def _compute_new_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
