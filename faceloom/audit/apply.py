@@ -80,8 +80,9 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     """Write a copy of a dataset as other thresholds would have made it. The original is never changed.
 
     The copy has a ledger row for every row of the original, with its new decision. Clips that must be curated again
-    have no sample in it. The manifest ``OUT.recompute.parquet`` beside ``out`` lists them, and ``OUT.recompute.yaml``
-    has the settings for that run.
+    have no sample in it. The manifest ``OUT.recompute.parquet`` beside ``out`` lists them, except those that a takedown
+    (a removal of footage) covers, and ``OUT.recompute.yaml`` has the settings for that run. Neither file is written if
+    there is no clip to list.
 
     Args:
         out: The folder of the new dataset.

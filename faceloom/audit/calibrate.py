@@ -6,7 +6,7 @@ thresholds. A *limit* is the threshold that a rule sets on a single statistic, a
 
 The statistics come from the *ledger*, the table of per-clip results. Each clip of the manifest counts once, with the
 *window* (range of frames) that its own row describes. A clip's further windows are left out, because the ledger has
-only those that passed, which would bias the distribution.
+only those that passed, which would bias the distribution. In a repacked dataset, however, every row counts.
 """
 
 import difflib

@@ -468,12 +468,15 @@ def _mark_window_rejections(decisions: Decisions, config: CurationConfig) -> Fla
 
 
 def _is_any_window_rule_looser(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> bool:
-    """Return whether any rule on windows is more lenient towards any row under the new configuration."""
+    """Return whether a rule on windows is on under both configurations, and now more lenient towards some row."""
     return any(rule.scope == "window" for rule in _find_looser_rules(statistics, old_config, config))
 
 
 def _find_looser_rules(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
-    """Yield the rules that are more lenient towards at least one row under ``config`` than under ``old_config``."""
+    """Yield the rules that are more lenient towards at least one row under ``config`` than under ``old_config``.
+
+    A rule that is off under either configuration has no margin to compare, and is not yielded.
+    """
     changed_settings = {change.setting for change in changes(old_config, config)}
     for rule in rules_under(config):
         rule_settings = settings_in(rule.value) | settings_in(rule.threshold)

@@ -43,7 +43,7 @@ _LEDGER_COLUMNS = (
     "stretches",
 )
 _MIN_OVERLAP_FRACTION = 0.5
-"""A place matches a subject only if it covers more than this fraction of the subject's duration."""
+"""A place that is matched by time must cover more than this fraction of the subject's duration."""
 
 
 @dataclass(frozen=True)

@@ -89,8 +89,9 @@ def reselect_block(
 ) -> list[tuple[ReselectionTotals, list[PredictedSample]]]:
     """Return the totals and the predicted samples of a block, for each query.
 
-    Clips without a usable analysis keep their samples, and the rest of their footage counts as open. Photos, and clips
-    whose row has no stretches because they failed, are skipped.
+    Clips without a usable analysis keep their samples, and the rest of their footage counts as open. Clips that a
+    takedown (a removal of footage) covers lose all their samples. Photos, and clips whose row has no stretches because
+    they failed, are skipped.
     """
     results: list[tuple[ReselectionTotals, list[PredictedSample]]] = [(ReselectionTotals(), []) for _ in queries]
     rows = block.clips.to_pylist()

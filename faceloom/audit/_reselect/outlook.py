@@ -15,7 +15,7 @@ class PredictedSample:
     Attributes:
         fate: ``new``, ``same`` or ``gone``, compared with the existing dataset.
         unseen: The measures that have no stored result for the sample, and may still reject it.
-        why: The reason why a sample is gone. It is empty if other samples take its place.
+        why: The reason why a sample is gone. It is empty if other samples take its place, or if its clip was taken down.
     """
 
     fate: str

@@ -116,7 +116,7 @@ def report_selection(
     Args:
         max_footage_s: Use about this many seconds of the dataset's footage.
         limit: The maximum number of new or gone samples in the report.
-        out: A CSV file to which all samples are written, including the unchanged ones, or None.
+        out: A CSV file to which all samples of that footage are written, including the unchanged ones, or None.
 
     Raises:
         UserError: If the dataset cannot be read, or if ``out`` cannot be written or is an existing file of another kind.

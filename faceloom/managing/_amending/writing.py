@@ -1,9 +1,11 @@
 """Amend a dataset's labels, and which of its rows count, either completely or not at all.
 
-The new files are prepared in a separate folder and then committed together. The tars stay as they are, so added layers
-and training runs remain valid.
+The new files are prepared in a separate folder and then committed together. The tars stay as they are, so added
+*layers* (groups of sample fields with their own tars) and training runs remain valid.
 
-The *ledger* is the table of per-clip results. It has one *fragment* per block of clips, whose number is called ``part``.
+The *ledger* is the table of per-clip results. It has one *fragment* per block of clips, whose number is called
+``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A *revision* is an
+entry in the dataset's record that lists rows which no longer count.
 """
 
 import hashlib
@@ -88,8 +90,10 @@ def _make_unlisted_revision(root: Path, clips: pa.Table) -> _Revision | None:
 
 
 def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:
-    """Write the relabelled files of one part into the folder of prepared files. Return the SHA-256 of its new ledger
-    fragment.
+    """Write the relabelled files of one part into the folder of prepared files, and return the SHA-256 of its new
+    ledger fragment.
+
+    A clip's further samples get its labels too. Stored captions that came from the old labels are dropped.
     """
     prepared_folder = root / NEXT_FOLDER
     fragment = read_verified_fragment(root, part, record.ledger[part])

@@ -57,7 +57,7 @@ class HoldOutSplit:
 
     Attributes:
         side: For each sample, ``TRAINING_SIDE``, ``HELD_OUT_SIDE``, or ``NO_SIDE`` if neither side gets it.
-        groups: The number of held-out groups of people.
+        groups: The number of held-out groups of people. It is 1 if the samples show only one person.
         notes: Messages for the user.
         rows: The rows to add to ``sides.parquet``.
     """

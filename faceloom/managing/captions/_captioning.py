@@ -118,7 +118,6 @@ class _OpenPart:
 
     before: Mapping[str, Caption]
     known: Mapping[str, Caption]
-    """Those of ``before`` and of labels."""
     replaced: set[str]
     asked: list[str]
 
