@@ -122,7 +122,7 @@ class ExportUpdatePlan:
     recaptioned: set[int] = field(default_factory=set)
     """The parts whose prompts may be outdated."""
     settled: int = 0
-    """The number of wanted rows that do not wait to be cut, once the actions are applied."""
+    """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
 
     @property
     def complete_parts(self) -> frozenset[int]:
