@@ -91,11 +91,12 @@ def _find_stored_clips(root: Path, block: tuple[int, set[str]]) -> set[str]:
 
 
 def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
-    """Delete the analysis files of the survey's suspect blocks, unless an intact record of a committed block lists them.
+    """Check the analysis of the survey's suspect blocks, and delete the files that no intact record vouches for.
 
     Such a file may show anybody. It was left by a killed run or by an older version's takedown, is damaged, or comes
-    from another dataset. An intact table of export checksums, which no record lists, stays if its block is intact.
-    Temporary files are deleted too.
+    from another dataset. A block whose record or one of whose listed tables fails the check loses its whole analysis,
+    and is erased from the catalogue (the cache of small tables). An intact table of export checksums, which no record
+    lists, stays if its block is intact. Temporary files are deleted too.
     """
     root = survey.root
     parts = sorted(survey.suspect)

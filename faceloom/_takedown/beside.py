@@ -95,7 +95,8 @@ class BuildOutputs:
         """Hold the export's lease (a lock file) during the ``with`` block, to keep other runs away. Do nothing without
         an export.
 
-        Entering also restores the export's list of stills if it was deleted, and deletes its orphaned stills.
+        Entering also restores the export's list of stills if it was deleted, and deletes the unlisted stills whose
+        images the dataset still has without a row (see :func:`remove_orphaned_stills`).
 
         Raises:
             UserError: If another run holds the lease, or the export cannot be written.

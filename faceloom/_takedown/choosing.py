@@ -151,7 +151,8 @@ class TakedownSelection:
         Args:
             samples: Ids of samples or tracks.
             root: The index of the dataset in which the ids are looked up, since one id may mean different tracks in
-                different datasets. The default is the first dataset that has the id.
+                different datasets. The default is the first dataset that has the id, or dataset 0 if an earlier
+                takedown has removed a track with this id.
 
         Returns:
             A phrase for each id that no dataset has.
@@ -233,7 +234,7 @@ class TakedownSelection:
         Nothing happens if the first dataset is itself a derived one.
 
         Args:
-            derived: The indices of the derived datasets.
+            derived: The indices of the derived datasets, which are the repacks and those that the user did not name.
         """
         is_derived = np.isin(self._dataset_indices, list(derived))
         if not is_derived.any() or 0 in derived:

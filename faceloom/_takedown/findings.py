@@ -83,7 +83,9 @@ class Found:
     tracks: tuple[TrackSummary, ...] = ()
     """All tracks, including those that stay, of the sources that were named or that lose a single track."""
     shares_audio: bool = False
-    """Whether samples stay in a source from which a person is removed. Their audio may have the person's voice."""
+    """Whether samples stay in a file that loses something for a reason other than its licence. Their audio may have the
+    removed person's voice.
+    """
     analysed: ClipIdsByBlock = field(default_factory=dict)
     """The clips that lose their stored analysis, including clips that stay in the ledger."""
     lanes: tuple[StoredLane, ...] = ()

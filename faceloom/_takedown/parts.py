@@ -38,7 +38,9 @@ class PreparedPart:
     ledger: dict[str, str] = field(default_factory=dict)
     """The sha256 of each new ledger fragment, by layer."""
     rewritten: list[_RewrittenPart] = field(default_factory=list)
-    """The changes of each layer, described for readers that started before the takedown."""
+    """The changes of each layer, described for readers that started before the takedown. It is empty for a part of an
+    unfinished run.
+    """
 
 
 @dataclass(frozen=True)

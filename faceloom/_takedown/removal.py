@@ -2,7 +2,8 @@
 
 This is the writing half of a *takedown*, which removes footage or a person. Files that belong to no clip are deleted
 first. Then each file that changes is written into the staging folder ``next/``, with the new record and the takedown's
-*receipt*, and all of them replace the dataset's files at once.
+*receipt*, and all of them replace the dataset's files at once. Data that readers can do without, such as the
+catalogue's rows and damaged analysis, is erased right away instead.
 
 Terms:
 
@@ -468,6 +469,8 @@ class _DatasetRemoval:
     ) -> None:
         """Stage the files beside the ledger without the removed clips. Folders of the user's own tables lose these
         clips too.
+
+        The catalogue and the error message in a job file are not staged, but changed right away.
 
         Args:
             parts: The blocks that lose rows, analysis or embeddings.

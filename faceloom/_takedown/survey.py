@@ -1,10 +1,12 @@
-"""Tell from modification times which files of a dataset a takedown can trust without reading them.
+"""Tell from change times which files of a dataset a takedown can trust without reading them.
 
 A *takedown* removes footage or a person, and leaves a *receipt*. It can skip the files that hold only what the *ledger*
 (the table of per-clip results) says. A *block* is a group of clips that are committed together, and ``part`` is its
 number. A run writes each block's ledger *fragment* after the block's other files, and the dataset's *record* last of
-all. A file that has changed out of this order, as when a backup is restored, may hold anybody. All times come from the
-storage's own clock.
+all. A file that has changed out of this order, as when a backup is restored, may hold anybody.
+
+A file's *change time* says when it was last written or put in place, by the storage's own clock. Unlike the
+modification time, it is not preserved by copying or restoring the file (see :func:`change_times`).
 
 The *analysis* holds the shots, faces and landmarks that curation has stored, as several tables and one record per
 block. The *catalogue* is a cache of the blocks' small tables.
@@ -35,12 +37,12 @@ class TakedownSurvey:
 
     Args:
         thorough: Trust no file. This also applies if the dataset is local, small and without a catalogue, or if its
-            record has no modification time.
+            record has no change time.
 
     Attributes:
         committed: The blocks that have a ledger fragment.
-        records: The modification time of each block's analysis record, by part.
-        tables: The modification times of the analysis tables, by the table's name and then by part.
+        records: The change time of each block's analysis record, by part.
+        tables: The change times of the analysis tables, by the table's name and then by part.
     """
 
     def __init__(self, root: Path, *, thorough: bool) -> None:
@@ -105,7 +107,7 @@ class TakedownSurvey:
     def _parts_without_stray_captions(self) -> set[int]:
         """The unchanged parts whose captions all belong to clips of their own ledger fragment.
 
-        Captions may be written at any time, so their modification times say nothing. They are read instead, which is
+        Captions may be written at any time, so their change times say nothing. They are read instead, which is
         cheap because the catalogue follows their content.
         """
         parts = sorted(self.unchanged)
@@ -132,13 +134,13 @@ class TakedownSurvey:
         Parts that a takedown has rewritten are left out, unless the last takedown also cleaned the analysis.
 
         Args:
-            times: The modification time of each part's file.
+            times: The change time of each part's file.
         """
         parts = self.unchanged.intersection(times).difference(() if self._cleaned_time else self.rewritten)
         return {part for part in parts if times[part] <= max(self._fragment_times[part], self._cleaned_time)}
 
 
 def _read_part_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
-    """Return the modification time of each part's file with this suffix in ``folder``, by the part's number."""
+    """Return the change time of each part's file with this suffix in ``folder``, by the part's number."""
     matches = ((_PART_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
     return {int(match[1]): time for match, name, time in matches if match and name == part_name(int(match[1])) + suffix}

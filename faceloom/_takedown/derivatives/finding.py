@@ -92,7 +92,8 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
     """Locate and yield the derivatives that the dataset ``root`` has recorded.
 
     An entry that cannot be read is yielded with a problem. Originals are skipped, and so is what was made from an
-    origin that can still be found.
+    origin that can still be found. If the origin cannot be found, its exports and evaluations get a problem, because no
+    takedown can clean them.
 
     Args:
         named: The datasets that the user has named. A repack or second cut that has moved may be one of them.
@@ -212,7 +213,9 @@ def find_folder_kind(folder: Path) -> Kind | None:
 
 
 def prune_derivative_entries(root: Path) -> list[str]:
-    """Delete the entries that are damaged, or whose derivative is no longer there, from a dataset and from its repacks.
+    """Delete the entries of a dataset that are damaged, or whose derivative is no longer there.
+
+    The dataset's repacks lose their entries for the same missing derivatives, and keep all others.
 
     Returns:
         The recorded path of each derivative that ``root`` has forgotten, or the entry's own path if it was damaged.

@@ -38,7 +38,8 @@ class TakedownReach:
     Args:
         named: The datasets, exports and runs that the user has named. A repack includes its held-out half, and a
             build's dataset includes the export beside it.
-        everywhere: Also reach everything that was made from these datasets.
+        everywhere: Also reach the datasets, exports and runs that were made from these datasets. Evaluations, and
+            derivatives with a ``problem``, are still not reached.
 
     Raises:
         UserError: If a named dataset cannot be read, or if an export or run is named without its dataset.

@@ -141,7 +141,8 @@ class TakedownPlan:
     def carry_out(self, reason: str) -> tuple[dict[Path, str], list[str]]:
         """Remove the footage from the datasets and the reached derivatives, and record in the receipts what is left.
 
-        The caller must hold the datasets with ``reserved``.
+        A reached training run loses only the validation videos of removed samples. This machine's indexes of footage
+        archives are deleted too. The caller must hold the datasets with ``reserved``.
 
         Args:
             reason: The user's reason, which is stored in the receipts.
@@ -391,9 +392,11 @@ class TakedownPlan:
 
 
 def _remove_archive_indexes() -> None:
-    """Delete all indexes of footage archives on this machine. Raise :class:`UserError` if that fails.
+    """Delete this machine's indexes of footage archives, except those being written. Raise :class:`UserError` if that
+    fails.
 
-    None can be spared: they hold names and content, also of an archive's earlier versions and of archives with captions.
+    Indexes of unrelated archives cannot be spared: indexes hold names and content, also of an archive's earlier
+    versions and of archives with captions.
     """
     try:
         remove_indexes()

@@ -65,9 +65,9 @@ def parse_column(
 ) -> tuple[Kind, list[Any]]:
     """Infer the kind of a column, and parse its cells.
 
-    If at least half of the filled cells are booleans or numbers, all must be. Falling back to text would be harmful,
-    since ``10`` would then sort before ``9``. A column of integers stays text if one has a leading zero or at least 19
-    digits.
+    If at least half of the filled cells are booleans, all must be, and the same holds for numbers. Falling back to text
+    would be harmful, since ``10`` would then sort before ``9``. A column of integers stays text if one has a leading
+    zero or at least 19 digits.
 
     Args:
         texts: The text of each cell.
