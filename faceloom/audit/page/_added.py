@@ -2,7 +2,8 @@
 
 A *measure* is a plug-in that computes values for each sample. Its values are stored per *part* (the files of one block
 of clips), beside the *ledger*, which is the table of per-clip results. Numeric columns get a histogram, and other
-columns a list of their most frequent values. ``assets/added.js`` draws both.
+columns a list of their most frequent values. ``assets/added.js`` draws both. The column with a transcript's words is
+left out.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -26,8 +26,8 @@ _FOOTAGE_S_PER_PROCESS = 1800.0
 _THUMBNAIL_COST_FRAMES = 4
 """The cost of seeking, scaling and compressing one image, in decoded frames."""
 _MAX_IMPORTANT_PREROLL = 300
-"""The longest preroll with which an important image is exempt from the budget. x264 writes a key frame at least every
-250 frames.
+"""The longest preroll with which an important image is exempt from the budget. By default, x264 writes a key frame at
+least every 250 frames.
 """
 _EDGE_MARGIN_S = 0.1
 """The time that is avoided at either end of a stretch. The ends are only accurate to one analysed frame, so a key frame
@@ -100,7 +100,8 @@ def choose_frames(
 ) -> list[int | None]:
     """Choose a frame for each request, so that decoding them costs about ``budget_frames`` frames at most.
 
-    Important requests are served first, and then those that cover the most seconds per decoded frame.
+    Important requests are served first, and are not charged to the budget unless their preroll is unusually long. The
+    others follow, starting with those that cover the most seconds per decoded frame.
 
     Args:
         frame_times_s: The times of all frames of the video, ``[N]``.

@@ -1,7 +1,8 @@
-"""Determine which kept samples the audit page may show.
+"""Determine which kept samples the audit page may show as examples and in the gallery at its top.
 
-It shows no sample that a reviewer has dropped, and only exported samples if there are any. Samples are rows of the
-*ledger*, the table of per-clip results, and are stored in numbered *parts* (the files of one block of clips).
+These exclude the samples that a reviewer has dropped. If any of the rest are exported, only those are shown. Samples
+are rows of the *ledger*, the table of per-clip results, and are stored in numbered *parts* (the files of one block of
+clips).
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -44,8 +44,8 @@ class SourceThumbnails:
     pictures: Mapping[float, bytes] = field(default_factory=dict)
     note: str = ""
     times_s: Sequence[float | None] = ()
-    """The time for each requested thumbnail, or None where no frame was chosen. It is empty if the source could not be
-    opened.
+    """The time for each requested thumbnail, or None where no frame was chosen. It is empty if reading the source
+    failed altogether.
     """
     views: Mapping[int, bytes] = field(default_factory=dict)
     """If crops were requested, their JPEGs by the index of the request. ``pictures`` is then empty."""

@@ -5,7 +5,7 @@ sources the page gets. The second pass counts the values and collects those rows
 are held in memory.
 
 There are three independent subjects: the decisions on the rows, the composition of the samples, and how the footage's
-time was spent. In one process they share the two passes. On a cluster, each is a separate task.
+time was spent. In one process they share the two passes. For a large dataset on a cluster, each is a separate task.
 
 Other terms:
 

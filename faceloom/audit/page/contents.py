@@ -271,7 +271,7 @@ def strata_json(strata: Sequence[Stratum]) -> list[dict[str, Any]]:
 
 
 def failures(ledger: pa.Table) -> list[dict[str, Any]]:
-    """Return the causes of failure, most frequent first, each with a few clips and their error messages."""
+    """Return the most frequent causes of failure in descending order, each with a few clips and their error messages."""
     tally = _FailureTally()
     tally.add(ledger)
     return tally.as_json()
@@ -314,7 +314,7 @@ class _FailureTally:
 
 
 def licences(ledger: pa.Table) -> list[dict[str, Any]]:
-    """Return the number of clips by licence and outcome, with the most frequent licence first."""
+    """Return the number of ledger rows by licence and outcome, with the most frequent licence first."""
     tally = _LicenceTally()
     tally.add(ledger)
     return tally.as_json()

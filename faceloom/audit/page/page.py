@@ -120,16 +120,18 @@ def write_page(
         say: Receives progress messages.
         most_rows: If the ledger has more rows than this, the page embeds a random sample of them.
         review: The minimum number of example clips to show, if there are that many.
-        frames_of: Clip ids or source keys. The timelines then have a thumbnail for each of their stretches.
-        export: If this export has any of the samples, kept clips are shown from its videos.
+        frames_of: Clip ids or source keys. The timelines then have a thumbnail for each of their stretches, and for no
+            others.
+        export: If this export has any of the samples, the kept examples and the gallery are shown from its videos.
         stamp: A text that is stored in the page, by which the caller can recognise it later.
         _on_cluster: Whether the nodes can read the dataset, in case this process has joined a cluster.
         _sparing: Decode little of the source videos. The page then has fewer thumbnails and looping previews.
         _second_cuts: Provides the commands that the page suggests for building the dataset again with other settings.
 
     Raises:
-        UserError: If there is no dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if
-            it exists and is not an audit page.
+        UserError: If there is no dataset, or if its ledger is empty, cannot be read or lacks a name in ``frames_of``.
+            Also if the dataset still has footage that was taken down (removed on request), or if ``out`` cannot be
+            written or exists and is not an audit page.
     """
     dataset = find_dataset(dataset)
     out = location(out)

@@ -36,7 +36,7 @@ PREVIEW_HEIGHT = 160
 _MAX_WIDTH_PX = 284
 _PREVIEW_FPS = 12
 _MAX_FRAMES = 30
-"""The maximum number of frames in a preview."""
+"""The maximum number of frames in a preview from a stored sample or a source video."""
 _MAX_BUDGETED_FRAMES = 18
 """The maximum number of frames in a preview from a source video, if decoding is limited by a budget."""
 _PREVIEW_CRF = 27

@@ -103,7 +103,7 @@ def find_originals(root: Path, record: DatasetRecord) -> DatasetsByPath:
 def link_repack(root: Path, source: Path) -> None:
     """Record ``source`` and its originals in the repack ``root``, and record the repack in the originals of ``source``.
 
-    The repack is not recorded in ``source`` itself.
+    The repack is not recorded in ``source`` itself. A remote repack gets no link to a local dataset.
     """
     repack_id = DatasetRecord.load(root)._id
     record = DatasetRecord.load(source)

@@ -19,7 +19,8 @@ from faceloom.shards.dataset import DatasetRecord
 def describe_outdated(root: Path) -> str | None:
     """Return a note if the dataset ``root`` is a repack that is outdated, or that cannot be compared with its build.
 
-    Returns None for a repack that is up to date, and for any other dataset.
+    A folder whose record cannot be read gets a note too. Returns None for a repack that is up to date, and for a
+    dataset that is not a repack.
     """
     try:
         if not (record := DatasetRecord.load(root)).repacked:

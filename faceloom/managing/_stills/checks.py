@@ -123,7 +123,9 @@ def _list_other_people_boxes(candidate: StillCandidate) -> list[Box]:
 
 
 class StillChecker:
-    """Applies the filters that need pixels. It loads the models of the build's measures and overlay search once."""
+    """Applies the filters that need pixels. It loads the models of the measures and the overlay search that they need,
+    once.
+    """
 
     def __init__(self, config: CurationConfig) -> None:
         self._config = config
@@ -190,6 +192,8 @@ class StillChecker:
     ) -> list[int]:
         """Choose a crop ``[x0, y0, x1, y1]`` within ``region``, and check that no other people are in its background.
 
+        The check is skipped if the build lacks the measure :class:`Company`, and for a photo with only one face.
+
         Args:
             turn: Selects the framing (wide, close or medium) of a video frame, cyclically. It is ignored for a photo.
             statistics: The candidate's statistics. A new measurement is added in place.
@@ -231,7 +235,8 @@ class StillChecker:
     ) -> Box:
         """Shrink a region so that it leaves out the definite overlays and the stickers.
 
-        A doubtful overlay is left out too if it contains text, or if that costs little area.
+        Lines of text within a doubtful overlay count as definite. The first few doubtful overlays are also left out as
+        a whole, where that leaves enough of the region.
 
         Raises:
             Unfit: If too little of the region would remain.

@@ -55,7 +55,7 @@ from faceloom.shards._side_tables.analysis import ClipTables, read_record, recor
 PeopleTableRow = Mapping[str, Any]
 """A row of ``people.parquet``."""
 _MAX_CANDIDATES_PER_SHOT = 40
-"""A lane with more census frames is thinned out evenly."""
+"""A lane's census frames are thinned out evenly, so that at most this many remain."""
 _REQUIRED_TABLES = {
     table.name
     for table in (

@@ -131,7 +131,9 @@ def find_sources(dataset: Path, finder: SourceFinder, lanes: pa.Table) -> dict[s
 def run_stills_jobs(
     dataset: Path, jobs: Iterator[StillsJob], num_jobs: int, address: str | None
 ) -> Iterator[list[StillRow]]:
-    """Run the jobs, on Ray if there are more than a few, and return an iterator over each job's new and changed rows.
+    """Run the jobs, and return an iterator over each job's new and changed rows.
+
+    Ray is started or joined if there are more than a few jobs, or if there are several and ``address`` is given.
 
     Args:
         address: The address of the Ray cluster to use, if any.
@@ -277,22 +279,24 @@ class _StillsSearch:
         """Return whether a row is a photo that a reviewer has approved."""
         return row["time_s"] is None and row["still_id"] in self._job.approved
 
-    def _fill_quota(self, queue: StillCandidateQueue, held: list[StillRow]) -> None:
+    def _fill_quota(self, queue: StillCandidateQueue, existing_stills: list[StillRow]) -> None:
         """Try candidates from the queue until there are enough stills, or the queue or the limit on attempts is
         exhausted.
 
         Args:
-            held: The existing stills that the candidates compete with. New stills are appended.
+            existing_stills: The stills that the candidates compete with. New stills are appended.
         """
         job = self._job
-        for row in (*held, *(tried_row for tried_row in job.tried if tried_row["outcome"] == "failed")):
+        for row in (*existing_stills, *(tried_row for tried_row in job.tried if tried_row["outcome"] == "failed")):
             queue.record_attempt(row)
         for _ in range(max(_MIN_TRY_LIMIT, _TRIES_PER_STILL * job.wanted)):
-            if sum(row["still_id"] not in job.dropped for row in held) >= job.wanted or not (candidate := queue.pop()):
+            if sum(row["still_id"] not in job.dropped for row in existing_stills) >= job.wanted or not (
+                candidate := queue.pop()
+            ):
                 return
-            queue.record_attempt(row := self._try_candidate(candidate, held))
+            queue.record_attempt(row := self._try_candidate(candidate, existing_stills))
             if row["outcome"] == "kept":
-                held.append(row)
+                existing_stills.append(row)
 
     def _try_candidate(self, candidate: StillCandidate, existing_stills: Sequence[StillRow]) -> StillRow:
         """Decode and check one candidate, write its image if it passes, and record and return its row.

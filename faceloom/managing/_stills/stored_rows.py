@@ -1,4 +1,4 @@
-"""Read the stored analysis of a few clips of a block, without reading the bytes of its other clips.
+"""Read the stored analysis of a few clips of a block, skipping the bytes of its other clips where that pays.
 
 The *analysis* is what a build has found in the footage, such as shots and faces. Each of its tables has one Parquet
 file per *block* (a group of clips that are stored together), in which each row group belongs to one clip. A person may

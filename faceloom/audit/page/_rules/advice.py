@@ -29,8 +29,12 @@ _MIN_USEFUL_LENGTH_S = 1.0
 def suggest_settings(rule: Rule, tally: RuleTimeTally, config: CurationConfig, dataset: Path) -> list[str]:
     """Return ``KEY=VALUE`` overrides that move a rule's limit enough to admit the rejected stretch nearest to it.
 
-    If the rule has rejected nothing, the overrides instead tighten it enough to reject the nearest sample. The list is
-    empty if no setting achieves this, or if no sample is near the limit.
+    If a watermark caused that rejection, the override makes the build ignore watermarks instead. If the rule has
+    rejected nothing, the overrides tighten it enough to reject the nearest sample.
+
+    The list is empty if no setting achieves this, or if a rule that has rejected nothing has no sample near its limit.
+    For a rule on the length of samples, it is also empty if ``export.frames`` is set or the stretch is too short to be
+    useful.
     """
     is_looser = bool(tally.lost.sums.any())
     nearest = (tally.lost if is_looser else tally.kept).nearest

@@ -28,7 +28,7 @@ _STRETCH_KEYS = ("source_key", "t0_s", "t1_s", "value", "pictures", "at", "shows
 
 RebuildCommandFactory = Callable[[int], list[str]]
 """Takes a count, and returns that many commands that build the dataset again with ``--reuse``, each in another folder.
-It returns an empty list if the dataset does not come from a build.
+It returns an empty list if the dataset does not come from a build, or if the build's options cannot be recovered.
 """
 
 

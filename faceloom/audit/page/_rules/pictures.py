@@ -59,7 +59,7 @@ _CLOSE_UP_CURVES = (
     RuleCurve.OUTSIDE,
     RuleCurve.SHARPNESS,
 )
-"""Rules with these curves are about the face, and get a close-up. Thumbnails for other rules need the surroundings."""
+"""Rules with these *curves* (the per-frame quantities behind their values) are about the face, and get a close-up."""
 _CLOSE_UP_RULES = (
     "motion",
     "weak_expression",
@@ -72,7 +72,7 @@ _CLOSE_UP_RULES = (
 )
 """The names of further rules that get a close-up of the face."""
 _CLOSE_UP_PREFIXES = ("picture_", "cover_", "speaker_")
-"""Rules whose names start with one of these prefixes also get a close-up of the face."""
+"""Rules whose names start with one of these prefixes also get a close-up. All remaining rules need the surroundings."""
 _CLOSE_UP_SIZE = (1.7, 1.7)
 """The width and height of a close-up, in heights of the face."""
 _WIDE_VIEW_SIZE = (4.2, 2.8)
@@ -159,8 +159,8 @@ def _make_sample_thumbnails(
         points = dequantise(quantised_points)[:num_frames]
         times_s = stretch["t0_s"] + np.subtract(meta["pts_s"], meta["pts_s"][0])
 
-        # Choose the frames from the sample's landmarks if possible, and otherwise from the stored analysis. If the
-        # sample has none of a fault, any frame shows that.
+        # Choose the frames from the sample's landmarks if possible, and otherwise from the stored analysis. Any frame
+        # will do if the rule is not evaluated per window, or if its value is 0, so that no frame shows the fault.
         moment = finder.search_sample(rule, stretch["value"] or 0.0, meta, points, pose[:num_frames])
         if moment is None and (rule.scope != "window" or not stretch["value"]):
             moment = EvidenceMoment("any", (num_frames // 2,))
@@ -224,7 +224,8 @@ def _add_source_thumbnails(
     """Read the thumbnails of rejected stretches, with one request per source video, and add them to the stretches in
     place.
 
-    If a source is unreadable or may show somebody who was taken down, its stretches get a ``note`` instead.
+    For a stretch with a covered face, the occlusion model first runs on a few frames to find one that shows it. If a
+    source is unreadable or may show somebody who was taken down, its stretches get a ``note`` instead of thumbnails.
     """
     stretches_by_source = defaultdict(list)
     for lost in lost_stretches:

@@ -47,7 +47,9 @@ _BRIEF_STRETCH_S = 0.3
 _BRIEF_PENALTY = 1e6
 """This is added to a brief stretch's distance from the limit, so that it is shown only as a last resort."""
 _MAX_LIMIT_MULTIPLE = 6
-"""The chart of a minimum ends at this multiple of it. Otherwise all rejected time might share one bar."""
+"""The chart of a positive minimum extends to at most about this multiple of it. Otherwise all rejected time might share
+one bar.
+"""
 
 
 class NearLimitStretch(NamedTuple):
