@@ -18,7 +18,7 @@ def describe_unexported_decisions(state: ReviewState) -> str | None:
     """Return a note that counts the clips and stills on which the export is out of date, with the command that updates
     it.
 
-    Returns None if the export is up to date, or if there is no export.
+    Returns None if there are none. Without an export, only rejected photos that a reviewer has kept are counted.
     """
     counts = {"clip": state.count_unexported(), "still": len(state.stills.behind)}
     if not (counts_text := " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)):

@@ -50,6 +50,7 @@ class SearchRanker:
 
         Args:
             by_source: Keep the clips of each source together, ordering the sources by their first clip in the ranking.
+                A clip without a score then comes last within its source.
             reverse: Put the worst score first.
         """
         rows = np.flatnonzero(is_shown)

@@ -83,7 +83,8 @@ def serve_review(
 ) -> None:
     """Serve the review page until Ctrl-C, SIGTERM or SIGHUP, and then update the dataset's reports if necessary.
 
-    A dataset that cannot be written is served read-only.
+    A dataset that cannot be written is served read-only, but is refused for ``marks`` or a ``spot_check``. In a writable
+    one, an outdated ``people.parquet`` is updated before the review page is served.
 
     Args:
         folder: A build, a build's export, or a dataset.

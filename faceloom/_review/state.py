@@ -98,7 +98,8 @@ class ReviewState:
         not_exported: Whether a sample is new or kept, but missing from the export, ``[N]``. Training still gets it.
         only_exported: Whether a sample is new or kept, but only stands in for a better copy in the export, ``[N]``.
             Training does not get it.
-        marks: Maps the place of each marked stretch to ``keep`` (wrongly rejected) or ``drop`` (rightly rejected).
+        marks: Maps the place of each marked stretch to ``keep`` (wrongly rejected) or ``drop`` (rightly rejected). The
+            place of a cut that was made from a stretch maps to ``cut``.
         dropped_people: The ids of the people who are dropped.
     """
 

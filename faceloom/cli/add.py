@@ -2,7 +2,7 @@
 
 Flow and face tokens are stored as *layers*: groups of sample fields that have their own tar files. Search vectors are
 stored as a *measure*, which holds per-sample results. A *job* is a lock file that records the state of a command, and
-stays unless the command finishes.
+stays if the command is interrupted, or fails after its work has begun.
 """
 
 from collections.abc import Callable, Mapping

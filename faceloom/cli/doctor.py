@@ -130,7 +130,9 @@ def _measure_free_gib(folder: Path) -> float:
 
 
 def _iter_faults() -> Iterator[str]:
-    """Yield a message, with its remedy, for each fault that keeps Faceloom from working on footage at all."""
+    """Yield a message, with its remedy, for each fault: a broken installation, no folder for temporary files or for
+    models, or a downloaded file whose checksum is not the pinned one.
+    """
     yield from installation.faults()
     try:
         tempfile.gettempdir()

@@ -332,7 +332,8 @@ def _load_settings(
 ) -> "TrainConfig":
     """Load the training config, and choose the kind of face tokens if the config does not set it.
 
-    The kind is that of the stored config or, with the ``pixels`` codec, the one that all datasets have.
+    The kind is that of the stored config or, with the ``pixels`` codec, the one that all datasets have. No kind is
+    chosen for the preview model (``model.scratch.preview``).
 
     Args:
         config_source: The value of ``--config``. If None, the overrides are applied to ``stored_config``.

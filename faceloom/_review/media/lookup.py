@@ -428,7 +428,7 @@ def _find_sources_with_legacy_removals(root: Path, _: FileVersion) -> set[tuple[
     """Return the ``(dataset, source_key)`` of each source that has lost samples in any part, if some receipt names no
     file.
 
-    Receipts of released versions name no files, so any part may be the one that shows what a source has lost. If all
+    Receipts of earlier releases name no files, so any part may be the one that shows what a source has lost. If all
     receipts name files, the result is empty and the ledger is not read.
     """
     if all(receipts.KeptOut(frozenset(receipt.keys)).knows("file") for receipt in receipts.read_receipts(root)):

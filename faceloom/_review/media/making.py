@@ -41,9 +41,7 @@ _EDITOR_SIDE_PX = 960
 sizes.
 """
 _MAX_STRETCH_FPS = 30.5
-"""The maximum frame rate of a stretch's video. Above it, only every second or third frame is shown, to keep the wait
-short.
-"""
+"""The maximum frame rate of a stretch's video. A higher one is divided by a whole number, to keep the wait short."""
 _MAX_STRETCH_FRAMES = 310
 """The number of frames above which a stretch's video skips frames, to keep the wait short."""
 _CRF = 21
@@ -155,6 +153,8 @@ def _make_stretch_video(
     lookup: MediaLookup, longest_px: int = _PREVIEW_SIDE_PX, max_frames: float = _MAX_STRETCH_FRAMES
 ) -> Path:
     """Encode the item's time span of its source, with a box around its face if it has one, and return the path.
+
+    Of a long span, only the middle :data:`MAX_STRETCH_VIDEO_S` seconds are encoded.
 
     Args:
         longest_px: The maximum length of the video's longer side.

@@ -45,6 +45,9 @@ def read_export_audio(lookup: MediaLookup, duration_s: float) -> np.ndarray | No
 
     This is the export's audio file if it has one. Otherwise it is the source's audio or, if reading that fails, as much
     as the sample's own video has.
+
+    Raises:
+        UserError: If the export's record cannot be read, or a link to its audio file leads out of the export.
     """
     assert lookup.job.export is not None
     record = read_record(lookup.job.export)

@@ -57,7 +57,11 @@ class ArchiveEntry(NamedTuple):
     start: int = 0
     """The offset of the member's header. In a .tgz, it is an offset in the uncompressed tar. For Parquet, see ``skip``."""
     packed: int = 0
-    """The member's size in the archive, or in a .tgz, the offset in the compressed file at which it ends."""
+    """The member's size in the archive, with two exceptions.
+
+    In a .tgz, it is the offset in the compressed file at which the member ends. In a Parquet file, it is how many bytes
+    from ``start`` on may have to be read, which can include other members.
+    """
     method: int = 0
     """The number of the compression method in a zip or a Parquet file. It is 0 for none."""
     crc: int = 0
