@@ -26,7 +26,7 @@ MESH_POINTS = 468
 """The number of points in the face mesh. The points 468 to 477 are the irises, which the canonical face does not have."""
 _HALF_HEIGHT = np.tan(np.radians(63 / 2))
 """Half the height of the near plane, which is at distance 1."""
-_PIECE = 256
+_FRAMES_PER_CHUNK = 256
 """The number of frames that are processed at once, to limit memory."""
 _METADATA_FILE = "geometry_pipeline_metadata_landmarks.binarypb"
 
@@ -88,8 +88,8 @@ def metric_landmarks(
 
 def pieces(frames: int) -> Iterator[slice]:
     """Yield slices that cover ``range(frames)`` in chunks, for computations with large intermediate results."""
-    for start in range(0, frames, _PIECE):
-        yield slice(start, start + _PIECE)
+    for start in range(0, frames, _FRAMES_PER_CHUNK):
+        yield slice(start, start + _FRAMES_PER_CHUNK)
 
 
 def _mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:

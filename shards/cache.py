@@ -54,7 +54,7 @@ _MAX_UNCOUNTED_BYTES = 16 << 20
 """The upper limit on what a process may add between two scans of the folder."""
 _POLL_INTERVAL_S = 0.05
 """The interval at which a waiting call checks again for a lock or for room."""
-_PATIENCE_S = 10.0
+_READER_TIMEOUT_S = 10.0
 """How long a download waits for room that only readers occupy. They keep a copy open for milliseconds."""
 
 CACHE_MIB = 100 * 1024
@@ -276,7 +276,7 @@ class ShardCache:
         """
         if 0 < nbytes == os.fstat(descriptor).st_size:  # An earlier attempt has reserved it.
             return
-        deadline = time.monotonic() + _PATIENCE_S
+        deadline = time.monotonic() + _READER_TIMEOUT_S
         while True:
             with self._lock_folder():
                 excess_bytes, busy_suffixes = self._make_room(descriptor, nbytes)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import torch
 from torch import Tensor
 
-MOST_BYTES = 2**31
+MAX_CACHE_BYTES = 2**31
 """The bytes of host memory that the cache may use on each rank."""
 
 _SLAB_BYTES = 2**26
@@ -68,7 +68,7 @@ class GuiderCache:
 
     def _store_latents(self, key: _CacheKey, clip_latents: Tensor) -> None:
         """Copy one clip's latents to host memory, or do nothing if the cache is full."""
-        if not self._free_slots and self._allocated_bytes + _SLAB_BYTES <= MOST_BYTES:
+        if not self._free_slots and self._allocated_bytes + _SLAB_BYTES <= MAX_CACHE_BYTES:
             shape = (_SLAB_BYTES // clip_latents.nbytes, *clip_latents.shape)
             self._free_slots = list(torch.empty(shape, dtype=clip_latents.dtype, pin_memory=clip_latents.is_cuda))
             self._allocated_bytes += _SLAB_BYTES

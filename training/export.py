@@ -81,7 +81,7 @@ towers that made the face tokens. The order of the frames is in ``config``, as `
 _FILE_SIZE = "5GB"
 """The maximum size of one safetensors file."""
 
-_SMALL = 50_000_000
+_MAX_VERIFIED_PARAMETERS = 50_000_000
 """Verification also compares the predictions of the model and its export, unless it has more parameters than this."""
 
 
@@ -443,7 +443,7 @@ def _verify_export(folder: Path, model: PortraitModel, config: TrainConfig) -> s
         CheckFailed: If they differ.
     """
     summary = _compare(iter_model_tensors(folder), model.state_dict())
-    if sum(parameter.numel() for parameter in model.parameters()) > _SMALL:
+    if sum(parameter.numel() for parameter in model.parameters()) > _MAX_VERIFIED_PARAMETERS:
         return f"{summary}; the model is too large to run it here"
 
     reload_config = config.model.model_copy(update={"init": str(folder), "guider": None})

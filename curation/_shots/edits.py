@@ -72,7 +72,7 @@ _BASELINE_S = 2.0
 """The usual change of the image is the median over this much time before and after a frame."""
 _BURST_TAIL_FRACTION = 0.3
 """A transition can last for as long as its change stays at this fraction of ``edits.min_burst`` or more."""
-_BLOCK = 1024
+_FRAMES_PER_CHUNK = 1024
 """The number of frames that are processed at a time, because an hour of them would take much memory as float32."""
 
 
@@ -151,9 +151,9 @@ def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndar
     num_neighbours = _count_neighbour_frames(changes)
     neighbour_kernel = np.ones((2 * num_neighbours + 1, 1), np.uint8)
     neighbour_kernel[num_neighbours] = 0
-    for start in range(0, len(changes.times_s), _BLOCK):
+    for start in range(0, len(changes.times_s), _FRAMES_PER_CHUNK):
         padded_start = max(0, start - num_neighbours)
-        surprise = changes.surprise[padded_start : start + _BLOCK + num_neighbours]
+        surprise = changes.surprise[padded_start : start + _FRAMES_PER_CHUNK + num_neighbours]
         neighbour_max = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), neighbour_kernel)).reshape(
             surprise.shape
         )
@@ -168,7 +168,7 @@ def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndar
                 1,
             )
         )
-        yield slice(start, start + _BLOCK), excess[start - padded_start :][:_BLOCK]
+        yield slice(start, start + _FRAMES_PER_CHUNK), excess[start - padded_start :][:_FRAMES_PER_CHUNK]
 
 
 def measure_global_change(changes: FrameChanges, picture: Region, _pace: FrameRepeats | None = None) -> np.ndarray:

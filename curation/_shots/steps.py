@@ -32,7 +32,7 @@ _REFERENCE_SEARCH_FRAMES = 3
 """How many frames on each side of a suspect are searched for a step to compare it with. The nearest may be repeated
 frames.
 """
-_BLOCK = 256
+_FRAMES_PER_CHUNK = 256
 """The number of frames that are searched at a time."""
 _MARGIN_FRAMES = 16
 """The number of frames of context that are kept on each side of a chunk."""
@@ -90,9 +90,9 @@ class FrameStepFinder:
         """Add the frame that the :class:`ChangeFinder` received last, as uint8 ``[h, w]``."""
         self._greys.append(grey)
         self._keys.append(is_key)
-        if len(self._greys) == _BLOCK + 2 * _MARGIN_FRAMES:
-            self._search(_BLOCK + _MARGIN_FRAMES)
-            del self._greys[:_BLOCK], self._keys[:_BLOCK]
+        if len(self._greys) == _FRAMES_PER_CHUNK + 2 * _MARGIN_FRAMES:
+            self._search(_FRAMES_PER_CHUNK + _MARGIN_FRAMES)
+            del self._greys[:_FRAMES_PER_CHUNK], self._keys[:_FRAMES_PER_CHUNK]
             self._num_searched = _MARGIN_FRAMES
 
     def steps(self) -> FrameStepMaps:

@@ -11,9 +11,9 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO
 
-_MOST_BYTES = 16 << 20
+_MAX_SEARCHED_BYTES = 16 << 20
 """The maximum number of bytes that are searched, separately for the tags and for the metadata boxes."""
-_MOST_BOXES = 20_000
+_MAX_VISITED_BOXES = 20_000
 """The maximum number of boxes that are visited in one file."""
 _GENERATED_SOURCE_TYPE = re.compile(
     rb"igitalSourceType(?:\x78.|[\x60-\x77]|(?:[\s=:\"'<>]|rdf:\w{1,8}+){1,200}+)"  # a key in CBOR, JSON or XML
@@ -44,14 +44,18 @@ def declares_generated(path: str, tags: Iterable[tuple[object, object]]) -> bool
         if isinstance(value, str | bytes)
     )
     with Path(path).open("rb") as file:
-        return _contains_declaration(b"\0".join(encoded_tags)[:_MOST_BYTES]) or _contains_declaration(
+        return _contains_declaration(b"\0".join(encoded_tags)[:_MAX_SEARCHED_BYTES]) or _contains_declaration(
             b"\0".join(_read_metadata_boxes(file))
         )
 
 
 def _encode_truncated(value: object) -> bytes:
-    """Return a value as bytes, cut off after :data:`_MOST_BYTES` bytes or characters."""
-    return value[:_MOST_BYTES] if isinstance(value, bytes) else str(value)[:_MOST_BYTES].encode(errors="replace")
+    """Return a value as bytes, cut off after :data:`_MAX_SEARCHED_BYTES` bytes or characters."""
+    return (
+        value[:_MAX_SEARCHED_BYTES]
+        if isinstance(value, bytes)
+        else str(value)[:_MAX_SEARCHED_BYTES].encode(errors="replace")
+    )
 
 
 def _contains_declaration(data: bytes) -> bool:
@@ -67,13 +71,13 @@ def _read_metadata_boxes(file: BinaryIO) -> Iterator[bytes]:
     """
     head = file.read(8)
     file_size = file.seek(0, 2)
-    num_bytes_left = _MOST_BYTES
+    num_bytes_left = _MAX_SEARCHED_BYTES
     is_png = head.startswith(b"\x89PNG")
     is_riff = head.startswith(b"RIFF")
     if not (is_png or is_riff or head[4:].isalpha()):
         return
     offset = 8 if is_png else 12 if is_riff else 0
-    for _ in range(_MOST_BOXES):
+    for _ in range(_MAX_VISITED_BOXES):
         if offset + 8 > file_size:
             return
         file.seek(offset)

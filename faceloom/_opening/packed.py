@@ -42,7 +42,7 @@ _NAMED_SHARDS = 256
 
 With more shards, reading all indexes would delay the start, and the ids would bloat a loader's state.
 """
-_PATIENCE_S = 600
+_UPDATE_TIMEOUT_S = 600
 """How long a failed read waits for an update of the export to finish."""
 _POLL_INTERVAL_S = 2
 _T = TypeVar("_T")
@@ -224,9 +224,9 @@ class _ExportWatcher(TakedownWatcher):
         A rewritten tar is listed only once the whole update has finished, so until then it looks damaged.
 
         Raises:
-            UserError: If the update does not finish within :data:`_PATIENCE_S`.
+            UserError: If the update does not finish within :data:`_UPDATE_TIMEOUT_S`.
         """
-        for _ in range(_PATIENCE_S // _POLL_INTERVAL_S):
+        for _ in range(_UPDATE_TIMEOUT_S // _POLL_INTERVAL_S):
             shards_before = self.gaps
             try:
                 return super().read_with_retry(read)

@@ -37,7 +37,7 @@ ENOUGH_S = 260.0
 """The seconds of speech that a good fit needs, as measured with ``bench.sync``."""
 WANTED_BY = "faceloom calibrate --sync"
 """The command that is named as needing the models, when they are fetched."""
-_LEAST_S = 60.0
+_MIN_SPEECH_S = 60.0
 """With fewer seconds of speech in total, no fit is attempted."""
 _MAX_TALKS = 1000
 """The maximum number of samples with speech that are used."""
@@ -93,10 +93,10 @@ def calibrate_sync(
         if len(talks) == _MAX_TALKS:
             break
     speech_s = sum(talk.speech_s for talk in talks)
-    if speech_s < _LEAST_S:
+    if speech_s < _MIN_SPEECH_S:
         raise UserError(
-            f"the samples of {dataset} have {speech_s:.0f} s of speech, but a fit needs {_LEAST_S:.0f} s, and is good from "
-            f"{ENOUGH_S:.0f} s on; curate more footage of people who talk, or use Faceloom's own fit"
+            f"the samples of {dataset} have {speech_s:.0f} s of speech, but a fit needs {_MIN_SPEECH_S:.0f} s, "
+            f"and is good from {ENOUGH_S:.0f} s on; curate more footage of people who talk, or use Faceloom's own fit"
         )
 
     # Score the fit by cross-validation, and the built-in model for comparison.

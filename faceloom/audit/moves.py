@@ -29,7 +29,7 @@ _CSV_HEADER = (
 )
 _is_moves_csv = begins_with(",".join(_CSV_HEADER).encode())
 """Recognises a file that :func:`_write_moves_csv` has written, which may be overwritten."""
-_ROWS = 4096
+_ROWS_PER_BATCH = 4096
 """The maximum number of rows that are converted to Python objects at a time."""
 
 
@@ -71,7 +71,7 @@ def moves_of(ledger: pa.Table, result: WhatIf | _WhatIfBatch) -> Iterator[Move]:
     rules = rules_under(result.config)
     moved_rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
     columns = ledger.select(["clip_id", "source_key", "t0_s", "t1_s"])
-    for chunk in np.array_split(moved_rows, -(-len(moved_rows) // _ROWS) or 1):
+    for chunk in np.array_split(moved_rows, -(-len(moved_rows) // _ROWS_PER_BATCH) or 1):
         for row, clip in zip(chunk.tolist(), columns.take(pa.array(chunk)).to_pylist(), strict=True):
             yield Move(
                 clip["clip_id"],

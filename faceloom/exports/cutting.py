@@ -88,7 +88,7 @@ from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 
-_USUAL = SampleVideoConfig()
+_DEFAULT_VIDEO_CONFIG = SampleVideoConfig()
 """The default encoder settings."""
 _REFERENCE_META = "reference.json"
 """The key in ``KeptClip.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""
@@ -157,7 +157,7 @@ class ClipCutter:
         self._shapes = shapes
         self._earlier = earlier
         self._max_repeated_share = max_repeated_share
-        self._compression = _USUAL if shapes is None else shapes.wanted.video
+        self._compression = _DEFAULT_VIDEO_CONFIG if shapes is None else shapes.wanted.video
         self._interpolates_frames = shapes is not None and shapes.config.export.even_steps
         """Whether a frame that falls between two source frames is interpolated, instead of being the nearer one."""
         bring_to_node(models_of(target, shapes))
@@ -852,7 +852,7 @@ def write_black(out: AnyPath, fps: int, frames: int) -> None:
     """Write the black 720×480 video that stands in for the body poses in an export that a released version began."""
     out = location(out)
     local_path = current().scratch.file(".mp4") if is_remote(out) else out / BLACK
-    with _open_mp4_writer(local_path, fps, _USUAL) as writer:
+    with _open_mp4_writer(local_path, fps, _DEFAULT_VIDEO_CONFIG) as writer:
         for _ in range(frames):
             writer.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))
     if is_remote(out):

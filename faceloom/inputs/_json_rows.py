@@ -23,7 +23,7 @@ At the top of a JSON document, such a key may instead hold the rows, or their nu
 """
 KEY_HEADING = "key"
 """If the rows are the values of an object, each row gets its key as a further cell under this heading."""
-MOST_DOCUMENT_MIB = 2048
+MAX_DOCUMENT_MIB = 2048
 """The maximum size of a JSON document, which has to be loaded whole."""
 _JSON_LINES_ADVICE = "write one JSON object per line (in pandas: to_json(orient='records', lines=True))"
 _CAPTION_FILE_NAME = re.compile("caption|prompt|^metadata", re.IGNORECASE)
@@ -63,8 +63,8 @@ def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Ca
     first_line, *further_lines = islice(filter(None, map(str.strip, read_lines(path, split_long=True))), 2)
     if further_lines and _parse_object(first_line.removesuffix(",")) is not None:
         return partial(_iter_json_lines, path)
-    if path.stat().st_size >> 20 > MOST_DOCUMENT_MIB:
-        raise UserError(f"{path} has more than {MOST_DOCUMENT_MIB} MiB; {_JSON_LINES_ADVICE}")
+    if path.stat().st_size >> 20 > MAX_DOCUMENT_MIB:
+        raise UserError(f"{path} has more than {MAX_DOCUMENT_MIB} MiB; {_JSON_LINES_ADVICE}")
     try:
         document = json.loads(path.read_bytes())
     except json.JSONDecodeError as error:

@@ -16,7 +16,7 @@ ARCHIVE_HINT = (
     "If it is an archive of videos, give it in place of a folder, with a name that ends in .zip, .tar or .tgz"
 )
 """Advice for error messages about a file that was read as a table, but may be an archive."""
-MOST_UNPACKED_MIB = 256
+MAX_UNPACKED_MIB = 256
 """The maximum uncompressed size of a workbook."""
 _HEADER_ROWS = 20
 """The header is searched for among this many non-empty rows at the top of each sheet."""
@@ -41,9 +41,9 @@ def iter_workbook_rows(path: Path, score_headings: Callable[[Sequence[str]], int
     try:
         with path.open("rb") as file:
             unpacked_mib = sum(member.file_size for member in ZipFile(file).infolist()) >> 20
-            if unpacked_mib > MOST_UNPACKED_MIB:
+            if unpacked_mib > MAX_UNPACKED_MIB:
                 raise UserError(
-                    f"{path} unpacks to {unpacked_mib} MiB, and a workbook may have {MOST_UNPACKED_MIB}; save the sheet as "
+                    f"{path} unpacks to {unpacked_mib} MiB, and a workbook may have {MAX_UNPACKED_MIB}; save the sheet as "
                     "'CSV UTF-8'"
                 )
             with warnings.catch_warnings(action="ignore"):  # openpyxl warns about styles and extensions

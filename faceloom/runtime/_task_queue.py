@@ -38,7 +38,7 @@ _MIN_LOOKAHEAD = 64
 
 It is also the maximum number of new tasks that are started in one batch.
 """
-_LOOK_S = 5.0
+_NODE_POLL_INTERVAL_S = 5.0
 """The interval at which the cluster's nodes are polled."""
 _GRACE_S = 1.0
 """How long running tasks may take to finish before they are cancelled."""
@@ -107,7 +107,9 @@ class TaskQueue:
         try:
             self._await_memory()
             while (has_room := self._start_tasks()) or self._ordered_tasks:
-                self._wait_for_tasks(0 if has_room or self._has_ended(self._ordered_tasks[0]) else _LOOK_S)
+                self._wait_for_tasks(
+                    0 if has_room or self._has_ended(self._ordered_tasks[0]) else _NODE_POLL_INTERVAL_S
+                )
                 # While the queue is full, each result makes room for a task that should start at once, so take only a
                 # few results before filling it again.
                 yield from islice(self._take_results(), None if has_room else 1 + len(self._running) // _MIN_LOOKAHEAD)
@@ -155,7 +157,7 @@ class TaskQueue:
                 getLogger("faceloom.engine").warning(message)
             set_wait_reason(self, message)
             self._demand.request_nodes([({"CPU": 1}, 1)], nodes)
-            time.sleep(_LOOK_S)
+            time.sleep(_NODE_POLL_INTERVAL_S)
         set_wait_reason(self, None)
 
     def _has_ended(self, task: _Task) -> bool:
@@ -167,7 +169,7 @@ class TaskQueue:
 
         Items can be large, so the batch is limited and the caller takes results between batches.
         """
-        if time.monotonic() - self._polled_at >= _LOOK_S:
+        if time.monotonic() - self._polled_at >= _NODE_POLL_INTERVAL_S:
             self._follow_cluster()
         max_running = min(MAX_CONCURRENT_TASKS, sum(self._cpus_by_node.values()))
         while len(self._running) < max_running and self._again:

@@ -37,7 +37,7 @@ from faceloom.runtime.ray_errors import reason
 
 logger = getLogger("faceloom.pool")
 
-_DOOMED = 20
+_MAX_CONSECUTIVE_FAILURES = 20
 """The run ends after this many failures in a row for which the items may not be to blame."""
 _MAX_FAILED_STARTS = 3
 """The pool shrinks or gives up after this many workers in a row have failed in their constructor."""
@@ -408,9 +408,10 @@ class Pool(Generic[ItemT, ResultT]):
             suspicion: Where and why the item failed, for the error message.
         """
         self._num_consecutive_failures += 1
-        if self._num_consecutive_failures >= _DOOMED:
+        if self._num_consecutive_failures >= _MAX_CONSECUTIVE_FAILURES:
             raise UserError(
-                f"the last {_DOOMED} items all failed in {suspicion}; they are probably not the problem: fix the cause, "
+                f"the last {_MAX_CONSECUTIVE_FAILURES} items all failed in {suspicion}; "
+                "they are probably not the problem: fix the cause, "
                 "which `faceloom doctor` may name, and run the same command again; give `build` or `curate` --retry-failed"
             )
 

@@ -15,7 +15,7 @@ from faceloom.errors import UserError
 from faceloom.host.user_folders import in_home, temporary_folder
 from faceloom.storage._whole_files import replacement
 
-_MOST_BYTES = 512 << 20
+_MAX_CACHE_BYTES = 512 << 20
 """The limit on the total size of derived results. The text detector adds one for each image shape."""
 _CRC_BYTES = 4
 
@@ -71,7 +71,7 @@ def _compute_checksum(path: Path, data: bytes) -> bytes:
 def _remove_oldest(folder: Path) -> None:
     """Delete the oldest files in a folder until the rest fit into the cache's size limit."""
     entries = {path: path.stat() for path in folder.iterdir()}
-    remaining_bytes = _MOST_BYTES
+    remaining_bytes = _MAX_CACHE_BYTES
     for path in sorted(entries, key=lambda path: -entries[path].st_mtime_ns):
         remaining_bytes -= entries[path].st_size
         if remaining_bytes < 0:

@@ -55,7 +55,7 @@ _MIN_VOLUME_FRACTION = 1 / 32
 """A volume is read only for at least this fraction of its blocks. Fewer are cheaper to read from their own files."""
 INDEX_BLOCKS = 4096
 """The number of blocks that one index file covers."""
-LEAST_INDEXED = 257
+MIN_INDEXED_BLOCKS = 257
 """The number of blocks in the smallest dataset that gets an index."""
 _MAX_CONCURRENT_VOLUMES = 8
 """How many volumes of a remote dataset are fetched at the same time."""
@@ -276,11 +276,11 @@ class Catalogue:
     def _list_indexes(self, extract: CatalogueTable) -> dict[Path, list[_CatalogueVolume]]:
         """Map the path of each index file that ``extract`` should have to the volumes that it covers.
 
-        A dataset with fewer than :data:`LEAST_INDEXED` blocks has none. An index's name does not match that of a
+        A dataset with fewer than :data:`MIN_INDEXED_BLOCKS` blocks has none. An index's name does not match that of a
         volume, so :func:`remove_volumes` deletes every index, whichever blocks it covers.
         """
         indexes = {}
-        volumes = self._list_volumes(extract) if len(self._record.ledger) >= LEAST_INDEXED else []
+        volumes = self._list_volumes(extract) if len(self._record.ledger) >= MIN_INDEXED_BLOCKS else []
         for index_volumes in (list(run) for _, run in groupby(volumes, lambda volume: volume.first // INDEX_BLOCKS)):
             content_hash = fingerprint(keys=extract.keys, volumes=[volume.path.name for volume in index_volumes])[:24]
             indexes[

@@ -27,7 +27,7 @@ _THRESHOLD_RATIO = 0.97
 """The threshold of a pass, as a fraction of the highest gain that may be left."""
 _CLARITY_STEP_RATIO = 1.2
 """Samples are ranked by ``clear_px``, the clarity of the face, in steps of this ratio. Within a step, the seed decides."""
-_AT_ONCE = 1024
+_SAMPLES_PER_BATCH = 1024
 """The number of samples whose gains are computed together. It affects only the speed."""
 
 
@@ -155,8 +155,8 @@ class _GreedyChooser:
             threshold = float(gain_bounds.max()) * _THRESHOLD_RATIO
             due_indices = np.flatnonzero(gain_bounds >= threshold)
             is_still_waiting = np.ones(len(waiting_rows), bool)
-            for start in range(0, len(due_indices), _AT_ONCE):
-                chunk_indices = due_indices[start : start + _AT_ONCE]
+            for start in range(0, len(due_indices), _SAMPLES_PER_BATCH):
+                chunk_indices = due_indices[start : start + _SAMPLES_PER_BATCH]
                 rows = waiting_rows[chunk_indices]
                 self._take_rows(rows[self._fits_limits(rows) & (self._compute_gains(rows) >= threshold)], threshold)
             rows = waiting_rows[due_indices]

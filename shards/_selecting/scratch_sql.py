@@ -11,7 +11,7 @@ from faceloom.errors import UserError
 from faceloom.shards._selecting.closed_sql import hide_progress
 
 _MEMORY_LIMIT = "512MiB"
-_ROWS = 65_536
+_ROWS_PER_BATCH = 65_536
 """The number of rows per batch of a query's result."""
 
 
@@ -35,7 +35,7 @@ class ScratchDatabase:
     def select(self, query: str) -> Iterator[pa.Table]:
         """Yield the result of a query in batches. Read all of them before the next call to the database."""
         try:
-            for batch in self._connection.sql(query).to_arrow_reader(_ROWS):
+            for batch in self._connection.sql(query).to_arrow_reader(_ROWS_PER_BATCH):
                 yield pa.Table.from_batches([batch])
         except OSError as error:  # how Arrow passes on the errors of a running query
             raise duckdb.IOException(str(error)) from None

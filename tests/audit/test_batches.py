@@ -40,9 +40,9 @@ def small(monkeypatch):
     monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 1)
     monkeypatch.setattr("faceloom.curation._time.sources._GROUP_ROWS", 150)
     monkeypatch.setattr("faceloom.curation._time.sources._SPOOLED_BYTES", 1)
-    monkeypatch.setattr("faceloom.shards._selecting.scratch_sql._ROWS", 7)
-    monkeypatch.setattr("faceloom.audit.page.histograms._LEAST_HELD", 20)
-    monkeypatch.setattr("faceloom.audit.page._timelines.MOST_STRETCHES", 200)
+    monkeypatch.setattr("faceloom.shards._selecting.scratch_sql._ROWS_PER_BATCH", 7)
+    monkeypatch.setattr("faceloom.audit.page.histograms._MIN_TAIL_VALUES", 20)
+    monkeypatch.setattr("faceloom.audit.page._timelines.MAX_TIMELINE_STRETCHES", 200)
     monkeypatch.setattr("faceloom.audit.page._timelines._HELD_TABLES", 2)
     monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
 
@@ -212,7 +212,7 @@ def test_tasks_that_share_no_memory_make_the_same_page(tmp_path, monkeypatch):
                 result = cloudpickle.dumps(work(given))
             yield cloudpickle.loads(result)
 
-    patches = {"_survey.is_connected": lambda: True, "_survey._LEAST_BLOCKS_FOR_TASKS": 1, "_survey.map_tasks": apart}
+    patches = {"_survey.is_connected": lambda: True, "_survey._MIN_BLOCKS_FOR_TASKS": 1, "_survey.map_tasks": apart}
     for name, value in (patches | {"_timeline_packing.map_tasks": apart}).items():
         monkeypatch.setattr(f"faceloom.audit.page.{name}", value)
     assert contents(root, _on_cluster=True) == page

@@ -27,7 +27,7 @@ def _without_models(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "read_geometry", lambda _file: CANONICAL)
     monkeypatch.setattr(module, "bring_to_node", lambda wanted: dict.fromkeys(wanted, Path()))
     monkeypatch.setattr(module, "landmarker_file", lambda _wanted_by: Path())
-    monkeypatch.setattr(module, "_LEAST_S", 20.0)
+    monkeypatch.setattr(module, "_MIN_SPEECH_S", 20.0)
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +67,7 @@ def test_samples_of_people_who_talk_give_a_fit_that_curation_reads(talks: Path, 
 
 
 def test_too_little_speech_is_refused(talks: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "_LEAST_S", 100.0)
+    monkeypatch.setattr(module, "_MIN_SPEECH_S", 100.0)
     with pytest.raises(UserError, match=r"have \d+ s of speech, but a fit needs 100 s"):
         calibrate_sync(talks, tmp_path / "fit.json")
     assert not (tmp_path / "fit.json").exists()

@@ -33,7 +33,12 @@ from tests.takedown.test_takedown import take
 
 @pytest.fixture(autouse=True)
 def small_volumes(monkeypatch):
-    for name, value in {"VOLUME_BLOCKS": 2, "MIN_CATALOGUE_BLOCKS": 2, "INDEX_BLOCKS": 8, "LEAST_INDEXED": 2}.items():
+    for name, value in {
+        "VOLUME_BLOCKS": 2,
+        "MIN_CATALOGUE_BLOCKS": 2,
+        "INDEX_BLOCKS": 8,
+        "MIN_INDEXED_BLOCKS": 2,
+    }.items():
         monkeypatch.setattr(catalogue, name, value)
 
 
@@ -118,7 +123,7 @@ def test_the_index_follows_revisions_and_takedowns_and_may_be_damaged(tmp_path):
 
 @pytest.mark.parametrize("surveyed", [100, 1024])
 def test_what_if_draws_each_part_of_the_footage_in_its_share(tmp_path, monkeypatch, surveyed):
-    monkeypatch.setattr(drawing, "_MOST_SURVEYED", surveyed)
+    monkeypatch.setattr(drawing, "_MAX_SURVEYED_BLOCKS", surveyed)
     sizes = [60] * 100 + [20] * 100  # minutes; the first half of the blocks has three quarters
     blocks = (pa.table({"clip_id": list(map(str, range(n))), "duration_s": [60.0] * n}) for n in sizes)
     root = write_fragments(tmp_path, blocks, {})

@@ -370,7 +370,7 @@ def test_a_later_run_reads_only_new_and_changed_files(anywhere, monkeypatch):
 
 
 def test_captions_are_given_to_groups_of_blocks_and_a_copy_in_another_group_gives_its_own(here, monkeypatch):
-    for name in ("VOLUME_BLOCKS", "_LEAST_VOLUMES"):
+    for name in ("VOLUME_BLOCKS", "_MIN_VOLUMES_PER_TASK"):
         monkeypatch.setattr(f"faceloom.building._neighbours.captions.{name}", 1)
     here.write({"a.JPG": "same", "b.JPG": "b", "b.txt": "a boy", "c.JPG": "same", "c.txt": "a man", "d.JPG": "d"})
     list_footage(here.folder, here.manifest, photos=True)

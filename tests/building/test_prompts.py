@@ -334,7 +334,7 @@ def test_a_captioner_sees_the_exported_span_without_bars_and_is_asked_again_only
 def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_ends_the_run(
     tmp_path, video, server, monkeypatch
 ):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MOST_IN_A_ROW", 2)
+    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 2)
     built = with_bars(tmp_path, video, 100, 200, 300, 400)
     server.answer = lambda width: {200: 400, 300: " "}.get(width, AWKWARD)
     with pytest.raises(UserError, match="see has given no caption 2 times in a row: the answer is empty"):
@@ -375,7 +375,7 @@ def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video,
 
 
 def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MOST_IN_A_ROW", 1)
+    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 1)
     built, server.answer = with_bars(tmp_path, video, 100), lambda _: SORRY
     assert "the captioner failed at 1 sample" in built.run(captioner=server.url)
     assert built.texts == [TALKS]
@@ -384,7 +384,7 @@ def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch)
 @pytest.mark.parametrize("command", ["build", "captions"])
 @pytest.mark.parametrize("first", [SORRY, "A man."])
 def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, server, run, monkeypatch, command, first):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MOST_REFUSALS", 2)
+    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_REFUSALS", 2)
     monkeypatch.setattr(
         "faceloom.managing.captions.sources.pictures_of",
         lambda sample: [Image.new("RGB", (8 if sample.source_key == "0.mp4" else 16, 8))],
@@ -404,7 +404,7 @@ def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, serve
 def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, server, monkeypatch):
     fetched, fetch = [], "faceloom.curation._pipeline.fetch"
     monkeypatch.setattr("faceloom.curation._pipeline.judged.source_matches_sample", lambda *_: True)
-    monkeypatch.setattr("faceloom.building._prompts.captioner._AT_ONCE", 1)
+    monkeypatch.setattr("faceloom.building._prompts.captioner._CONCURRENT_REQUESTS", 1)
     monkeypatch.setattr(f"{fetch}.is_remote", lambda _: True)
     monkeypatch.setattr(f"{fetch}.download", lambda path, copy, _: (fetched.append(path.stem), shutil.copy(path, copy)))
     for name in "abc":

@@ -85,7 +85,7 @@ def test_another_clip_is_encoded(old, tmp_path, change):
 
 
 def test_another_quality_is_encoded(old, tmp_path, monkeypatch):
-    monkeypatch.setattr(cutting, "_USUAL", SampleVideoConfig(crf=30))
+    monkeypatch.setattr(cutting, "_DEFAULT_VIDEO_CONFIG", SampleVideoConfig(crf=30))
 
     assert not again(old[0], tmp_path)[0]
 

@@ -220,7 +220,7 @@ def test_a_long_driver_is_carried_over_a_piece_at_a_time(monkeypatch: pytest.Mon
     driving = record_of(talking(HEAD, frames), [pose_of((i / 10, 0, 0), (0, 0, -50)) for i in range(frames)])
     reference = record_of(OTHER_HEAD[None], [pose_of((-15, -5, 3), (0, 0, -70))])
     whole = BACKEND.onto(driving, reference)
-    monkeypatch.setattr("faceloom.landmarks.geometry._PIECE", 16)
+    monkeypatch.setattr("faceloom.landmarks.geometry._FRAMES_PER_CHUNK", 16)
     tracemalloc.start()
     moved = BACKEND.onto(driving, reference)
     peak = tracemalloc.get_traced_memory()[1]

@@ -73,10 +73,10 @@ def search_blocks(root, blocks, monkeypatch):
 
 
 def test_tasks_and_bytes_of_the_search_for_copies_grow_like_the_dataset(tmp_path, monkeypatch):
-    for name, value in {"_STRIPE": IN_BLOCK, "VOLUME_BLOCKS": 1, "MAX_TASKS": 32}.items():
+    for name, value in {"_SAMPLES_PER_STRIPE": IN_BLOCK, "VOLUME_BLOCKS": 1, "MAX_TASKS": 32}.items():
         monkeypatch.setattr(search, name, value)
     monkeypatch.setattr(exchange, "_DIRECT_BYTES", 50_000)
-    monkeypatch.setattr(stripes, "_LEAST_GUESTS", 1)
+    monkeypatch.setattr(stripes, "_MIN_GUESTS", 1)
     costs = {blocks: search_blocks(tmp_path / str(blocks), blocks, monkeypatch) for blocks in (8, 32, 96)}
     for blocks, cost in costs.items():
         assert 3 * min(blocks, 32) < cost["tasks"] <= 5 * min(blocks, 32)
@@ -111,7 +111,7 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
 
     expected = find()
     monkeypatch.setattr(index, "_POINTS_PER_TASK", 600)
-    monkeypatch.setattr(groups, "_MANY", 1)
+    monkeypatch.setattr(groups, "_MIN_CLUSTERS_FOR_TASKS", 1)
     monkeypatch.setattr(groups, "_SHARED_FROM", 1000)
     assert find() == expected
 

@@ -33,8 +33,8 @@ LATER = video("long.mp4", (11, 19), (11,), at_s=11), video("better.mp4", (20, 32
 @pytest.mark.parametrize("event", [None, "deleted", "damaged", "killed"])
 def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, event):
     expected = read_copies(built(tmp_path / "whole", *FIRST, *LATER))
-    monkeypatch.setattr(search, "_STRIPE", 1)
-    monkeypatch.setattr(best_copies, "_IN_TASK", 1)
+    monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", 1)
+    monkeypatch.setattr(best_copies, "_TRACKS_PER_TASK", 1)
     monkeypatch.setattr(exchange, "_DIRECT_BYTES", 0)
     (catalogue := tmp_path / "set" / "catalogue").mkdir(parents=True)
     before = ((root := built(tmp_path / "set", *FIRST)) / COPIES_NAME).read_bytes()
@@ -60,7 +60,7 @@ def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, e
 
 
 def test_deleted_signatures_no_longer_count(tmp_path, monkeypatch):
-    monkeypatch.setattr(search, "_STRIPE", 1)
+    monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", 1)
     (tmp_path / "set" / "catalogue").mkdir(parents=True)
     root = built(tmp_path / "set", *FIRST)
     for name in (COPIES_NAME, "signatures/part-00000.parquet"):
@@ -86,8 +86,8 @@ def test_new_lanes_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeyp
     for name in ("whole", "grown"):
         found(tmp_path / name, *first)
     whole = found(tmp_path / "whole", *first, *later)
-    monkeypatch.setattr(run, "_LEAST_KNOWN", 1)
-    monkeypatch.setattr(run, "_MOST_NEW", 2)
+    monkeypatch.setattr(run, "_MIN_KNOWN_LANES", 1)
+    monkeypatch.setattr(run, "_MAX_NEW_FRACTION", 2)
     grown = found(tmp_path / "grown", *first, *later)
     # The one difference: a known lane stays with its person, who has moved away from it.
     trio = ["blurred1 0 0", "clear0 0 0", "new3 0 0"]
@@ -97,7 +97,7 @@ def test_new_lanes_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeyp
 
 
 def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatch):
-    monkeypatch.setattr(groups, "_MANY", CELL)
+    monkeypatch.setattr(groups, "_MIN_CLUSTERS_FOR_TASKS", CELL)
     random, none = np.random.default_rng(0), np.zeros((0, 2), np.int64)
     person, good = random.integers(0, 1500, 3300), random.random(3300) < 0.8
     embeddings = scattered(random, 1500, 0.9)[person] + scattered(random, 3300, 0.25)
@@ -109,7 +109,7 @@ def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatc
 
 
 def test_each_remote_block_is_read_once(tmp_path, s3, monkeypatch):
-    monkeypatch.setattr(search, "_STRIPE", 1)
+    monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", 1)
     monkeypatch.setattr(exchange, "_DIRECT_BYTES", 0)
     signed = location(s3.put_folder(built(tmp_path / "signed", *FIRST[:2]), "signed"))
     seen = location(s3.put_folder(embedded.embedded_dataset(tmp_path / "seen", *singles("v", 0, 1)), "seen"))

@@ -21,7 +21,7 @@ from tests.shards.decided import decide
 
 @pytest.fixture
 def build(tmp_path, monkeypatch):
-    monkeypatch.setattr(overview, "LEAST_SAMPLES", 1)
+    monkeypatch.setattr(overview, "MIN_CACHED_SAMPLES", 1)
     write(tmp_path, 6, 120)
     (tmp_path / "dataset/catalogue").mkdir()
     update_catalogue(tmp_path / "dataset")
@@ -53,7 +53,7 @@ def test_an_outdated_or_damaged_overview_changes_no_card(build, monkeypatch):
         assert show(build) == before
         change()
         with monkeypatch.context() as small:
-            small.setattr(overview, "LEAST_SAMPLES", 1000)
+            small.setattr(overview, "MIN_CACHED_SAMPLES", 1000)
             expected = show(build)
         assert show(build) == expected != before
         before = expected
@@ -78,7 +78,7 @@ def test_a_remote_page_reads_only_the_blocks_of_its_cards(build, s3):
 
 
 def test_the_limit_is_named(build, monkeypatch):
-    monkeypatch.setattr(overview, "MOST_SAMPLES", 100)
+    monkeypatch.setattr(overview, "MAX_REVIEWED_SAMPLES", 100)
     overview.update_overview(build / "dataset")
     with pytest.raises(UserError, match="has 120 samples, and review shows at most 100"):
         show(build)

@@ -471,7 +471,7 @@ def test_the_cache_follows_the_export_and_takedowns(tmp_path, source, jobs):
 
 
 def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source, jobs, temporary, monkeypatch):
-    monkeypatch.setattr(media_cache, "MOST_BYTES", 50_000)
+    monkeypatch.setattr(media_cache, "MAX_CACHE_BYTES", 50_000)
     clip_id = write_rejected(tmp_path / "dataset", source)
     before = set((tmp_path / "dataset").rglob("*"))
 

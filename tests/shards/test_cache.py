@@ -183,7 +183,7 @@ def test_what_else_lies_in_the_folder_is_left_alone(origin: Origin, tmp_path: Pa
 def test_a_copy_in_use_is_not_evicted_but_the_cache_says_that_it_is_too_small(
     origin: Origin, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("faceloom.shards.cache._PATIENCE_S", 0.1)
+    monkeypatch.setattr("faceloom.shards.cache._READER_TIMEOUT_S", 0.1)
     cache = ShardCache(tmp_path / "cache", 150)
     first, second, third = (origin.put(name, name.encode() * 100) for name in "abc")
     held = cache.open(*first)

@@ -180,7 +180,7 @@ def test_the_hours_cover_every_category_better_than_any_of_twenty_random_choices
 def test_the_choice_depends_on_the_seed_but_not_on_the_order(skewed, tmp_path, monkeypatch, options):
     first = chosen(skewed, **options)
     root = write(tmp_path, LEDGER.take(np.random.default_rng(1).permutation(len(LEDGER))), 300)
-    monkeypatch.setattr("faceloom.shards._selecting.choosing._AT_ONCE", 7)
+    monkeypatch.setattr("faceloom.shards._selecting.choosing._SAMPLES_PER_BATCH", 7)
     assert chosen(read_traits(root, DatasetRecord.load(root)), **options) == first
     assert chosen(skewed, **options, seed=1) != first
 

@@ -177,7 +177,7 @@ def test_a_drop_without_a_time_holds_for_the_whole_source(tmp_path):
 
 @pytest.mark.parametrize("stripe", [1, 100])
 def test_a_replaced_sample_is_no_better_copy_but_goes_with_its_copy(tmp_path, monkeypatch, stripe):
-    monkeypatch.setattr(search, "_STRIPE", stripe)
+    monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", stripe)
     ((root := tmp_path / "set") / "catalogue").mkdir(parents=True)
     before = DatasetRecord.load(copies.built(root, copies.CAMERA, copies.PROXY))
     new = again(copies.video("camera.mp4", (20, 32), (21,)))

@@ -278,7 +278,7 @@ def test_large_models_are_written_in_several_files(from_base, tmp_path, monkeypa
 
 
 def test_a_model_too_large_to_run_is_compared_tensor_by_tensor(from_base, tmp_path, monkeypatch):
-    monkeypatch.setattr(exporting, "_SMALL", 1)
+    monkeypatch.setattr(exporting, "_MAX_VERIFIED_PARAMETERS", 1)
     assert "too large to run it here" in export(from_base, "release", tmp_path / "out", verify=True).verified
 
 

@@ -75,7 +75,7 @@ def test_a_clip_is_known_by_its_pixels_and_its_place_in_the_batch():
 def test_a_full_cache_keeps_its_first_clips(monkeypatch):
     seen, size = [], drawings(0).float().nbytes
     monkeypatch.setattr(_guider_cache, "_SLAB_BYTES", 2 * size + 1)
-    monkeypatch.setattr(_guider_cache, "MOST_BYTES", 6 * size)
+    monkeypatch.setattr(_guider_cache, "MAX_CACHE_BYTES", 6 * size)
     cache = GuiderCache(lambda renders: seen.append(int(renders.max())) or renders.float(), CPU)
     for value in [*range(6)] * 3:
         assert_equal(cache(drawings(value)), drawings(value).float())

@@ -8,14 +8,14 @@ from pathlib import Path
 from faceloom._review.media.jobs import MediaFile
 from faceloom.storage.scratch import Scratch
 
-MOST_BYTES = 512 << 20
+MAX_CACHE_BYTES = 512 << 20
 """The size limit of the cache. The newest entry is kept even if it alone exceeds this."""
 _ENTRY_OVERHEAD_BYTES = 16 << 10
 """Added to each entry's size for its folder. It also limits the number of entries that have no files of their own."""
 
 
 class MediaCache:
-    """A cache of media files that evicts the least recently used ones when it exceeds :data:`MOST_BYTES`.
+    """A cache of media files that evicts the least recently used ones when it exceeds :data:`MAX_CACHE_BYTES`.
 
     Each entry has a folder of its own. Creating the cache raises :class:`UserError` if no temporary folder can be made.
     """
@@ -48,7 +48,7 @@ class MediaCache:
         num_bytes = _ENTRY_OVERHEAD_BYTES + sum(file.stat().st_size for file in folder.iterdir())
         self._entries[key] = result, folder, num_bytes
         self._total_bytes += num_bytes
-        while self._total_bytes > MOST_BYTES and len(self._entries) > 1:
+        while self._total_bytes > MAX_CACHE_BYTES and len(self._entries) > 1:
             self._remove_entry(next(iter(self._entries)))
 
     def close(self) -> None:

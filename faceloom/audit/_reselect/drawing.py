@@ -21,7 +21,7 @@ _MIN_DRAW_POINTS = 32
 
 Each place can cost reading and checking the whole stored analysis of a block.
 """
-_MOST_SURVEYED = 1024
+_MAX_SURVEYED_BLOCKS = 1024
 """In a larger dataset, the durations of this many blocks are read to estimate the total."""
 
 
@@ -39,8 +39,8 @@ def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float)
 
     # Estimate the total duration from a subset of the blocks. Read all blocks if the subset has too little footage.
     surveyed_parts = list(parts)
-    if len(parts) > _MOST_SURVEYED:
-        surveyed_parts = [parts[int(index)] for index in _draw_stratified_points(rng, _MOST_SURVEYED, len(parts))]
+    if len(parts) > _MAX_SURVEYED_BLOCKS:
+        surveyed_parts = [parts[int(index)] for index in _draw_stratified_points(rng, _MAX_SURVEYED_BLOCKS, len(parts))]
         surveyed_parts = list(dict.fromkeys(surveyed_parts))
     durations_by_part = _read_clips(dataset, surveyed_parts, ["of_clip"])
     if len(surveyed_parts) < len(parts) and sum(map(sum_clip_seconds, durations_by_part.values())) < 4 * max_footage_s:

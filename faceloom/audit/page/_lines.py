@@ -13,9 +13,9 @@ _TIME_TOLERANCE_S = 0.05
 """Times that differ by no more than this count as equal, because clips are cut at arbitrary times but stretches at
 frames.
 """
-MOST_OWN_LINES = 12
+MAX_OWN_LINES = 12
 """The maximum number of people who get a line of their own."""
-MOST_SHARED_LINES = 6
+MAX_SHARED_LINES = 6
 """The maximum number of further lines, which all other faces share."""
 _MIN_OWN_LINE_S = 3.0
 """How long a person without a sample must be visible to get a line of their own."""
@@ -62,7 +62,7 @@ def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list
         for rank, person in enumerate(sorted(kept_and_seen_s, key=kept_and_seen_s.__getitem__, reverse=True))
     }
     num_own_lines = min(
-        MOST_OWN_LINES, sum(kept_s > 0 or seen_s >= _MIN_OWN_LINE_S for kept_s, seen_s in kept_and_seen_s.values())
+        MAX_OWN_LINES, sum(kept_s > 0 or seen_s >= _MIN_OWN_LINE_S for kept_s, seen_s in kept_and_seen_s.values())
     )
     person_ranks = [rank_by_person.get(stretch["person"]) for stretch in stretches]
     lines = [rank or 0 for rank in person_ranks]
@@ -74,7 +74,7 @@ def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list
     for index, line in zip(
         shared_indices, assign_timeline_lines([stretches[index] for index in shared_indices]), strict=True
     ):
-        lines[index] = num_own_lines + line % MOST_SHARED_LINES
+        lines[index] = num_own_lines + line % MAX_SHARED_LINES
     return lines, {
         "known": [[person, names[person]] for person in rank_by_person],
         "own": num_own_lines,

@@ -24,7 +24,7 @@ from faceloom.shards._side_tables.people_of_samples import has_people, iter_peop
 from faceloom.shards.index import DamageError
 from faceloom.storage._whole_files import map_parts
 
-MOST_PEOPLE = 300
+MAX_GALLERY_PEOPLE = 300
 """The maximum number of people in the gallery."""
 _MAX_LISTED_SOURCES = 3
 """The number of source videos that are named for a person."""
@@ -107,7 +107,7 @@ class PeopleGalleryBuilder:
         replaced = read_replaced(self._dataset)
         for lanes in iter_people_batches(self._dataset, [*_LANE_COLUMNS, *["clip_id"] * bool(replaced)]):
             scratch.append("lanes", replaced.drop_replaced(lanes).select(_LANE_COLUMNS))
-        scratch.run(_TOTALS_SQL.format(MOST_PEOPLE))
+        scratch.run(_TOTALS_SQL.format(MAX_GALLERY_PEOPLE))
         (counts,) = scratch.select("SELECT count(*) AS people, count(nullif(samples, 0)) AS with_samples FROM totals")
 
         entries: dict[str, dict[str, Any]] = {}

@@ -56,7 +56,7 @@ from faceloom.shards._selecting.traits import COLUMNS as TRAIT_COLUMNS
 from faceloom.shards._side_tables import receipts
 from faceloom.shards.dataset import DatasetRecord
 
-_LEAST_BLOCKS_FOR_TASKS = 128
+_MIN_BLOCKS_FOR_TASKS = 128
 """A dataset with fewer blocks (groups of clips that are committed together) is read in this process even on a cluster."""
 _MAX_LISTED_VALUES = 8
 """The number of values that are listed for each trait in the composition of the samples."""
@@ -164,7 +164,7 @@ def summarise_ledger(
         UserError: If the ledger is empty or unreadable, or if the dataset still has clips or faces that were taken down.
     """
     receipts.refuse_lanes_put_back(request.dataset)
-    if on_cluster and is_connected() and request.record.manifest.blocks >= _LEAST_BLOCKS_FOR_TASKS:
+    if on_cluster and is_connected() and request.record.manifest.blocks >= _MIN_BLOCKS_FOR_TASKS:
         return _survey_on_cluster(request)
 
     clip_table = ClipTable(request.dataset)

@@ -69,9 +69,9 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
 
-MOST_SOURCES = 20_000
+MAX_TIMELINE_SOURCES = 20_000
 """The maximum number of sources with a timeline. Beyond it, the page gets those that lose the most time."""
-MOST_STRETCHES = 300_000
+MAX_TIMELINE_STRETCHES = 300_000
 """The maximum number of stretches in all timelines. Beyond it, the page gets the sources that lose the most time."""
 MOST_FRAMES = 600
 """The maximum number of frames that are read from source videos for the timelines, unless the user has named clips."""
@@ -171,7 +171,7 @@ class TimelineSourceSampler:
         order = np.argsort(
             -self._lost_s[sources] - _PRIORITY_BONUS_S * (is_top_source + 2 * self._is_named[sources]), kind="stable"
         )
-        num_fitting = min(MOST_SOURCES, int(np.sum(np.cumsum(stretch_counts[order]) <= MOST_STRETCHES)))
+        num_fitting = min(MAX_TIMELINE_SOURCES, int(np.sum(np.cumsum(stretch_counts[order]) <= MAX_TIMELINE_STRETCHES)))
         order = order[: max(1, num_fitting, int(self._is_named[sources].sum()))]
 
         self._selected_sources = sources[order]

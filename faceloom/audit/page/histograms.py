@@ -13,7 +13,7 @@ _TARGET_BINS = 40
 """The approximate number of bins. Rounding up the bin width usually gives fewer."""
 _TAIL_FRACTION = 0.002
 """The fraction of the values at either end that may lie outside a histogram's range."""
-_LEAST_HELD = 32_768
+_MIN_TAIL_VALUES = 32_768
 """At least this many of the lowest and of the highest values are remembered. That is the whole tail of up to 16 million
 values.
 """
@@ -97,7 +97,7 @@ class _HistogramBuilder:
         self._num_buffered += len(values)
 
         # Only the two tails are needed to find the range, so discard the middle from time to time.
-        tail_size = max(_LEAST_HELD, int(_TAIL_FRACTION * self._seen) + 1)
+        tail_size = max(_MIN_TAIL_VALUES, int(_TAIL_FRACTION * self._seen) + 1)
         if self._num_buffered > 4 * tail_size:
             buffered_values = np.concatenate(self._ends)
             buffered_values.partition(tail_size)

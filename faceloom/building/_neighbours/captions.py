@@ -57,7 +57,7 @@ _MAX_TEXT_KIB = 64
 _MAX_JSON_KIB = 1024
 _MAX_TASKS = 32
 """The parts are divided among few tasks, because each task reads the dataset's record and lists the captions."""
-_LEAST_VOLUMES = 8
+_MIN_VOLUMES_PER_TASK = 8
 """The smallest group of parts that a task gets, in volumes of the catalogue. Only the last group may be smaller."""
 _SOURCES_SCHEMA = pa.schema(
     {"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()}
@@ -115,7 +115,7 @@ def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, r
         record = DatasetRecord.load_complete(dataset)
         root = dataset.absolute()
         parts = range(record.manifest.blocks)
-        parts_per_group = VOLUME_BLOCKS * max(_LEAST_VOLUMES, math.ceil(len(parts) / VOLUME_BLOCKS / _MAX_TASKS))
+        parts_per_group = VOLUME_BLOCKS * max(_MIN_VOLUMES_PER_TASK, math.ceil(len(parts) / VOLUME_BLOCKS / _MAX_TASKS))
         part_groups = [parts[start : start + parts_per_group] for start in parts[::parts_per_group]]
         catalogue_captions(dataset)
 

@@ -36,9 +36,9 @@ from faceloom.storage.location import is_remote
 
 logger = getLogger("faceloom.overview")
 
-LEAST_SAMPLES = 50_000
+MIN_CACHED_SAMPLES = 50_000
 """The smallest dataset whose tables are cached. Smaller ones are read quickly enough."""
-MOST_SAMPLES = 10_000_000
+MAX_REVIEWED_SAMPLES = 10_000_000
 """The largest dataset that can be reviewed."""
 _REVISION = 2
 """Increase this when the form or the values of a table change, to invalidate the stored ones."""
@@ -60,13 +60,13 @@ class ReviewOverview:
 
     def __init__(self, dataset: Path, *, stores: bool) -> None:
         record = DatasetRecord.load_complete(dataset)
-        if (num_samples := _count_samples(record)) > MOST_SAMPLES:
+        if (num_samples := _count_samples(record)) > MAX_REVIEWED_SAMPLES:
             raise UserError(
-                f"{dataset} has {num_samples:,} samples, and review shows at most {MOST_SAMPLES:,}; "
+                f"{dataset} has {num_samples:,} samples, and review shows at most {MAX_REVIEWED_SAMPLES:,}; "
                 "take a part of it with faceloom shards repack --where"
             )
         self.table = SampleTable(dataset, record, reviewed=False)
-        self.is_large = num_samples >= LEAST_SAMPLES
+        self.is_large = num_samples >= MIN_CACHED_SAMPLES
         self._dataset = dataset
         self._stores = stores
         self._num_samples = num_samples
@@ -142,7 +142,7 @@ def update_overview(dataset: Path) -> None:
     A :class:`UserError` or ``OSError`` while doing so is only logged, because it merely slows the start of the next
     review.
     """
-    if LEAST_SAMPLES <= (num_samples := _count_samples(DatasetRecord.load(dataset))) <= MOST_SAMPLES:
+    if MIN_CACHED_SAMPLES <= (num_samples := _count_samples(DatasetRecord.load(dataset))) <= MAX_REVIEWED_SAMPLES:
         try:
             with lease_for_writing(dataset, "build", "build"):
                 store = partial(_update_table, dataset.absolute())

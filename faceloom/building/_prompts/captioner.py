@@ -38,7 +38,7 @@ _STILL_WITH_LOOKS = _STILL_QUESTION_TEMPLATE.format("Say what the person looks l
 _STILL_WITHOUT_LOOKS = _STILL_QUESTION_TEMPLATE.format(
     'Say "a person", and give no name. Do not describe the face, hair, skin, age, gender or build.'
 )
-_AT_ONCE = 8
+_CONCURRENT_REQUESTS = 8
 """The number of requests that are sent to a server concurrently."""
 _VALID_FORMS_ADVICE = (
     "give a model's folder, its id such as Qwen/Qwen3-VL-8B-Instruct, or an address such as http://localhost:8000/v1"
@@ -185,7 +185,7 @@ class BuildCaptioner:
         try:
             model_names = [requested_name] if requested_name else list_served_models(self._url, api_key)
             if len(model_names) == 1:
-                self._server = sources.of_model(self._url, model_names[0], self.question, api_key, _AT_ONCE)
+                self._server = sources.of_model(self._url, model_names[0], self.question, api_key, _CONCURRENT_REQUESTS)
                 sources._try_model(self._server)
         except UserError as error:
             raise UserError(

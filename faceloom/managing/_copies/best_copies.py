@@ -28,7 +28,7 @@ from faceloom.shards._side_tables.signatures import LOOKS_PER_S
 from faceloom.shards._side_tables.worse_copies import SCHEMA, get_base_checksum, read_copies, write_copies
 from faceloom.shards.dataset import DatasetRecord
 
-_IN_TASK = 2048
+_TRACKS_PER_TASK = 2048
 """The approximate number of tracks that one task evaluates. It is raised if there would otherwise be too many tasks."""
 
 
@@ -91,7 +91,7 @@ def _update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
     tables = [SCHEMA.empty_table()]
     if needs_update.any():
         task = np.full(len(family), -1)
-        task_size = max(_IN_TASK, needs_update.sum() // MAX_TASKS + 1)
+        task_size = max(_TRACKS_PER_TASK, needs_update.sum() // MAX_TASKS + 1)
         task[needs_update] = np.bincount(family[needs_update]).cumsum()[family[needs_update]] // task_size
         requested_tracks = pa.table({"number": track_numbers, "replaced": is_replaced, "task": task})
         task_of_pair = task[pairs[:, 0]]

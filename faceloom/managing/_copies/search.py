@@ -52,7 +52,7 @@ from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.sources import hash_texts
 from faceloom.shards.dataset import DatasetRecord
 
-_STRIPE = 20_000
+_SAMPLES_PER_STRIPE = 20_000
 """The target number of samples per stripe. A stripe ends with the volume in which it reaches this number, or at three
 times as many. A dataset with fewer samples counts as small.
 """
@@ -110,7 +110,7 @@ class CopySearch:
         """All tracks with their signatures if the dataset is small, and otherwise None."""
         catalogue = self._catalogue
         replaced = ReplacedRows(root, record)
-        if sum(self._samples.values()) < _STRIPE:
+        if sum(self._samples.values()) < _SAMPLES_PER_STRIPE:
             self._all_tracks = read_tracks(catalogue, SCHEMA.names, self._parts)
             self.tracks = _summarise_tracks(self._all_tracks, replaced)
         else:
@@ -209,7 +209,7 @@ class CopySearch:
         """Yield the stripes of ``parts`` as ranges of blocks, preferring to end them at the end of a volume."""
         start = parts.start
         num_samples = 0
-        target_samples = max(_STRIPE, sum(self._samples.get(part, 0) for part in parts) / MAX_TASKS)
+        target_samples = max(_SAMPLES_PER_STRIPE, sum(self._samples.get(part, 0) for part in parts) / MAX_TASKS)
         for part in parts:
             num_samples += self._samples.get(part, 0)
             if part == parts[-1] or num_samples >= target_samples * (3 if (part + 1) % VOLUME_BLOCKS else 1):

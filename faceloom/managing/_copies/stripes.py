@@ -44,7 +44,7 @@ _HASH_MULTIPLIER = np.uint64(0x9E3779B97F4A7C15)
 """The bits of a face hash are biased, but the middle bits of its product with this number are not. They select the
 partition.
 """
-_LEAST_GUESTS = 20_000
+_MIN_GUESTS = 20_000
 """How many guests are collected for one comparison. If the host has more tracks, that number is used, because these are
 sorted each time.
 """
@@ -139,7 +139,7 @@ class StripedSearch:
         """Run round 4: return the alignments ``[N, 4]`` of a stripe's tracks with each other and with its guests."""
         stripe, parcels = job
         host_tracks = self._read_stripe(stripe)
-        guest_batches = _batch_tables(receive_parcels(self.root, parcels), max(_LEAST_GUESTS, len(host_tracks)))
+        guest_batches = _batch_tables(receive_parcels(self.root, parcels), max(_MIN_GUESTS, len(host_tracks)))
         return np.concatenate(
             [
                 _align_tracks([], host_tracks, self.replays),

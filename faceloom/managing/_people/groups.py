@@ -22,7 +22,7 @@ _NUM_TREES = 8
 """The number of trees that an approximate search uses."""
 _NUM_LARGEST_TARGETS = 64
 """This many of the largest target clusters are compared with every query, whichever cells they are in."""
-_MANY = 20_000
+_MIN_CLUSTERS_FOR_TASKS = 20_000
 """From this number of clusters on, the trees are searched in parallel tasks."""
 _SHARED_FROM = 250_000
 """For each such number of queries, one more task shares the cells of a tree."""
@@ -158,7 +158,10 @@ class LaneClusters:
             nearest.compare(queries[start : start + CELL], targets if is_exact else largest)
 
         seeds = range(0 if is_exact or not len(queries) else _NUM_TREES)
-        if seeds and len(involved := np.flatnonzero(np.bincount(np.append(queries, targets)))) >= _MANY:
+        if (
+            seeds
+            and len(involved := np.flatnonzero(np.bincount(np.append(queries, targets)))) >= _MIN_CLUSTERS_FOR_TASKS
+        ):
             query_positions = involved.searchsorted(queries)
             target_positions = involved.searchsorted(targets)
             tasks_per_tree = min(_MAX_TASKS_PER_TREE, 1 + len(queries) // _SHARED_FROM)

@@ -15,7 +15,7 @@ from faceloom._arrow.codes import factorize
 from faceloom.managing._people.index import Ints
 from faceloom.shards._decisions.places import OVERLAP_TOLERANCE_S
 
-_AT_ONCE = 1 << 15
+_LANES_PER_STEP = 1 << 15
 """The approximate number of lanes that are paired in one step, which limits the memory."""
 _VIDEO_SPACING_MS = 1 << 32
 """All videos are laid out on one time axis at this spacing, so that one search serves them all."""
@@ -75,7 +75,7 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
     first_candidate = np.maximum.accumulate(stops[order]).searchsorted(start, "right")
     counts = (starts[order].searchsorted(stop) - first_candidate).clip(0)
     chunks = []
-    for rows in np.array_split(np.arange(len(first)), len(first) // _AT_ONCE + 1):
+    for rows in np.array_split(np.arange(len(first)), len(first) // _LANES_PER_STEP + 1):
         first_rows = np.repeat(rows, counts[rows])
         second_rows = order[
             first_candidate[first_rows] + np.arange(len(first_rows)) - first_rows.searchsorted(first_rows)

@@ -4,8 +4,9 @@ A *lane* is one face tracked through one shot. A *piece* is a set of a cluster's
 they share a source or a name, or were one person before. Pieces are merged only if their *clear* (unambiguous) lanes
 are within the narrow limit from :mod:`faceloom.managing._people.crowding`.
 
-The largest parts of a cluster (up to :data:`_NAMED`) remain *doubts* of all its other lanes: people whom these may also
-show. So a takedown, which removes a person from a dataset, finds as much of such a person as without this setting.
+The largest parts of a cluster (up to :data:`_MAX_NAMED_PARTS`) remain *doubts* of all its other lanes: people
+whom these may also show. So a takedown, which removes a person from a dataset, finds as much of such a person as
+without this setting.
 """
 
 from itertools import pairwise
@@ -26,7 +27,7 @@ _SMALL_FACE_PX = 76
 """A piece counts as small if all its clear faces are less high than this."""
 _SMALL_FACE_LIMIT_FRACTION = 0.85
 """The fraction of the limit that a small piece gets, because small faces look alike."""
-_NAMED = 8
+_MAX_NAMED_PARTS = 8
 """A doubt names only this many of a cluster's largest parts. Naming all would grow with the square of their number."""
 
 
@@ -149,7 +150,9 @@ def _list_doubtful_parts(person: Ints, cluster_of_lane: Ints, may_be: Ints) -> I
     """
     people, sizes = np.unique(person, return_counts=True)
     people = people[np.lexsort((-sizes, cluster_of_lane[people]))]
-    people = people[np.arange(len(people)) - cluster_of_lane[people].searchsorted(cluster_of_lane[people]) < _NAMED]
+    people = people[
+        np.arange(len(people)) - cluster_of_lane[people].searchsorted(cluster_of_lane[people]) < _MAX_NAMED_PARTS
+    ]
     lanes, clusters = np.concatenate([may_be, np.column_stack([np.arange(len(cluster_of_lane)), cluster_of_lane])]).T
     lane_to_cluster, cluster_to_person = (
         scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(cluster_of_lane),) * 2)

@@ -68,9 +68,9 @@ MAX_DISTANCE_BY_MODEL = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 1, a distance of 1 is a cosine similarity of 0.5.
 """
 _REVIEW_FLAG_COLUMNS = (REVIEWED_COLUMN, SPLIT_OFF_COLUMN)
-_LEAST_KNOWN = 20_000
+_MIN_KNOWN_LANES = 20_000
 """The clustering is updated incrementally only if at least this many lanes already have a person."""
-_MOST_NEW = 0.25
+_MAX_NEW_FRACTION = 0.25
 """The clustering is updated incrementally only if the new lanes are at most this fraction of the known ones."""
 _BYTES_PER_SAMPLE = 2000
 """The memory that the clustering reserves per sample. See ``bench.scale``, which has two lanes for every three samples."""
@@ -286,9 +286,9 @@ def cluster_lanes(
         known_person = factorize(unreviewed["person"].take(old_rows))
         had_doubts = pc.list_value_length(unreviewed["may_be"]).take(old_rows).fill_null(0).to_numpy() > 0
     pa.default_memory_pool().release_unused()  # Return Arrow's free memory to the system, because NumPy cannot use it.
-    if (num_known := np.count_nonzero(known_person >= 0)) >= _LEAST_KNOWN and len(
+    if (num_known := np.count_nonzero(known_person >= 0)) >= _MIN_KNOWN_LANES and len(
         known_person
-    ) - num_known <= _MOST_NEW * num_known:
+    ) - num_known <= _MAX_NEW_FRACTION * num_known:
         # In strict mode, recheck the lanes with doubts. The parts of a cluster must find each other again, or they
         # would count as a crowd of lookalikes.
         clusters = cluster_incrementally(

@@ -34,9 +34,9 @@ from faceloom.storage.location import location
 
 logger = getLogger("faceloom.curation.captions.run")
 
-_MOST_IN_A_ROW = 5
+_MAX_CONSECUTIVE_FAILURES = 5
 """After this many failures in a row, not counting refusals, the source is considered broken."""
-_MOST_REFUSALS = 20
+_MAX_REFUSALS = 20
 """A model that refuses this many samples before its first caption is assumed to refuse all."""
 
 
@@ -76,12 +76,12 @@ class CaptionFailureCounter:
             self._in_a_row = 0
         elif not answer.failure.message.startswith(REFUSAL_MESSAGE_PREFIX):
             self._in_a_row += 1
-            if self._in_a_row == _MOST_IN_A_ROW:
-                return f"has given no caption {_MOST_IN_A_ROW} times in a row"
+            if self._in_a_row == _MAX_CONSECUTIVE_FAILURES:
+                return f"has given no caption {_MAX_CONSECUTIVE_FAILURES} times in a row"
         elif not self.has_answered:
             self._refusals += 1
-            if self._refusals == _MOST_REFUSALS:
-                return f"has refused {_MOST_REFUSALS} samples and described none, so try another model"
+            if self._refusals == _MAX_REFUSALS:
+                return f"has refused {_MAX_REFUSALS} samples and described none, so try another model"
         return None
 
 

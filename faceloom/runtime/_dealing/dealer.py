@@ -63,7 +63,7 @@ from faceloom.storage.transfers import current
 logger = getLogger("faceloom.engine")
 
 _MIN_BLOCKS_TO_DISTRIBUTE = 4
-_PATIENCE_S = 600.0
+_NODE_TIMEOUT_S = 600.0
 """How long to wait for a node engine to answer or to reach its storage, and for any engine to get its workers.
 
 After giving up on the node engines, the driver works alone for the same time.
@@ -148,7 +148,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         while True:
             if not self._pools and self._can_distribute():
                 self._schedule_blocks()
-                self._alone_until = time.monotonic() + _PATIENCE_S
+                self._alone_until = time.monotonic() + _NODE_TIMEOUT_S
             else:
                 self._blocks = self._iter_local_blocks()
                 self._all_opened = False
@@ -211,7 +211,11 @@ class BlockScheduler(Engine[ItemT, ResultT]):
                     self._resized = now
                     self._drop_unresponsive_engines(now)
                     self._rebalance_engines(engine_spec)
-                if not self._engines_by_home or self._must_work_alone or unstaffed_s >= min(_PATIENCE_S, self._wait_s):
+                if (
+                    not self._engines_by_home
+                    or self._must_work_alone
+                    or unstaffed_s >= min(_NODE_TIMEOUT_S, self._wait_s)
+                ):
                     return
 
                 self._give_turns()
@@ -281,8 +285,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
 
     def _drop_unresponsive_engines(self, now: float) -> None:
         """Treat the engines whose turn has lasted far too long as lost."""
-        for engine in [engine for engine in self._turns.values() if now - engine.called_at >= _PATIENCE_S]:
-            self._handle_lost_engine(engine, f"it did not respond for {_PATIENCE_S:g} s")
+        for engine in [engine for engine in self._turns.values() if now - engine.called_at >= _NODE_TIMEOUT_S]:
+            self._handle_lost_engine(engine, f"it did not respond for {_NODE_TIMEOUT_S:g} s")
 
     def _give_turns(self) -> None:
         """Start a turn for each engine that has none, with a new block if it wants one. Dismiss engines for which no
@@ -355,7 +359,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             and (is_only_engine_waiting or any(other_engine.is_well for other_engine in self._engines_by_home.values()))
         )
         engine.stuck_s = engine.stuck_s + MAX_TURN_S if is_stuck and not report.committed else 0.0
-        if engine.is_waiting and engine.stuck_s >= _PATIENCE_S:
+        if engine.is_waiting and engine.stuck_s >= _NODE_TIMEOUT_S:
             self._handle_lost_engine(engine, f"is still {report.waiting[0]}", broken_node=engine.home)
         elif not engine.is_waiting and engine.stuck_s >= _LOADING_TIMEOUT_S:
             self._handle_lost_engine(engine, f"one of its pools has had no worker for {_LOADING_TIMEOUT_S:g} s")

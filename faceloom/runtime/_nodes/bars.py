@@ -17,7 +17,7 @@ logger = getLogger("faceloom.engine")
 
 MAX_BAR_S = 1800.0
 """The longest pause before a barred node is checked again."""
-_FIRST_S = 10.0
+_MIN_RECHECK_S = 10.0
 """The shortest pause before a barred node is checked again, and the shortest interval between its checks."""
 _MAX_RECHECK_INTERVAL_S = 60.0
 _MAX_LISTED_NODES = 3
@@ -75,7 +75,7 @@ class BarredNodes(dict[str, Bar]):
         # otherwise spoil a block of items every few seconds.
         if (previous_bar := self._lifted.pop(node, None)) and now - previous_bar.checked_at < MAX_BAR_S:
             pause_s = max(pause_s, min(2 * previous_bar.pause_s, MAX_BAR_S))
-        self[node] = Bar(host, told, sights, now, max(pause_s, _FIRST_S), now)
+        self[node] = Bar(host, told, sights, now, max(pause_s, _MIN_RECHECK_S), now)
         self._post(node)
 
     def lift(self, node: str) -> None:
@@ -93,9 +93,11 @@ class BarredNodes(dict[str, Bar]):
         bar = self[node]
         now = time.monotonic()
         if is_missed:
-            return now - bar.checked_at >= _FIRST_S
+            return now - bar.checked_at >= _MIN_RECHECK_S
         age_s = now - bar.since
-        return age_s >= bar.pause_s and now - bar.checked_at >= min(max(age_s / 4, _FIRST_S), _MAX_RECHECK_INTERVAL_S)
+        return age_s >= bar.pause_s and now - bar.checked_at >= min(
+            max(age_s / 4, _MIN_RECHECK_S), _MAX_RECHECK_INTERVAL_S
+        )
 
     def describe(self, nodes: Iterable[str]) -> str:
         """Return the reasons why these nodes are barred, one per line. Only the first few are listed."""

@@ -26,7 +26,7 @@ from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import current
 
 DISK_FULL_MESSAGE = os.strerror(errno.ENOSPC)
-_MOMENT_S = 120.0
+_FULL_DISK_GRACE_S = 120.0
 """How long other programs may fill the disks before a file counts as too large."""
 _MAX_WAIT_FOR_WORKERS_S = 3600.0
 """How long an item may wait for other workers on its node to delete their downloads."""
@@ -109,7 +109,7 @@ class FullDiskJudge:
         largest_disk_bytes = (
             max(any_space.total for any_space in (space, *spaces)) if len(spaces) == len(other_nodes) else math.inf
         )
-        if largest_disk_bytes > needed_bytes and event.waited_s < _MOMENT_S:
+        if largest_disk_bytes > needed_bytes and event.waited_s < _FULL_DISK_GRACE_S:
             return FullDiskRuling("wait")
         return FullDiskRuling("fail", f"no node has room for {files_text} in its scratch folder (storage.scratch)")
 

@@ -75,7 +75,7 @@ def test_each_person_has_a_picture_their_time_their_sources_and_one_line(visit, 
 
 
 def test_a_crowd_shares_a_few_lines_and_the_gallery_has_those_with_most_time(visit, tmp_path, monkeypatch):
-    monkeypatch.setattr(_people, "MOST_PEOPLE", 20)
+    monkeypatch.setattr(_people, "MAX_GALLERY_PEOPLE", 20)
     crowd = [Role(f"p{n}", n // 30 * 9.0, 1 + n % 30, samples=0, lost_s=2 + n / 50) for n in range(300)]
     page = opened(visit, cast(tmp_path / "set", scene("street.mp4", Role("host"), *crowd)))
     assert max(line for line, _ in bars(page)) + 1 == 18

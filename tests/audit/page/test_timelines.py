@@ -150,7 +150,7 @@ def test_a_rejected_piece_of_such_a_source_has_no_preview(visit, talk, tmp_path)
 
 
 def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, tmp_path, monkeypatch):
-    monkeypatch.setattr(_timelines, "MOST_SOURCES", 60)
+    monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 60)
     dataset = write_ledger(tmp_path / "set", with_stretches(made_up_ledger(200), 6))
     page = opened(visit, dataset, frames_of=["talk/0000123.mp4"])
     assert "timelines 60 of them" in page.locator(".time .note").inner_text()
@@ -165,7 +165,7 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
 
 
 def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few_of_them(visit, tmp_path, monkeypatch):
-    monkeypatch.setattr(_timelines, "MOST_SOURCES", 30)
+    monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 30)
     monkeypatch.setattr(_datasets, "_DATASETS_SHOWN", 3)
     monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 16)
     lost_s = np.random.default_rng(0).permutation(120) + 1

@@ -108,6 +108,6 @@ def test_the_source_type_of_a_photo_decides(tmp_path, term):
 
 
 def test_reading_ends_at_its_limits(monkeypatch):
-    monkeypatch.setattr(_provenance, "_MOST_BYTES", 100)
-    monkeypatch.setattr(_provenance, "_MOST_BOXES", 5)
+    monkeypatch.setattr(_provenance, "_MAX_SEARCHED_BYTES", 100)
+    monkeypatch.setattr(_provenance, "_MAX_VISITED_BOXES", 5)
     assert [*map(len, _provenance._read_metadata_boxes(io.BytesIO(box(b"uuid", bytes(60)) * 9)))] == [64, 44, 4, 4, 4]

@@ -149,7 +149,7 @@ def test_a_shot_ends_at_another_view_but_not_at_a_caption_a_key_frame_or_a_jolt(
 def test_the_steps_do_not_depend_on_how_many_frames_are_held(talk, monkeypatch):
     frames = [move(frame, 4 * (at // 9 % 2)) for at, frame in enumerate(talk)]
     whole = watch(frames).steps
-    monkeypatch.setattr(steps, "_BLOCK", 10)
+    monkeypatch.setattr(steps, "_FRAMES_PER_CHUNK", 10)
     assert len(whole.suspects) > 8
     np.testing.assert_equal(vars(watch(frames).steps), vars(whole))
 

@@ -199,7 +199,7 @@ def test_a_worker_is_replaced_after_a_failure_that_may_be_its_own(chain: Chain) 
 
 
 def test_suspicious_failures_in_a_row_end_the_run(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("faceloom.runtime.pool._DOOMED", 3)
+    monkeypatch.setattr("faceloom.runtime.pool._MAX_CONSECUTIVE_FAILURES", 3)
     orders = ["fail", "fail", "bad file", "fail", "fail", "", "fail", "fail", "fail", "fail"]
     items = [Item(str(number), {"work": order}) for number, order in enumerate(orders)]
 
@@ -211,7 +211,7 @@ def test_suspicious_failures_in_a_row_end_the_run(chain: Chain, monkeypatch: pyt
 
 
 def test_items_given_up_in_a_row_end_the_run_too(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("faceloom.runtime.pool._DOOMED", 3)
+    monkeypatch.setattr("faceloom.runtime.pool._MAX_CONSECUTIVE_FAILURES", 3)
     items = [Item(str(number), {"work": "die"}) for number in range(5)]
     with pytest.raises(UserError, match=r"the last 3 items all failed in work \(.*same command again"):
         run(chain, items)

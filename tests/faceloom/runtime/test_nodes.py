@@ -176,7 +176,7 @@ def test_crews_do_the_blocks_and_those_of_a_lost_node_are_dealt_again(cluster, t
 
 
 def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime._task_queue._LOOK_S", 0.2)
+    monkeypatch.setattr("faceloom.runtime._task_queue._NODE_POLL_INTERVAL_S", 0.2)
 
     def scale_up():
         wait_for(lambda: list_wait_reasons() == ("waiting for a node: a task needs 1024 GiB",), 60)
@@ -188,7 +188,7 @@ def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeyp
 
 def test_long_tasks_ask_for_nodes_and_move_there(cluster, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.runtime._task_queue._WORTH_A_NODE_S", 0.01)
-    monkeypatch.setattr("faceloom.runtime._task_queue._LOOK_S", 0.2)
+    monkeypatch.setattr("faceloom.runtime._task_queue._NODE_POLL_INTERVAL_S", 0.2)
 
     def work(number):
         (tmp_path / str(number)).touch()

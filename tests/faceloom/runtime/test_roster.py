@@ -63,7 +63,7 @@ def list_working():
 def test_only_the_node_that_shares_the_output_works_and_each_is_asked_once(hosts, tmp_path, caplog, monkeypatch):
     out = hosts.mount(tmp_path, "w1")
     (twin := hosts.root / "w2" / tmp_path.name).mkdir()
-    monkeypatch.setattr(bars, "_FIRST_S", 600)
+    monkeypatch.setattr(bars, "_MIN_RECHECK_S", 600)
     monkeypatch.setattr(roster, "_start_node_check", asked := Mock(wraps=roster._start_node_check))
     with requirement_scope(NodeRequirement.from_path("output", out)):
         assert list_working() == {"w1"}
@@ -114,7 +114,7 @@ def test_a_file_that_no_node_reads_is_one_failed_item(hosts, tmp_path, caplog):
 
 
 def test_a_run_waits_for_a_mount_that_comes_back_and_ends_if_it_does_not(hosts, tmp_path, monkeypatch):
-    monkeypatch.setattr(bars, "_FIRST_S", 0.5)
+    monkeypatch.setattr(bars, "_MIN_RECHECK_S", 0.5)
     for name in "ab":
         (tmp_path / name).write_text("footage")
     files = [tmp_path / "a", hosts.mount(tmp_path) / "b"]
@@ -136,7 +136,7 @@ def test_a_run_waits_for_a_mount_that_comes_back_and_ends_if_it_does_not(hosts, 
 
 
 def test_a_node_whose_mount_comes_late_works_then(hosts, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(bars, "_FIRST_S", 0.2)
+    monkeypatch.setattr(bars, "_MIN_RECHECK_S", 0.2)
     with requirement_scope(NodeRequirement.from_path("output", hosts.mount(tmp_path, "w1"))):
         until = time.monotonic() + 1
         while time.monotonic() < until:
@@ -181,7 +181,7 @@ def test_a_file_that_fits_nowhere_fails_alone_with_its_size(disks, tmp_path, dea
 
 
 def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr(bars, "_FIRST_S", 600)
+    monkeypatch.setattr(bars, "_MIN_RECHECK_S", 600)
     files = disks(20, 3, *[5] * 6)
     blocks = [
         [Item(f"{at}", {"work": f"copy {file}"}), Item(f"late {at}", {"work": "late"})] for at, file in enumerate(files)
@@ -197,7 +197,7 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
 
 @pytest.mark.parametrize("free", [0, 3])
 def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypatch, free):
-    monkeypatch.setattr(bars, "_FIRST_S", 0.5)
+    monkeypatch.setattr(bars, "_MIN_RECHECK_S", 0.5)
     files, rule = disks(free, free, 5, 5), room.FullDiskJudge.make_rulings
 
     def rule_and_free(judge, lacks):
@@ -212,7 +212,7 @@ def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypa
 
 
 def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, monkeypatch):
-    monkeypatch.setattr(room, "_MOMENT_S", 0)
+    monkeypatch.setattr(room, "_FULL_DISK_GRACE_S", 0)
     files = disks(3, 3, *[5] * 60)
     with (
         requirement_scope(),

@@ -37,7 +37,7 @@ def test_a_cache_that_cannot_be_written_costs_only_time(folder):
 
 
 def test_the_oldest_entries_make_room(folder, monkeypatch):
-    monkeypatch.setattr(_cache, "_MOST_BYTES", 250)
+    monkeypatch.setattr(_cache, "_MAX_CACHE_BYTES", 250)
     for number in range(4):
         cache_on_disk(number, Mock(return_value=bytes([number]) * 100))
         for entry in folder.iterdir():

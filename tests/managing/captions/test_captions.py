@@ -187,7 +187,7 @@ def test_a_model_sees_four_frames_and_says_what_they_show(dataset, endpoint, run
     ("reply", "reason"), [((307, ""), "307"), ((401, "no key"), "401: .*no key"), ((200, " "), "the answer is empty")]
 )
 def test_a_source_that_only_fails_ends_the_run_with_its_reason(dataset, endpoint, reply, reason, monkeypatch):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MOST_IN_A_ROW", 2)
+    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 2)
     endpoint.replies = [(200, "A man talks."), reply]
     source = sources.of_model(f"http://127.0.0.1:{endpoint.server_port}", "see", "?", None, 1)
     assert give_captions(dataset, source, replace=True, report=lambda *_: None)["see"] == 1

@@ -251,7 +251,7 @@ def repeats(root):
 
 @pytest.mark.parametrize("stripe", [20_000, 1])
 def test_a_teaser_gives_way_to_its_take_in_a_later_piece(tmp_path, monkeypatch, stripe):
-    monkeypatch.setattr(search, "_STRIPE", stripe)
+    monkeypatch.setattr(search, "_SAMPLES_PER_STRIPE", stripe)
     teaser, between = video("a.mp4", (6, 12), (6.5,)), video("a.mp4", (20, 40), (20, 26, 32), at_s=6)
     take = video("a.mp4", (0, 12), (0.5, 6), at_s=600)
     teaser = teaser[0], Signature(take[1].faces[36:] ^ np.uint64(5), take[1].motion[36:], None)

@@ -69,7 +69,7 @@ def test_a_join_keeps_the_id_with_most_shots(tmp_path):
 
 
 def test_pairs_and_their_time_are_those_of_a_plain_search(monkeypatch):
-    monkeypatch.setattr(overlaps, "_AT_ONCE", 7)
+    monkeypatch.setattr(overlaps, "_LANES_PER_STEP", 7)
     rows = [
         {"file": [None, "a", "b"][file], "t0_s": float(t), "t1_s": t + 1.0 + more, "face": [x, 0, x + 0.5, 1]}
         for file, t, more, x in np.random.default_rng(0).integers([3, 30, 9, 2], size=(120, 4)).tolist()

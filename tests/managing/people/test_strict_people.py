@@ -55,8 +55,8 @@ def test_of_many_people_hardly_any_share_an_id():
 
 @pytest.mark.parametrize("least_known", [1, 1000])
 def test_growth_keeps_ids_and_doubts(tmp_path, monkeypatch, least_known):
-    monkeypatch.setattr(run, "_LEAST_KNOWN", least_known)
-    monkeypatch.setattr(run, "_MOST_NEW", 2)
+    monkeypatch.setattr(run, "_MIN_KNOWN_LANES", least_known)
+    monkeypatch.setattr(run, "_MAX_NEW_FRACTION", 2)
     first = [*singles("v", -0.21, 0.21, 5), *singles("turned", 5.3, turn_deg=60)]
     before = found(tmp_path, *first, strict=True)
     crowd = video("crowd", *(Seen(0.5 * AXES[number], 6 * number) for number in range(1, 8)))
@@ -66,7 +66,7 @@ def test_growth_keeps_ids_and_doubts(tmp_path, monkeypatch, least_known):
 
 
 def test_a_takedown_of_any_part_of_a_person_doubts_the_main_part(tmp_path, monkeypatch):
-    monkeypatch.setattr(parting, "_NAMED", 1)
+    monkeypatch.setattr(parting, "_MAX_NAMED_PARTS", 1)
     monkeypatch.setattr(parting, "CELL", 1)
     rows = found(tmp_path, *singles("v", 0, 0.1), *singles("turned", 0.3, turn_deg=60), strict=True)
     for lane, doubted in (("v0 0 0", ["turned0"]), ("turned0 0 0", ["v0", "v1"])):

@@ -348,6 +348,6 @@ def test_a_workbook_that_unpacks_to_too_much_is_refused(table, monkeypatch):
     for index in range(100):
         book.active.append([f"{index:030000}"])
     book.save(table)
-    monkeypatch.setattr("faceloom.inputs._workbooks.MOST_UNPACKED_MIB", 1)
+    monkeypatch.setattr("faceloom.inputs._workbooks.MAX_UNPACKED_MIB", 1)
     with pytest.raises(UserError, match="unpacks to 2 MiB"):
         found(table)
