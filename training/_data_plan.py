@@ -1,4 +1,9 @@
-"""Describe the datasets of a training run for ``train --plan``, without reading any sample or model weights."""
+"""Describe the datasets of a training run for ``train --plan``, without reading any sample or model weights.
+
+A dataset may store samples that training skips, such as those that a reviewer dropped. A *split* takes the validation
+samples from a training dataset, by having training skip them too. A dataset's *layer* of latents records how it was
+made (its *origin*), and a *recipe* holds the settings that turn samples into the model's input.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -41,6 +46,9 @@ def describe_data(
     """
     num_samples = 0
     for table in map(SampleTable, data):
+        # A split lists all that training skips in the datasets that it covers, as one string of space-separated clip
+        # ids per part (group of files). These are subtracted from all stored samples. Without such a list, `count()`
+        # already omits the skipped samples.
         skipped_by_part = new_split.data.get(table.record.checksum) if new_split else None
         num_samples += (
             table.count("stored") - len(" ".join(skipped_by_part.values()).split())
@@ -61,8 +69,13 @@ def describe_data(
     recipe = Recipe(config.data, config.codec, config.reference, config.weight)
     origins = [_read_layer_origin(root, recipe, weights=False) for root in data]
     _check_datasets_mixable(data, origins)
+
+    # This is called only for its check that `reference.frame` suits the layer.
     _apply_layer_layout(recipe, origins[0])
     if held_out is not None:
         _read_layer_origin(held_out, recipe, weights=False)
+
+    # A LoRA adapter should learn from landmarks that lie on the face and begin in the portrait's pose, which only the
+    # drawing mode `first` gives.
     if config.lora.rank and (note := describe_mode_problem(origins[0].landmarks.mode)):
         yield f"note: {note}"

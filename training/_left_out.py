@@ -4,7 +4,12 @@ A dataset *leaves out* some of its stored samples, such as those that a reviewer
 ``run.json`` when it begins, so that a later review does not change a run that is under way.
 
 Samples are listed by the checksum of their dataset, and then by *part*: the files of one *block*, which is a group of
-clips that were curated together. A *takedown* permanently removes footage from a dataset.
+clips that were curated together. A part is named by the number of its block. A *takedown* permanently removes footage
+from a dataset.
+
+A dataset's checksum changes when it grows by further blocks or has a takedown, so a saved list may be filed under an
+earlier checksum. :func:`find_earlier` returns that one, or None if the list has the current checksum or does not belong
+to the dataset. A run keeps reading only the blocks that existed when it began.
 """
 
 from collections.abc import Sequence
@@ -46,6 +51,8 @@ class LeftOutSamples:
             UserError: If a dataset or the run's record cannot be read.
         """
         held_out_roots = [] if job.held_out is None else [job.held_out]
+
+        # `resume` may be set although the folder holds no run yet, and the run is then new.
         if not job.resume or RECORD not in file_names(job.out):
             return cls(_read_current_lists(job, job.data), _read_current_lists(job, held_out_roots))
 
@@ -89,11 +96,15 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
         None if there is nothing to report, or if the datasets cannot be read.
     """
     try:
+        # A record without saved lists gives nothing to compare with, so no dataset is read.
         current_lists = _read_current_lists(job, job.data) if initial_lists else {}
         num_newly_left_out = 0
         has_grown = False
         for record in map(DatasetRecord.load, job.data if initial_lists else ()):
             initial_checksum = find_earlier(record, initial_lists) or record.checksum
+
+            # `grown_from` maps each earlier checksum to the number of blocks that the dataset had then. Only these
+            # blocks are compared, because the run reads no others.
             num_initial_blocks = record.grown_from.get(initial_checksum, record.manifest.blocks)
             newly_left_out = _collect_clip_ids(
                 current_lists.get(record.checksum, {}), num_initial_blocks

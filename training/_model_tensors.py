@@ -22,11 +22,15 @@ def iter_model_tensors(folder: Path) -> Iterator[tuple[str, Tensor]]:
         UserError: If a file is missing or damaged.
     """
     projector_folder = folder / "face_projector"
+
+    # `Weights` yields the tensors of a component's files. `from_release` maps a stored name to that in `PortraitModel`.
     for name, tensor in Weights(folder / "transformer"):
         yield from_release(name), tensor
     if projector_folder.is_dir():
         for name, tensor in Weights(projector_folder):
             yield f"face.{name}", tensor
+
+    # The guider's folder is `guider/` in the diffusers layout, and `pose_guider/` in the release's.
     for name, tensor in Weights(folder / ("guider" if projector_folder.is_dir() else "pose_guider")):
         if not name.startswith("decoder."):
             yield f"guider.{name}", tensor

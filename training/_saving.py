@@ -3,6 +3,10 @@
 A run checks the free space when it starts. If checkpoints later keep failing, it pauses and retries until the user has
 made room. A *stage* is a phase of training with its own trained parameters. All ranks must make a *collective call*
 together.
+
+Each rank regularly tells its *heartbeat* what it is doing, and for how long that may last. A rank that stays silent for
+longer ends the run. ``Stop.agreed`` is a collective call that says whether a signal has asked any rank to stop. In a
+``World``, ``world`` is the number of ranks, and ``first`` is true on rank 0.
 """
 
 import logging
@@ -49,6 +53,9 @@ def count_checkpoint_bytes(config: TrainConfig, stage: int, model: nn.Module) ->
         model: Only its parameters' names and shapes are used, so it may be on the meta device.
     """
     num_weight_copies = 2 if config.ema.decay else 1
+
+    # AdamW keeps two moments per parameter. Muon keeps one for the matrices that it trains, and leaves the other
+    # parameters to AdamW.
     num_moments = 1 if config.optimizer.muon else 2
 
     # A checkpoint holds the float32 weights, and their moving averages if enabled, of all that has been trained so far.
@@ -74,11 +81,16 @@ def check_disk_space(
     Raises:
         UserError: On all ranks, if the next checkpoint does not fit.
     """
+    # Start at the next stage if the current one is complete.
     remaining_sizes = checkpoint_bytes[position.stage + (position.stage_step == config.stages[position.stage].steps) :]
     if not remaining_sizes:
         return
 
+    # Gather the host name of each rank, in rank order.
     hosts = checkpoints._gather_results(socket.gethostname)
+
+    # Without a scratch folder for uploads, all ranks write straight to one shared folder, which rank 0 checks. The
+    # checkpoints that are already there count towards the peak, but need no further space.
     if checkpoints._scratch is None:
         folder = checkpoints._folder
         remedy = "make room"
@@ -144,10 +156,13 @@ class CheckpointSaver:
         checkpoints = self._checkpoints
         self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
         checkpoints.wait()  # Only after waiting do all ranks know whether the previous save succeeded.
+
+        # `_failed` is the error message of the previous save, or None if that succeeded.
         if not is_last and checkpoints._failed is None:
             checkpoints.save(step, tensors, facts)
             return False
 
+        # `_save_now` blocks, and returns an error message or None. `pause_s` stays 0 unless an attempt fails.
         pause_s = 0
         deadline = math.inf
         while failure := checkpoints._save_now(step, tensors, facts):
@@ -162,6 +177,8 @@ class CheckpointSaver:
 
         if pause_s:
             self._log_on_rank_zero(NOTE, f"the checkpoint of step {step} is written; no step was lost")
+
+        # A signal may have arrived during the retries, after the caller last checked for one.
         return bool(pause_s) and self._stop.agreed(self._world.device)
 
     def _wait_before_retry(self, step: int, seconds: int, deadline: float) -> float:

@@ -171,10 +171,12 @@ class Checkpoints:
         self._scratch: Scratch | None = None
         """Where files are written before they are uploaded. It is None if the checkpoints' folder is local."""
         self._is_quiet = False
+        """Whether a failed save is not logged, because the caller of :meth:`_save_now` reports it."""
         self._gather_results(self._prepare_folder)
         self._has_checkpoint = self._gather_results(
             lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder))
         )[0]
+        """Whether the run has any checkpoint, which the message about a failed save mentions."""
 
     def due(self, step: int) -> bool:
         """Return whether a regular checkpoint is due after ``step`` steps."""
@@ -201,8 +203,13 @@ class Checkpoints:
         """
         self.wait()
         flat_tensors = dict(_flatten_tensors(tensors))
+
+        # Copy the facts through JSON. The thread then sees no later change, and they can be compared with the facts of
+        # a stored record.
         facts_copy = json.loads(json.dumps(facts, allow_nan=False))
         if self._config.asynchronous:
+            # Make a plain, blocking copy in host memory. The four options that are off are pinned memory, shared
+            # memory, staging in a thread and non-blocking copies.
             stager = DefaultStager(StagingOptions(False, False, False, False))
             host_tensors = stager.stage(flat_tensors)
             assert isinstance(host_tensors, dict)
@@ -344,6 +351,7 @@ class Checkpoints:
         target = self._folder / f"step-{step:08d}"
         staging_folder = _get_temporary_path(target) if self._scratch is None else self._scratch.file()
         try:
+            # There is nothing to write if rank 0, whose result is the first, finds that this checkpoint already exists.
             if self._gather_results(lambda: self._prepare_target(staging_folder, target, facts))[0]:
                 return None
             # Copying ahead is disabled, because it would wait for this thread's current GPU. That is the first GPU,
@@ -375,6 +383,7 @@ class Checkpoints:
             # No error may end the run here, because the model in memory is worth more than this copy of it.
             return _describe_error(error)
         finally:
+            # Each rank has its own staging folder for uploads. A local one is shared, so only rank 0 removes it.
             if self._scratch is not None or self._rank == 0:
                 shutil.rmtree(staging_folder, ignore_errors=True)
         return None
@@ -433,6 +442,9 @@ class Checkpoints:
         num_kept = 0
         has_newer = False
         seen_stages = set()
+
+        # The folders come newest first, so the first checkpoint that is seen of a stage is its last one. A damaged or
+        # incomplete folder never counts as kept, and is deleted once enough newer ones are.
         for path in _list_checkpoint_folders(self._folder):
             checkpoint = None if path in self._damaged_paths else _read_if_complete(path)
             is_interim = checkpoint is not None and INTERIM in checkpoint.facts
@@ -492,6 +504,8 @@ class Checkpoints:
                     return
                 if uses_local_copy:
                     self._gather_results(partial(_remove_copies, folder, damaged_by_rank[self._rank]))
+
+        # `max` picks a list that is not empty, so the message names one of the damaged files.
         raise _DamagedError(f"{checkpoint.path / max(damaged_by_rank)[0]} is damaged: its checksum does not match")
 
     def _open_folder(self, checkpoint: Checkpoint, exit_stack: ExitStack) -> Path:
@@ -594,6 +608,7 @@ def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> lis
 
     deadline = time.monotonic() + NFS_CACHE_S
     while missing_files := [name for name in files if _read_size(folder / name) != files[name]["bytes"]]:
+        # `_identify_disk` returns None unless the folder is on one of this machine's own disks.
         if time.monotonic() >= deadline or _identify_disk(folder):
             break
         time.sleep(1)

@@ -13,6 +13,10 @@
 - The *release* is SkyReels-A1's published weights and inference code.
 - A *stand-in* is a small model for trying out training on CPUs. The *preview* is one that learns only how lips and eyes
   move.
+
+In the code, a section's ``part`` is something else: the key under which a configuration file holds the settings of that
+command. A field with ``exclude_if`` is omitted from the stored configuration while the condition holds, as it does for
+the default. "Eq. 7" and "the paper" refer to SkyReels-A1's paper.
 """
 
 import re

@@ -14,6 +14,8 @@ def loss_line(run: AnyPath) -> str:
         run: The folder of the run.
     """
     run = location(run)
+
+    # Skip the lines with validation results, which have no `loss`.
     reports = [report for report in _read_metrics(run) if "loss" in report]
     losses = [report["loss"] for report in reports if report["stage"] == reports[0]["stage"]]
     return (

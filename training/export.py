@@ -127,6 +127,8 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     if is_remote(checkpoint):
         checkpoint = _download_checkpoint(checkpoint)
     stored_checkpoint = _read_local_checkpoint(checkpoint)
+
+    # A checkpoint lies at RUN/checkpoints/step-N, and the run's record supplies the configuration.
     run = checkpoint.absolute().parent.parent
     config, drawings = _read_run_settings(run)
     drawing_settings = {**drawings, "layout": config.data.layout}
@@ -150,12 +152,17 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
         "ema": ema,
     }
     record |= {"drawings": drawings, "fps": FPS, "config": config.model_dump(mode="json")}
+
+    # Record which SigLIP made the face tokens. A tower's fingerprint is a hash of its weights, and there may be several
+    # if the run mixed datasets.
     towers = find_run_towers(run)
     record |= serialise_towers(towers)
     notes: tuple[str, ...] = (f"note: {PREVIEW_NOTE}",) if config.model.scratch.preview else ()
     if len({tower.fingerprint for tower in towers}) > 1:
         notes += (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
 
+    # An adapter is written without building the model. Its record gets the hash of the base model's weights (`BASE`),
+    # which the run stored among the settings that determine its result (`deciding`).
     if layout == "adapter":
         with _create_folder_atomically(out) as folder:
             write_adapter(folder, config.lora, weights)
@@ -173,6 +180,8 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
         )
 
     if config.lora.rank:
+        # Merge an adapter only into the very weights on which it was trained. Also record whether these are the
+        # release's, because such a model is animated with the smoothing of SkyReels-A1's code.
         base_folder = find_base_model(config)
         check_base_model(base_folder, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
         record[_FROM_RELEASE_KEY] = is_based_on_release(base_folder)
@@ -307,6 +316,9 @@ def _copy_siglip_and_list_notes(
     """
     init = config.model.init
     notes = []
+
+    # If the towers are known, only a SigLIP with the same weights is copied. Otherwise the first complete one that is
+    # found will do. Both functions return whether they found one.
     if not (
         _copy_tower(folder, init, towers) if towers else copy_siglip(folder, init, _list_dataset_siglip_models(run))
     ):
@@ -383,6 +395,9 @@ def _write_guider(folder: Path, model: PortraitModel, config: TrainConfig) -> No
     saved on its own.
     """
     guider = model.guider
+
+    # `LandmarkGuider` is the VAE encoder. Load the VAE from which it started, and put the trained encoder into it. The
+    # string "model.guider" names the setting for error messages.
     if isinstance(guider, LandmarkGuider):
         vae = load_vae(guider_source(config.model, config.codec), "fp32", "model.guider")
         vae.encoder = guider.encoder
@@ -396,6 +411,8 @@ def _write_guider(folder: Path, model: PortraitModel, config: TrainConfig) -> No
 def _write_model(folder: Path, class_name: str, model_config: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:
     """Create ``folder``, and write one component to it in diffusers' format: safetensors files and a ``config.json``."""
     folder.mkdir()
+
+    # `{suffix}` goes before the file's extension, where it numbers the files if there are several.
     save_torch_state_dict(
         dict(tensors), folder, filename_pattern=WEIGHTS.replace(".", "{suffix}.", 1), max_shard_size=_FILE_SIZE
     )
@@ -462,6 +479,8 @@ def _make_random_inputs(model: PortraitModel) -> dict[str, Tensor]:
     """Return reproducible random arguments for one forward pass of the model, with a batch size of 1."""
     generator = torch.Generator().manual_seed(0)
     noisy, reference = torch.randn(2, 1, *model.latent_shape, generator=generator)
+
+    # Any timestep would do. SigLIP gives 729 face tokens of 1152 channels, and `renders` are the landmark drawings.
     return {
         "noisy": noisy,
         "timestep": torch.tensor([500]),

@@ -50,6 +50,8 @@ class Job:
         hold_out_people: float | None = None,
         _launcher: RankLauncher | None = None,
     ) -> None:
+        # The constructor is written by hand to convert the paths. It bypasses attribute assignment, which a frozen
+        # dataclass forbids.
         vars(self).update(
             config=config,
             data=tuple(map(find_dataset, data)),

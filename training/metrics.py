@@ -224,6 +224,9 @@ class Metrics:
         """Record and print the results of the validation after ``step``, such as ``held_out`` and ``held_out/t0100``."""
         if self._file and values:
             self._write_values(step, values)
+
+            # Names without a slash are the main results. The scores of generated videos get their own lines: `self/`
+            # for clips driven by their own landmarks, and `cross/` for a portrait driven by another person.
             summary = ", ".join(_describe_value(name, values) for name in values if "/" not in name)
             self._display.line(f"step {step}: {summary}")
             for prefix in ("self/", "cross/"):

@@ -3,6 +3,11 @@
 Validation says little about new faces if the model was trained on the same people. This module looks for four kinds of
 overlap: the same person, the same source video, a copy of the same footage, and a similar face. It only returns notes
 for the user, and never stops a run.
+
+A *build* is a dataset that was made from footage, and a *repack* is a copy of some or all of its samples. A *clip* is
+here one tracked face, with all its samples. A *signature* is a clip's stored fingerprint for finding copies and similar
+faces. A dataset's checksum changes when it grows or footage is removed, and each such version is a *state*. A run's
+*lineage* lists the samples that it used, and those on which the runs that it started from were trained.
 """
 
 from collections.abc import Iterator, Sequence
@@ -118,6 +123,7 @@ def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_
     current_uses = [use for use in uses if use.trains and not use.parent]
 
     # If one dataset was split into training and validation samples, the split has already reported its own overlap.
+    # `states[0]` is a dataset's state when the run began, so equal values mean the same dataset.
     split_uses = [
         use for use in current_uses if use.states[0] == val_use.states[0] and _get_shared_fraction(use, val_use) == 0
     ]
@@ -246,6 +252,9 @@ def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str
     with gathered([clip_set.root for clip_set in clip_sets], clip_ids) as (signatures, order):
         set_index = np.repeat(np.arange(len(clip_sets)), [*map(len, clip_ids)])[order]
         is_val = set_index == 0
+
+        # A link joins a validation clip and a training clip, `a` and `b` in either order, that show the same footage.
+        # Clips of the same source are not compared.
         links = find_links(signatures, codes_of(clips["source"])[order], is_val)
         copied_clips = {link.a if is_val[link.a] else link.b for link in links}
         # Face embeddings are grouped by their size, and can only be compared within a group.
@@ -261,6 +270,8 @@ def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_Cl
     """Return how many people and how many source videos occur in both the validation set and a training set."""
     val_tracks = val_set.tracks
     train_tracks = pa.concat_tables(train_set.tracks for train_set in train_sets)
+
+    # A person is shared if either the name or the id that face clustering gave occurs on both sides.
     matches = (
         pc.is_in(val_tracks[column], train_tracks[column].combine_chunks(), skip_nulls=True)
         for column in ("name", "person")

@@ -71,6 +71,9 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
     if not job.resume:
         # Check this here, because a restarted rank resumes, and so would not refuse the folder of an earlier run.
         refuse_second_start(job.out)
+
+    # Mark the run as running in its folder, and record a final failure there. This process does so instead of rank 0,
+    # because only it knows whether a failure leads to a restart.
     with RunStateWriter(job.out, leads=True).recording(job.resume):
         _launch(job, address, workers)
     return True
@@ -78,7 +81,8 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
 
 def _launch(job: Job, address: str | None, workers: int | None) -> None:
     """Connect to the cluster, check that it can run the job, train to the end, and disconnect."""
-    # Rank 0 makes the same split into training and validation data, but what it prints stays on its node.
+    # Rank 0 makes the same split into training and validation data, but what it prints stays on its node. `drawn` is
+    # set only if the split is new, and not restored for a resumed run.
     if (split := resolve_run_split(job)) and split.drawn:
         for line in split.drawn.notes:
             logger.log(NOTE, line.removeprefix("note: "))
@@ -87,11 +91,18 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
     num_gpus = int(resources.get("GPU", 0))
     try:
         num_ranks = count_ranks(job.config, workers, resources)
+
+        # Tell the ranks how they were started, which they cannot detect. They store it for the command that resumes the
+        # run.
         job = replace(job, _launcher=RankLauncher("ray", num_ranks, address or os.environ.get("RAY_ADDRESS") or None))
         # Check this now, because the ranks may wait an hour for room before they can check it themselves.
         check_rank_count(job.config, num_ranks, count_done_steps(job))
         if not num_gpus:  # Warn here, because the ranks' own warning is printed on their nodes.
             warn_if_large_for_cpu(job.config, cores=num_ranks)
+
+        # A node may get ranks only if it can read the datasets and any checkpoint to start from, and can write to the
+        # run's folder. That folder is created provisionally for this check, and removed again if it stays empty.
+        # Meanwhile, the warnings that rank 0 posts are shown here.
         input_requirements = list_required_records([*job.data, job.held_out], find_start_checkpoint(job))
         with (
             provisional_folder(job.out),
@@ -110,6 +121,8 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
     while True:
         # After a failure, too few nodes are no error, because a lost node may be replaced.
         min_ranks = 0 if num_failures else num_ranks
+
+        # The selector excludes the nodes that fail their check. The call raises if that leaves too few for `min_ranks`.
         node_selector = select_nodes(job.config, device, min_ranks)
         wait_for_room({device: 1.0}, num_ranks, job.config.parallel.wait_s, node_selector)
         # Select again, because the room may be on an unsuitable node that has just joined.
@@ -120,9 +133,12 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
             _build_trainer(job, num_ranks, device, node_selector).fit()
             return
         except TrainingFailedError as error:
+            # `wait_for_room` reserves nothing, so the ranks may still find no room. That does not count as a failure.
             if isinstance(getattr(error, "controller_failure", None), WorkerGroupStartupTimeoutError):
                 logger.log(NOTE, "another job took the room; waiting again")
                 continue
+
+            # Count only the failures since the latest new checkpoint.
             previous_step = saved_step
             saved_step = _saved_step(job)
             num_failures = 1 if saved_step != previous_step else num_failures + 1
@@ -193,6 +209,8 @@ def _run_rank(config: dict[str, Any]) -> None:
     folder: Path = config["folder"]
     if folder.is_dir():
         os.chdir(folder)  # Ray Train has changed to a folder of its own
+
+    # Pass rank 0's warnings on to the launching process, because its own output stays on its node.
     if os.environ.get("RANK") == "0":
         post_warnings()
     train(config["job"])

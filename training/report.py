@@ -83,6 +83,8 @@ class Reporter:
         dist.all_reduce(sums)
         sums = sums.cpu()
 
+        # The first four entries add up over the steps. Entry 4, the damaged samples, is already a running total, and
+        # the flags follow it.
         self._sums += sums[:4]
         self._steps += 1
         self._loss_max = max(self._loss_max, sum(result.losses) / num_samples)

@@ -13,7 +13,9 @@ Terms used here:
 - *Drawings* are images of facial landmarks, which the model's *guider* encodes. A *tower* is the SigLIP model that made
   the face tokens.
 - A *rehearsal* is a trial run with two steps per stage. The *preview* is a small model for CPUs.
-- All ranks must make a *collective call* together.
+- All ranks must make a *collective call* together. :func:`run_on_rank_zero` and :func:`run_on_all_ranks` are such
+  calls, which raise a rank's :class:`UserError` on all of them. The former gives every rank the result of rank 0.
+- Each rank tells its *heartbeat* what it is doing. A watchdog ends the run if a phase takes longer than it may.
 """
 
 import gc
@@ -131,6 +133,8 @@ def train(job: Job) -> bool:
         # On Ray, the launching process records the run's state instead, because it knows whether a failure is final.
         if job._launcher is None:
             cleanup.enter_context(state_writer.recording(job.resume))
+
+        # Do not fall back to CPUs silently for a pretrained model if the machine has a GPU that torch cannot use.
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
             raise UserError(f"{fault}; or, to train on CPUs anyway, set CUDA_VISIBLE_DEVICES=''")
         check_batch(job.config, world.world)  # Check the real batch size, before a rehearsal reduces it.
@@ -139,6 +143,8 @@ def train(job: Job) -> bool:
         if job.rehearsal:
             job = _rehearsal.shorten_job(job, world.world)
             run_on_rank_zero(world, partial(_rehearsal.clear_rehearsal, job.out))
+
+        # Check that all ranks have the same code, and can use the run's folders.
         check_ranks(job, world, cleanup)
 
         run = _TrainingRun(_fit_to_gpus(job, world), world, state_writer.record_failure)
@@ -159,7 +165,8 @@ class _TrainingRun:
     def __init__(self, job: Job, world: World, on_hang: Callable[[str], None]) -> None:
         self._on_hang = on_hang
 
-        # Decide on the validation split, and keep the settings with which a resumed run began.
+        # Decide on the validation split, and keep the settings with which a resumed run began. With a split, one of the
+        # training datasets is also the held-out one, and each side leaves out the samples of the other.
         self._split = split = run_on_rank_zero(world, partial(resolve_run_split, job))
         self._job = job = replace(job, held_out=job.data[split.dataset]) if split else job
         weight_config = run_on_rank_zero(world, partial(resolve_loss_weight, job))
@@ -171,6 +178,8 @@ class _TrainingRun:
 
         # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
         self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job))
+
+        # `drawn` is set only if the split was just made. A resumed run's saved lists already include its split.
         if new_split := split.drawn if split else None:
             self._left_out = replace(self._left_out, data=new_split.data, held_out=new_split.held_out)
 
@@ -182,6 +191,8 @@ class _TrainingRun:
         data = run_on_all_ranks(world, self._check_stages)
         has_same_plan = run_on_rank_zero(world, lambda: data.plan.digest) == data.plan.digest
         raise_on_all_ranks(world, None if has_same_plan else _SAMPLE_MISMATCH_MESSAGE)
+
+        # Adopt the frame layout (`data.layout`) with which the datasets' latents were encoded.
         self._config = self._config.model_copy(update={"data": data.recipe.data})
         self._digest = data.plan.digest
         self._drawings = data.drawings
@@ -191,6 +202,7 @@ class _TrainingRun:
         # Claim the run's folder, and record which datasets the run uses.
         self._course = run_on_rank_zero(world, lambda: claim_run_folder(job, self._build_record(), data.plan))
         """The checkpoint of another run to start from, if any, and notes on the start and on changed stages."""
+        # Register the run with its datasets, so that a later removal of somebody's footage can find it.
         run_on_rank_zero(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))
         self._split_notes = new_split.notes if new_split else ()
         if new_split and job.held_out and not job.rehearsal:
@@ -247,6 +259,7 @@ class _TrainingRun:
             ) as heartbeat,
             Stop() as stop,
         ):
+            # Print the run's notes. Most of them matter only if steps are left to train.
             if config.model.scratch.preview:
                 metrics.say(f"note: {PREVIEW_NOTE}")
             for line in self._split_notes:
@@ -262,6 +275,9 @@ class _TrainingRun:
                 metrics.say(self._left_out.note)
             if config.weight.variant != self._job.config.weight.variant and position.step < total_steps:
                 metrics.say(f"note: this run keeps weight.variant={config.weight.variant}, with which it began")
+
+            # This holds if the run has no checkpoint of its own yet. Both are None if it starts from the initial
+            # weights.
             is_fresh_start = checkpoint is self._course.start
             drawing_notes = self._describe_drawings() if is_fresh_start else ()
             for note in filter(None, [*self._course.notes, *self._tokens.notes, self._sharding_note, *drawing_notes]):
@@ -280,6 +296,8 @@ class _TrainingRun:
                 if was_stopped and position.step < total_steps:
                     metrics.say(f"stopped by a signal after step {position.step}; {self._describe_resume()}")
                     return False
+
+                # The next pass starts from the checkpoint that was just saved.
                 checkpoint = self._checkpoints.latest()
                 if checkpoint is None or checkpoint.step != position.step:
                     raise UserError(f"the checkpoint of step {position.step} is damaged; {self._describe_resume()}")
@@ -307,6 +325,8 @@ class _TrainingRun:
         drawings = {**self._drawings, "layout": self._config.data.layout}
         if self._base is not None:
             return [describe_drawing_mismatch(self._base, drawings), describe_mode_problem(drawings["mode"])]
+
+        # Only a model that uses the VAE can be exported for SkyReels-A1's code.
         return [drawings_note(drawings)] if self._config.codec.codec == "vae" else []
 
     def _train_stage(
@@ -328,6 +348,9 @@ class _TrainingRun:
         stage_config = config.stages[position.stage]
         heartbeat.begin(position.step, f"building stage {stage_config.name}")
         data = self._open_stage_data(position.stage)
+
+        # Check that the data plan is the one that the checkpoint followed. `consumed` is 0 if the checkpoint comes from
+        # a run with another plan, and the samples then start from the beginning.
         if checkpoint is not None and position.consumed:
             resume(checkpoint.facts["data"], data.plan)
 
@@ -356,6 +379,9 @@ class _TrainingRun:
 
                 is_stage_end = position.stage_step == stage_config.steps
                 is_save_overdue = self._checkpoints.overdue()
+
+                # The ranks agree here on whether to stop, and on whether a save is overdue (`reporter.saving`).
+                # `batches.replaced` counts the damaged samples.
                 should_stop = reporter.step(
                     position, result, batches.replaced, stop.requested, is_stage_end, is_save_overdue
                 )
@@ -369,6 +395,8 @@ class _TrainingRun:
                         should_stop |= self._save_checkpoint(
                             saver, stage, data, position, is_due=is_save_due, is_last=should_stop or is_last_step
                         )
+
+                    # Log a background save that has failed in the meantime.
                     self._checkpoints.poll()
                     if not should_stop and position.stage_step in validation_steps:
                         validate(position)
@@ -502,8 +530,11 @@ class _TrainingRun:
             """Open the held-out clips, and map the index of each validated clip to a clip of another person, if it has
             one.
             """
+            # Shuffle a split, because validation takes the first clips, which would all come from one video.
             held_out = (ShuffledHeldOut if self._split else HeldOut)(root, data.recipe, self._left_out.held_out)
             local_pairs = pair_with_other_people(root, held_out, config.samples) if self._world.first else {}
+
+            # All ranks give up here if one has failed, instead of waiting for it in the collective call that follows.
             guard.sync_failures()
             other_person_clips = run_on_rank_zero(self._world, lambda: local_pairs)
             if "face" in trained_inputs and not other_person_clips:
@@ -532,6 +563,8 @@ class _TrainingRun:
                 values = validation._measure_all(stage.model, position.step, other_person_clips)
             release_memory(self._world.device)
             metrics.log_validation(position.step, values)
+
+            # Judge the use of the inputs only once the stage has had enough steps to teach it.
             if position.stage_step >= find_first_verdict_step(stage.config) and not self._job.rehearsal:
                 progress_phrase = (
                     f"after {position.stage_step} of {stage.config.steps} steps of stage {stage.config.name}"
@@ -604,6 +637,9 @@ class _TrainingRun:
         job = self._job
         config = self._config
         base_entry = {} if self._base is None else {BASE: hash_base_model(self._base)}
+
+        # `deciding` holds what determines the trained weights, and is compared when the run resumes. For a LoRA
+        # adapter, that includes a hash of the base model.
         return {
             "config": config.model_dump(mode="json"),
             "deciding": {**config.deciding, "samples": self._digest, **base_entry},

@@ -81,8 +81,14 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Posit
         if not resume:
             refuse_second_start(out)
         stored_record = read_record(out)
+
+        # Both functions return one line per changed setting. `find_conflicts` allows changes to the steps that are
+        # still to come.
         compare = differences if position is None else partial(find_conflicts, position=position)
         conflicts = compare(stored_record["deciding"], record["deciding"])
+
+        # `samples` is a hash of the datasets and of their order. If it has changed, also name any takedowns, which may
+        # explain that.
         if stored_record["deciding"].get("samples") != record["deciding"].get("samples"):
             conflicts += told_of(map(location, record["data"])) if "data" in record else []
         if conflicts:

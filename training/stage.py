@@ -119,6 +119,7 @@ class Stage:
                 self.ema.resume(checkpoint.facts["ema_updates"])
             return
 
+        # Load only what the checkpoint has. Parameters that this stage is the first to train keep their initial values.
         section = "model" if self.ema is None else "ema"
         checkpoints.load(checkpoint, {section: trainable_state(self.model, checkpoint.names(section) & self.trained)})
         self.ema = self._create_ema()
@@ -160,7 +161,13 @@ class Stage:
         batch_clip_ids: list[tuple[str, ...]] = []
         for micro_index in range(num_micro_batches):
             prepared = self._move_to_device(next(batches))
+
+            # Add noise to the latents and apply dropout. The target is the true velocity, and the weight is that of
+            # each cell in the loss.
             inputs, target, weight = model_inputs(prepared, self._schedule, self._encoder, self.dtype)
+
+            # This context postpones the averaging of gradients between the ranks to the last micro-batch, as far as the
+            # strategy allows.
             with accumulation(self.model, last=micro_index == num_micro_batches - 1):
                 sample_losses = velocity_loss(self.model(**inputs), target, weight)
                 # Divide by this rank's number of samples only, because DDP and FSDP average the gradients over the

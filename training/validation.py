@@ -4,6 +4,11 @@ It also measures whether the model *uses* each input, as the factor by which the
 Clips are addressed by their index in the held-out dataset. The *reference* is the portrait to animate, and the *driver*
 is the clip whose landmarks supply the motion. The *guider* is the part of the model that encodes drawings of landmarks,
 and the *codec* decodes latents into frames.
+
+The model takes landmarks either as latents (the argument ``landmarks``) or as drawings (``renders``), depending on the
+training stage. The *guard's* ``sync_failures`` precedes each collective operation, so that all ranks give up together if
+one has failed. In a sample's fields, ``__key__`` is the clip's id, and ``n_valid`` in ``meta.json`` is the number of
+frames before the padding.
 """
 
 import logging
@@ -77,6 +82,7 @@ class Validation:
         self._dtype = dtype
         self._out = location(out)
         self._frozen_landmarks: dict[str, tuple[Tensor, Tensor]] = {}
+        """The latents of each clip's landmarks with a motionless head and with motionless lips, by clip id."""
         self._guard = _guard or ValidationGuard(world, strict=True)
         self._reported_omissions: set[str] = set()
 
@@ -96,6 +102,8 @@ class Validation:
         timesteps = self._config.timesteps
         num_clips = min(self._config.samples, len(self._held_out))
         swapped_names = tuple(_SWAPPED_INPUTS) if num_clips > 1 else ()
+
+        # The last axis holds the loss with the clip's own inputs, and then the loss with each swapped input.
         loss_table = torch.zeros(
             num_clips, len(timesteps), 1 + len(swapped_names), dtype=torch.float64, device=self._world.device
         )
@@ -173,6 +181,8 @@ class Validation:
                 fields = self._held_out._read_landmarks(clip_index)
                 frozen_landmarks = self._get_frozen_landmarks(fields, redrawer)
                 masks = mask_face_and_mouth(fields, self._held_out.recipe.data.shrink)
+
+                # The timestep 0 is arbitrary, because face tokens do not depend on it.
                 other_face = (
                     self._held_out.prepared([other_person_clips[clip_index]], 0).face_tokens
                     if clip_index in other_person_clips
@@ -222,6 +232,8 @@ class Validation:
             scored_frames = slice(int(self._held_out.recipe.data.layout == "ref1+48"), num_valid_frames)
             with self._skip_on_error("the scores of the videos"):
                 scores = score_video(generated_frames[scored_frames], true_frames[scored_frames], reference[0])
+
+                # The third panel is captioned `truth` if a clip drives itself, and `driver` otherwise.
                 local_scores.append(
                     {f"{'self' if 'truth' in panels else 'cross'}/{name}": scores[name] for name in scores}
                 )
@@ -242,6 +254,7 @@ class Validation:
         Yields:
             The path for the video, the index of the driving clip, and the frames of the video's four panels by caption.
         """
+        # Each pair is the clip that supplies the portrait, and the clip that supplies the motion.
         pairs = [(clip_index, clip_index) for clip_index in range(min(self._config.videos, len(self._held_out)))]
         pairs += [] if other_person_clip is None else [(0, other_person_clip)]
         folder = self._out / "validation" / f"step-{step:08d}"
@@ -252,6 +265,10 @@ class Validation:
                 prepared = self._held_out.prepared([clip_index], _PURE_NOISE_TIMESTEP).to(self._world.device)
                 arguments = model_inputs(prepared, self._schedule, None, self._dtype).arguments
                 landmarks = next(arguments[name] for name in _SWAPPED_INPUTS["landmarks"] if name in arguments)
+
+                # The file is named after the ids of its clips, so that it can be deleted when one of them is removed
+                # from the dataset. The name stays None, and the video is dropped, if another person's motion cannot be
+                # drawn.
                 name = prepared.clip_ids[0] if driver_index == clip_index else None
                 if driver_index != clip_index:
                     with self._skip_on_error("the video that another person drives"):

@@ -26,6 +26,8 @@ def list_validation_steps(config: ValidationConfig, stage: StageConfig, num_earl
     These are the regular intervals, counted from the start of the run, the step of the first verdict, and the stage's
     end.
     """
+    # The first stage also validates before its first step. A later one does not, because the previous stage has just
+    # ended with a validation.
     first_step = config.every - num_earlier_steps % config.every if num_earlier_steps else 0
     return {*range(first_step, stage.steps, config.every), find_first_verdict_step(stage), stage.steps}
 
@@ -40,7 +42,12 @@ def list_noisy_timesteps(config: ValidationConfig) -> list[int]:
 
 def count_forward_passes(config: ValidationConfig, ranks: int) -> int:
     """Return the largest number of samples that each rank sends through the model in one validation."""
+    # The loss takes three passes per timestep: with the clip's own inputs, with other landmarks, and with another face.
+    # The verdict takes five per noisy timestep: with the clip's own inputs, with a motionless head, with motionless
+    # lips, and, without the reference image, with its own face and another one.
     passes_per_clip = 3 * len(config.timesteps) + 5 * len(list_noisy_timesteps(config))
+
+    # Classifier-free guidance doubles the samples of each denoising step.
     passes_per_video = config.video_steps * (1 if config.guidance == 1 else 2)
 
     # One extra video is driven by another person.

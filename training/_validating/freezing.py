@@ -27,6 +27,7 @@ def freeze_lips(points_px: np.ndarray, depth: np.ndarray) -> np.ndarray:
 
 def freeze_head(points_px: np.ndarray, depth: np.ndarray, frame: int) -> np.ndarray:
     """Return the landmarks with the head fixed in the pose of ``frame``, while the expression still changes."""
+    # What the rigid motion does not explain is the expression. Add it to the landmarks of the fixed frame.
     return np.asarray(points_px[frame] + points_px - _move_rigidly(points_px, depth, frame))
 
 

@@ -34,6 +34,7 @@ class ValidationGuard:
         self._strict = strict
         self._part = ""
         self._is_in_model = False
+        """Whether a sharded model's forward pass has begun and not finished. It stays set if that pass raises."""
 
     def attempt(self, part: str, action: Callable[[], T]) -> T | None:
         """Run ``action`` and return its result, or return None on all ranks if any of them fails. All ranks must call
@@ -58,6 +59,9 @@ class ValidationGuard:
                 raise
             reason = str(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
             fault = f"{socket.gethostname()} (rank {self._world.rank}): {reason}" if self._world.world > 1 else reason
+
+        # A rank that has failed meets the others at their next `sync_failures`. A rank that has succeeded must
+        # synchronise too, because another may have failed after the action's last such call.
         with suppress(_GivenUpError):
             self.sync_failures(fault)
             return result

@@ -42,11 +42,20 @@ class LandmarkRedrawer:
 
     def __init__(self, held_out: HeldOut) -> None:
         self._recipe = held_out.recipe
+        """The settings that turn samples into the model's input. Its ``landmarks`` is ``rendered`` if the model takes
+        drawings, and ``cached`` if it takes their latents.
+        """
         self._origin = held_out._origin
+        """How the dataset's latents were made: the landmark ``backend``, the drawing settings ``landmarks``, and the
+        settings of the ``codec``.
+        """
 
     def draw_frozen_landmarks(self, fields: Fields) -> tuple[Tensor, Tensor]:
         """Return a sample's landmarks with a motionless head, and with motionless lips."""
         render_config = self._origin.landmarks
+
+        # Take the points as they are drawn for training, and their depth from the stored landmarks. The head is fixed
+        # in the pose of the reference frame, which is the portrait to animate.
         points_px = _place_points(fields, self._backend, render_config)
         depth = record_of(fields).points[..., 2]
         frozen_head_points = freeze_head(points_px, depth, _get_reference_frame(fields["meta.json"], render_config))
@@ -60,10 +69,15 @@ class LandmarkRedrawer:
         """Draw landmarks ``[T, 478, 2]``, and encode the drawings if the stage takes cached landmarks."""
         data_config = self._recipe.data
         drawings = _draw_points(points_px, fields, self._origin.landmarks, data_config.layout)
+
+        # `shrink` downscales the latents for CPUs. Training downscales the drawings too only with `keep_shrunk`.
         if self._recipe.landmarks == "rendered":
             return shrink_drawings(
                 torch.from_numpy(drawings)[None], data_config.shrink if data_config.keep_shrunk else 1
             )
+
+        # Treat the latents like stored ones: round them to bfloat16, downscale them, put frames before channels, and
+        # multiply them by the codec's scaling factor.
         latents = torch.from_numpy(bfloat16_values(self._codec.encode_landmarks(drawings))).bfloat16()
         return latent_scale(self._recipe.codec) * shrunk(latents[None], data_config.shrink).float().transpose(1, 2)
 

@@ -19,6 +19,10 @@ from faceloom.shards.schema import FPS
 logger = logging.getLogger(__name__)
 
 _METRICS = ("lip_gap_correlation", "expression", "relative_pose_deg", "identity_distance")
+"""The metrics that are reported: the correlation of the gap between the lips with the driver's, the mean absolute
+difference of the blendshapes, the mean angle between the head turns since the first frame, and the distance between the
+face and the portrait's according to dlib's face recognition.
+"""
 
 
 def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> dict[str, float]:
@@ -45,8 +49,12 @@ def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray
             return {"face_share": 0.0}
         # Allow no time offset, because a lag would be a fault of training.
         measures = against_driver(face_track, tracker.track(of_frames(driver, FPS)), 0).measures
+
+        # Add `identity_distance`. The measurer serves only for this, so its set of metrics ("v2") has no effect.
         measurer = Measurer(tracker, _load_recogniser(), ["v2"], EvaluateConfig())
         measures |= measurer._measure_similarities(footage, face_track, reference)
+
+    # Each measure has the number of frames on which it is based, and a reason if it has no value.
     if unreliable_metrics := [name for name in _METRICS if name in measures and measures[name].frames < LEAST_FRAMES]:
         reasons = dict.fromkeys(measures[name].reason for name in unreliable_metrics)
         logger.warning("a validation video has no %s: %s", ", ".join(unreliable_metrics), "; ".join(reasons))

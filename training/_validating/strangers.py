@@ -23,11 +23,17 @@ def pair_with_other_people(root: Path, held_out: HeldOut, count: int) -> dict[in
 
     @cache
     def name_people(clip_index: int) -> set[str]:
+        """Return the source video of a clip, and the ids and names of all known people in that source."""
+        # The landmark fields are read only for the sample's metadata. The source is in the set, so that two clips of
+        # one video never count as different people, even if nobody in it is known.
         source = "{dataset}/{source_key}".format_map(held_out._read_landmarks(clip_index)["meta.json"])
         return {source, *people[source]}
 
     count = min(count, len(held_out))
     partners = {}
+
+    # Try the other validated clips first, starting with the next one, and then evenly spaced clips from the rest of the
+    # dataset.
     extra_candidates = range(count, len(held_out), 1 + len(held_out) // _MAX_EXTRA_CANDIDATES)
     for clip_index in range(count):
         for other_index in (*range(clip_index + 1, count), *range(clip_index), *extra_candidates):

@@ -45,6 +45,8 @@ def compute_ablation_losses(
     """
     arguments = inputs.arguments
     (face_mask, mouth_mask) = masks.to(inputs.target.device)[:, None]
+
+    # The model takes landmarks either as drawings (`renders`) or as their latents.
     landmark_key = "renders" if "renders" in arguments else "landmarks"
     # Test the face tokens without the reference. It shows the face too, so the model could otherwise do without them.
     no_reference_arguments = arguments | {"reference": torch.zeros_like(arguments["reference"])}
@@ -57,6 +59,8 @@ def compute_ablation_losses(
 
     true_velocity = model(**arguments)
     (frozen_head, frozen_lips) = frozen or (None, None)
+
+    # Each row is one input: its mask, the prediction with the true input, and the prediction with the replacement.
     rows = (
         (face_mask, true_velocity, predict(arguments, landmark_key, frozen_head)),
         (mouth_mask, true_velocity, predict(arguments, landmark_key, frozen_lips)),
@@ -95,6 +99,8 @@ def list_trained_inputs(stage: StageConfig, parameters: Iterable[str]) -> list[s
     Args:
         parameters: The names of the model's parameters.
     """
+    # The module `face` projects the face tokens. Training any other one (the transformer or the landmark encoder)
+    # teaches the landmarks. An input that is always dropped is not taught.
     trained_modules = {name.partition(".")[0] for name in parameters if stage.trains(name)}
     landmark_inputs = ["head", "lips"] if trained_modules - {"face"} and stage.landmark_dropout < 1 else []
     return landmark_inputs + (["face"] if "face" in trained_modules and stage.face_dropout < 1 else [])
@@ -112,6 +118,8 @@ def describe_unused_inputs(
     """
     for name in trained_inputs:
         mean, low, high = (values.get(f"uses_{name}{suffix}", math.nan) for suffix in ("", "/low", "/high"))
+
+        # A missing value is NaN, for which this comparison is false.
         if (mean if is_final else high) < _MIN_LOSS_RATIO:
             ratio_text = f"uses_{name} is {mean:.3f} " + (
                 "on one clip" if math.isnan(low) else f"({low:.3f} to {high:.3f})"

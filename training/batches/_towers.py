@@ -51,6 +51,9 @@ def read_dataset_tower(root: Path) -> TowerIdentity | None:
     """
     has_tokens_layer = layer_record_path(root, TOKENS_LAYER).exists()
     dataset_record, layers, _ = load_records(str(root), [TOKENS_LAYER] if has_tokens_layer else [])
+
+    # The added layer and the dataset both keep the face settings under `face`, but store the encoder's hash in
+    # different places.
     config = layers[TOKENS_LAYER].config if has_tokens_layer else dataset_record.config
     fingerprint = (
         config.get("encoder_fingerprint") if has_tokens_layer else dataset_record.fingerprints.get("face_tokens")

@@ -12,6 +12,9 @@ Terms used here:
 - The *plan* is the deterministic, endless order of the samples, and a *position* is an index into it.
 - *Left-out* samples are stored, but skipped. A *takedown* removes samples from a dataset, even while a run reads it.
 - The *preview* is a small model for CPUs, which trains on face crops.
+- *Face tokens* are the embedding of the face, and optical *flow* weights the loss. A dataset has them from the start,
+  or gets them later as layers.
+- Landmarks are *cached* as latents in the layer, or *rendered* during training from the points of a landmark *backend*.
 """
 
 import contextlib
@@ -89,11 +92,17 @@ class TrainingData:
             raise UserError(
                 f"{empty_root} holds no samples to train on; curate more footage, or leave this dataset out"
             )
+
+        # Without `fixed_windows`, the number of shards that are shuffled together is not fixed, which mixes small
+        # shards better.
         self.plan = Plan(dataset_shapes, recipe.seed, fixed_windows=False)
         """The order of the samples. Resuming needs its digest and seed (:func:`faceloom.shards.loader.resume`)."""
         self.drawings = {"backend": origins[0].backend, **origins[0].landmarks.model_dump(mode="json")}
         """How the landmarks were drawn: the ``backend``, and the ``mode`` and ``style`` of a :class:`RenderConfig`."""
         self._preparer = _make_preparer(recipe, origins[0])
+
+        # Read the shapes from a dataset that takedowns have not emptied. The preview's noise has the shape of its face
+        # crops instead.
         noise_shapes = _get_noise_shapes(_list_nonempty_datasets(self.datasets)[0], recipe)
         self._noise_shapes = replace(noise_shapes, latents=SHAPE) if recipe.data._is_for_preview else noise_shapes
 
@@ -130,6 +139,8 @@ class TrainingData:
             prefetch_mib=data_config.prefetch_mib,
             max_damaged_share=data_config.max_damaged_share,
         )
+
+        # Only rank 0 watches whether the loss weight has any effect, so that the warning appears once.
         return Batches(loader, self._prepare, InertWatch(self.recipe.weight) if rank == 0 else None)
 
     def _prepare(self, raw: dict[str, Any]) -> Prepared:
@@ -161,6 +172,9 @@ class Batches:
         self._failure: BaseException | None = None
         """The error that has been raised to the consumer, and that every later call raises again."""
         self._consumed = loader._consumed
+        """The number of samples of the plan that all ranks have been given, without the batches that are prepared in
+        advance. The loader is rewound to it after a takedown.
+        """
         self._start_prefetching()
 
     def __iter__(self) -> Iterator[Prepared]:
@@ -173,6 +187,8 @@ class Batches:
             raise self._failure
 
         while not isinstance(next_item := self._ready.get(), BaseException):
+            # The loader's *gaps* are the samples that takedowns have removed. If they are unchanged, the batch is still
+            # valid.
             if self._gaps == self._loader._poll_gaps():
                 self._consumed += self._loader._global_batch
                 return next_item
@@ -181,6 +197,8 @@ class Batches:
             self._stop_prefetching()
             # The thread's error may have closed the loader, so it cannot be rewound. Raise that error instead.
             if self._error is not None:
+                # Stopping the thread set this flag. Clear it, so that later calls raise the same error, instead of
+                # saying that the batches are closed.
                 self._closing.clear()
                 next_item = self._error
                 break
@@ -278,7 +296,11 @@ class HeldOut:
 
     def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
         """Return the samples at the indices ``numbers`` as a batch. Their noise depends only on seed, clip and timestep."""
+        # The fallback reads another sample if this one was taken down.
         samples = [self._dataset._read_with_fallback(number, self._read_sample) for number in numbers]
+
+        # Collate the samples as the training loader does: fields that are tensors (`arrays`) are stacked, and the
+        # others stay lists.
         raw: dict[str, Any] = {name: [sample[name] for sample in samples] for name in ("__key__", *self._fields)}
         raw |= {name: torch.stack(raw[name]) for name in self._fields if name in self._dataset.arrays}
         draws = draw_held_out(self.recipe.seed, raw["__key__"], timestep, self._noise_shapes)
@@ -369,6 +391,8 @@ def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _
     if weights:
         _check_codec_weights(root, layer, recipe.codec)
     layout = layer.config["layout"]
+
+    # Only a layout that the user has set must match. Otherwise the layer's own is adopted.
     if "layout" in recipe.data.model_fields_set and layout != recipe.data.layout:
         raise UserError(
             f"layer {layer.layer!r} of {root} has the layout {layout}, but data.layout is {recipe.data.layout}; set it to "
@@ -376,6 +400,9 @@ def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _
         )
 
     render_config = RenderConfig.model_validate(layer.config["landmarks"])
+
+    # The preview needs neither flow nor face tokens, and draws its landmarks with frame 0 as the reference. Other
+    # models need flow unless their loss is weighted by landmarks.
     if recipe.data._is_for_preview:
         render_config = resolve_render_config(root, layer.layer, render_config, layout)
     else:
@@ -401,6 +428,8 @@ def _check_flow_and_tokens(root: Path, dataset_record: DatasetRecord, wanted_enc
         needs_flow and dataset_record.config.get("flow", {}).get("model") == "none" and not has_layer(FLOW_LAYER)
     )
     encoder = dataset_record.config.get("face", {}).get("encoder")
+
+    # An added layer of tokens always comes from SigLIP. It is ignored if the dataset's own tokens are the wanted ones.
     if encoder != wanted_encoder and has_layer(TOKENS_LAYER):
         encoder = "siglip"
     command = f"faceloom add {quote_path(root)} {FLOW_LAYER}" if is_flow_missing else f"faceloom add {quote_path(root)}"
@@ -468,6 +497,7 @@ def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     Raises:
         UserError: If ``reference.frame`` conflicts with the layer's layout or with its landmark mode.
     """
+    # In the landmark modes `first` and `animate`, the drawings assume that frame 0 is the reference.
     if origin.landmarks._starts_at_reference:
         if recipe.reference.frame == "random_in_clip":
             raise UserError(
@@ -502,6 +532,7 @@ def _get_noise_shapes(dataset: ShardedDataset, recipe: Recipe) -> Shapes:
 
     Latents that are stored with a log-variance have extra channels, and need noise to be sampled.
     """
+    # `arrays` maps a field to its dtype and its shape, which begins with the channels.
     num_stored_channels = dataset.arrays[f"{recipe.data.layer}/video_moments.safetensors"][1][0]
     return Shapes(
         latents=(LATENT_FRAMES, CHANNELS, *recipe.data.grid),

@@ -2,6 +2,12 @@
 
 A *cell* is one spatial position of a latent frame. A sample has 49 frames, and a shorter clip is *padded* by repeating
 its last frame. Padding has the weight 0.
+
+Eq. 7 gives cells that move much a weight above 1, and the others the weight 1. The *variant* says how the flow is scaled
+for it, and ``face`` restricts it to the face. The variant ``landmarks`` weights the mouth and eyes instead.
+
+In a sample's ``meta.json``, ``n_valid`` is the number of frames before the padding, and ``p995`` is the 99.5th
+percentile of its flow in pixels. ``valid_x0x1`` is the range of pixel columns between any black bars at the sides.
 """
 
 import logging
@@ -104,6 +110,8 @@ def _mask_mouth_and_eyes(points_px: np.ndarray) -> Weights:
                 cv2.fillConvexPoly(mask, hull, 255)
                 cv2.polylines(mask, [hull], True, 255, _OUTLINE_PX // _MASK_PX)
             frame_mask[:] = cv2.resize(mask, (LATENT_WIDTH, LATENT_HEIGHT), interpolation=cv2.INTER_AREA) / 255
+
+    # The first latent frame gets frame 0, and each later one the mean of four frames.
     return by_latent(frame_masks)
 
 
@@ -134,6 +142,8 @@ class InertWatch:
         """
         if self._num_samples_left <= 0:
             return
+
+        # One weight above 1 ends the watch without a warning.
         self._num_samples_left = 0 if above_1 else self._num_samples_left - samples
         if self._num_samples_left <= 0 and not above_1:
             logger.warning(

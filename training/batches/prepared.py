@@ -8,6 +8,8 @@ Terms used here:
 - The *reference* is the portrait to animate, and *face tokens* are the embedding of the face.
 - Landmarks are either *cached* as latents in the layer, or *rendered*: drawn during training, for the model to encode.
 - In shapes, B is the batch size, F the number of latent frames, and h × w the grid of latent *cells*.
+- *Draws* are a batch's random values: its timesteps, its noise, and which inputs are dropped.
+- In a raw batch, ``__key__`` holds the clip ids, and ``__position__`` each sample's index in the run's order.
 """
 
 from collections.abc import Callable, Mapping
@@ -120,6 +122,8 @@ class Preparer:
         samples = [_get_batch_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
         is_rendered = recipe.landmarks == "rendered"
+
+        # The reference is passed on as pixels if it gets noise, or is not the frame whose latents the layer stores.
         reference_images = (
             np.stack([self._load_reference_image(sample) for sample in samples]) if recipe.reference.of_pixels else None
         )
@@ -171,8 +175,12 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     Args:
         backend: The name of the landmark backend for which the dataset's landmarks were recorded.
     """
+    # The preview model cuts its reference from the video's latents, and needs neither face tokens nor flow.
     if recipe.data._is_for_preview:
         return f"{recipe.data.layer}/video_moments.safetensors", *_list_landmark_fields(backend)
+
+    # The loss weight comes from the optical flow, or from the landmarks in the variant `landmarks`. The variant `face`
+    # needs both.
     latent_fields = ["video_moments"]
     base_fields = [
         "meta.json",
@@ -185,6 +193,9 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
         base_fields += _list_landmark_fields(backend)
     if recipe.weight.variant == "face":
         base_fields.append("landmarks.u16.npy")
+
+    # Another frame than the stored reference must be decoded from the video, and adding noise needs the reference's
+    # pixels.
     if recipe.reference.frame != "stored":
         base_fields.append("video.mp4")
     elif recipe.reference.noise:

@@ -69,7 +69,12 @@ def check_stages_fit(
         train_plan = train_plan or plan(config, ranks, card.kind, memory=card.memory)
     except UserError:  # The run itself reports this later, on all ranks.
         return
+
+    # On an old GPU, `resolve_train_config` switches to float32 unless the user has set `dtype`. `job.config` still has
+    # the value from before.
     is_fp32_automatic = card.is_old and config.dtype != job.config.dtype
+
+    # The memory is 0 if it is unknown.
     if train_plan.machines.memory:
         if card.is_old and config.dtype == "bf16":
             _check_attention(train_plan)
@@ -196,6 +201,9 @@ def _find_peak(stages: Sequence[StagePlan]) -> int:
 def _iter_memory_savings(config: TrainConfig) -> Iterator[tuple[str, TrainConfig]]:
     """Yield each setting that may save memory, with a configuration that has this setting and all earlier ones."""
     checkpointing = config.parallel.activation_checkpointing
+
+    # `true` recomputes all blocks. `auto` already recomputes whatever does not fit, so it is replaced only if its
+    # `memory_share` lets it fill more than is usable.
     if checkpointing is not True and (checkpointing != "auto" or config.parallel.memory_share > _USABLE_FRACTION):
         parallel = config.parallel.model_copy(update={"activation_checkpointing": True})
         config = config.model_copy(update={"parallel": parallel})
@@ -219,8 +227,10 @@ def _find_min_gpu_count(train_plan: TrainPlan, first_stage: int) -> int | None:
     def count_bytes(stage: StagePlan, gpus: int) -> float:
         if stage.strategy == "fsdp":
             return stage.memory_total - _count_state_bytes(stage) * (1 - current_gpus / gpus)
-        return stage.memory_total + (stage.memory["gradients"] if current_gpus == 1 else 0)  # the buckets of DDP
+        # With more than one GPU, DDP adds buckets that are as large as the gradients.
+        return stage.memory_total + (stage.memory["gradients"] if current_gpus == 1 else 0)
 
+    # Try each number of GPUs that can divide the batch, up to one GPU per sample.
     for gpus in list_rank_counts(train_plan.config, train_plan.config.batch.size):
         if gpus > current_gpus and all(
             count_bytes(stage, gpus) <= _USABLE_FRACTION * train_plan.machines.memory

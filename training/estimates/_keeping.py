@@ -3,6 +3,10 @@
 A *stage* is a phase of training with its own trained parameters. With ``parallel.activation_checkpointing=auto``, it
 keeps as many activations as fit into ``parallel.memory_share`` of the free memory, and recomputes the rest in the
 backward pass.
+
+In a stage's plan, ``kept.attention`` is the number of transformer blocks that keep at least the output of their
+attention, which is 0 if all is recomputed. ``memory`` has the peak bytes per GPU, by item. An *old* GPU is one without
+fused attention in bfloat16.
 """
 
 import gc
@@ -50,6 +54,8 @@ def choose_activations(config: TrainConfig, stage_index: int, world: World) -> A
     # Unfused attention would keep a matrix of tokens by tokens, which no plan counts.
     is_unfused = config.dtype == "bf16" and is_old_gpu(world.device)
     min_free = torch.tensor(0 if is_unfused else _measure_free_gpu_bytes(world.device))
+
+    # All ranks plan for the smallest free memory. A 0 from any rank turns the choice off for all.
     dist.all_reduce(min_free, dist.ReduceOp.MIN)
     if not (free_bytes := int(min_free)):
         return None
@@ -85,6 +91,9 @@ def suggest_memory_override(config: TrainConfig, stage_index: int, choice: Activ
         choice: The result of :func:`choose_activations` for this stage.
     """
     parallel = config.parallel
+
+    # Go to the next level of recomputation: from none to `selective`, which keeps only attention, and from there to all
+    # blocks (`true`).
     if parallel.activation_checkpointing in (False, "selective"):
         return f"parallel.activation_checkpointing={'true' if parallel.activation_checkpointing else 'selective'}"
     keeps_activations = choice is not None and choice.planned.kept.attention > 0

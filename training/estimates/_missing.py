@@ -32,12 +32,15 @@ def replace_absent_models(config: TrainConfig) -> TrainConfig:
 
 def list_missing_models(config: TrainConfig) -> Iterator[str]:
     """Yield a line for each model that the run would download, or would not find."""
+    # Map each setting to the model that it names, and to the subfolder of that model which the run needs.
     models_by_key = {} if config.model.init == SCRATCH else {"model.init": (config.model.init, "transformer")}
     if config.codec.codec == "vae":
         models_by_key["codec.vae_model"] = (config.codec.vae_model, "vae")
     if config.model.guider is not None:
         models_by_key["model.guider"] = (config.model.guider, "vae")
     for key, (model, part) in models_by_key.items():
+        # A run downloads the VAE of any model on the Hugging Face hub, but an initial model only if Faceloom's
+        # `models.toml` lists it (`hub.recorded`), and never a guider.
         is_downloadable = hub.is_id(model) if key == "codec.vae_model" else key == "model.init" and hub.recorded(model)
         if is_downloadable:
             if hub.cached(model, part) is None:
@@ -56,6 +59,8 @@ def _is_absent(model: str) -> bool:
         folder = Path(local_model(model))
     except UserError:
         return True
+
+    # A cached model counts if it has the configuration of a transformer or a VAE, or one at its top level ("").
     return not folder.exists() and not any(
         next(hub.snapshots(model, part), None) for part in ("transformer", "vae", "")
     )

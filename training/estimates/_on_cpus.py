@@ -21,6 +21,8 @@ def warn_if_large_for_cpu(config: TrainConfig, cores: float | None = None) -> No
     if sum(parameter.numel() for parameter in model.parameters()) >= LARGE_MODEL_PARAMETERS:
         from faceloom.training.estimates.plan import plan
 
+        # The plan is for one rank, which cannot be divided into several replicas. With `memory=0`, automatic activation
+        # checkpointing recomputes everything, as it does on CPUs.
         single_rank_config = config.model_copy(update={"parallel": config.parallel.model_copy(update={"replicas": 1})})
         stages = plan(single_rank_config, memory=0).stages
         warn_about_cpu_time("this training", sum(stage.steps * stage.step_flops for stage in stages), cores)

@@ -1,6 +1,8 @@
 """Format the plan of a training run for ``faceloom train --plan``.
 
-The *plan* holds the estimated memory, operations and time of each *stage*, which is a phase of training.
+The *plan* holds the estimated memory, operations and time of each *stage*, which is a phase of training. *MFU*
+(model FLOPs utilisation) is the fraction of the GPUs' peak rate that goes into the forward and backward pass. A
+transformer block may *keep* the output of its attention, or all its activations, instead of recomputing them.
 """
 
 from collections.abc import Iterator
@@ -42,15 +44,21 @@ def _build_table(plan: TrainPlan) -> Table:
     row("PFLOP per sample", *(f"{stage.sample_flops / 1e15:.3g}" for stage in stages))
     row("recomputed PFLOP per sample", *(f"{stage.recomputed_flops / 1e15:.3g}" for stage in stages))
     row("PFLOP per step", *(f"{stage.step_flops / 1e15:,.0f}" for stage in stages))
+
+    # Times are unknown if the GPU's peak rate is.
     if plan.days is not None:
         row("MFU", *(f"{stage.mfu or 0:.1%}" for stage in stages))
         row("seconds per step", *(f"{stage.step_s or 0:.3g}" for stage in stages))
         row("hours", *(f"{stage.hours or 0:.3g}" for stage in stages))
     table.add_section()
+
+    # Give each memory item of any stage a row, with the activations last.
     items = dict.fromkeys(item for stage in stages for item in stage.memory)
     for item in sorted(items, key=lambda item: item.startswith("activations")):
         row(f"GiB: {item}", *(_format_gib(stage, item) for stage in stages))
     row("GiB per GPU", *(f"{stage.memory_total / _GIB:.1f}" for stage in stages))
+
+    # For comparison, `memory_otherwise` is the total with the opposite setting of activation checkpointing.
     with_or_without = "without" if config.parallel.activation_checkpointing else "with"
     row(f"GiB {with_or_without} checkpointing", *(f"{stage.memory_otherwise / _GIB:.1f}" for stage in stages))
     return table

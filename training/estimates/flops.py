@@ -109,6 +109,8 @@ class Flops:
             trained: Returns whether the parameter with the given name is trained. A trained guider is always recomputed.
             blocks: Whether the transformer blocks are recomputed. With ``selective``, they do not repeat their attention.
         """
+        # The two booleans serve as fractions of 0 or 1: whether the blocks keep their attention, and whether they keep
+        # everything.
         return self._count_recomputed(trained, not blocks or blocks == "selective", not blocks)
 
     def _count_recomputed(
@@ -162,6 +164,9 @@ def count_flops(
     )
     weights = {}
     guider_parameters = tuple(name for name in shapes if name.startswith("guider."))
+
+    # Each use of a matrix or a kernel costs a multiplication and an addition per entry. Vectors, such as biases, are
+    # skipped.
     for name, shape in shapes.items():
         if len(shape) > 1 and name not in guider_parameters:
             num_uses = next(num_uses for pattern, num_uses in uses_by_pattern if re.match(pattern, name))

@@ -46,6 +46,8 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
     def before_block(_block: nn.Module, _args: Any, kwargs: dict[str, Any]) -> None:
         nonlocal input_bytes
         input_bytes += sum(_count_bytes(kwargs[name]) for name in ("hidden_states", "encoder_hidden_states"))
+
+        # Store the negated count, so that adding the count after the block leaves what the block has saved.
         bytes_per_block.append(-counter.nbytes)
 
     def after_block(_block: nn.Module, _args: Any, _output: Any) -> None:
@@ -58,6 +60,9 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
     finally:
         for hook in hooks:
             hook.remove()
+
+    # With checkpointing, each block keeps only its inputs, and the largest block is held in full while it is
+    # recomputed.
     return Activations(total_bytes, total_bytes - sum(bytes_per_block) + input_bytes + max(bytes_per_block))
 
 
@@ -114,6 +119,8 @@ def states(
             "gathered weights": (root_size + 3 * block_size) * dtype.itemsize,
         }
     items["gradients"] = _FP32_BYTES * num_trained // (shards or 1)
+
+    # AdamW keeps two moments for each trained parameter.
     items["optimizer"] = 2 * _FP32_BYTES * num_trained // (shards or 1)
     if ema:
         num_ever_trained = sum(sizes[name] for name in {*trained, *trained_before})

@@ -34,7 +34,9 @@ from faceloom.training.networks.model import PortraitModel, build_model
 from faceloom.training.ranks._activations.selective import KeptActivations
 
 _GUIDER_FRAMES = 9
-"""The largest number of drawings that the guider encodes at once."""
+"""The largest number of drawings that the guider encodes at once. It takes a clip in groups of 8, and the first group
+has one more.
+"""
 _TORCH_DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
 
 
@@ -198,6 +200,8 @@ def _plan_stage(
         trained_names.__contains__, kept_activations.attention / num_blocks, kept_activations.everything / num_blocks
     )
     sample_flops = flops.training(trained_names.__contains__)
+
+    # Without a measured MFU, take the part of the guessed utilisation that is not spent on recomputation.
     mfu = machines.mfu or machines.utilisation * sample_flops / (sample_flops + recomputed)
     flops_per_s = machines.peak and machines.gpus * machines.peak * mfu
 
@@ -261,6 +265,8 @@ class _BlockBytes:
     @property
     def _non_attention_bytes(self) -> float:
         """The bytes that one block keeps besides the output of its attention."""
+        # `everything` is spread over all blocks but the free one. The result is at least 1, because it is used as a
+        # divisor.
         return max(1.0, self.everything / max(1, self.blocks - 1) - self.attention)
 
     def count_kept_bytes(self, kept_activations: KeptActivations) -> int:
@@ -273,6 +279,9 @@ class _BlockBytes:
         """Choose as many activations as fit. Attention comes first, because per byte it saves ten times the operations."""
         if available_bytes < 0:
             return KeptActivations()
+
+        # Count the blocks that cost memory, and add the free one at the end. Only a block that keeps its attention can
+        # keep everything.
         num_attention = min(self.blocks - 1, available_bytes // self.attention)
         num_everything = min(
             num_attention, int((available_bytes - num_attention * self.attention) / self._non_attention_bytes)
@@ -323,6 +332,9 @@ def _estimate_activation_bytes(
     dtype = _TORCH_DTYPES[config.dtype]
     activations = _measure_transformer_activations(model, config.batch.micro, dtype)
     blocks = model.transformer.transformer_blocks
+
+    # This is the size of one channel over all tokens of the micro-batch. The output of attention has `inner_dim`
+    # channels.
     bytes_per_channel = config.batch.micro * num_tokens * dtype.itemsize
     gradient_bytes = _count_gradient_channels(blocks[0]) * bytes_per_channel
     min_bytes = activations.checkpointed + gradient_bytes
@@ -394,6 +406,7 @@ def _count_gradient_channels(block: Any) -> int:
 
     These are the gradients on both sides of the feed-forward GELU.
     """
+    # In diffusers' feed-forward network, this is the linear layer after the GELU and the dropout.
     output_layer = block.ff.net[2]
     # A trained layer has kept its input, and one gradient takes its place.
     return int(output_layer.in_features) * (
@@ -412,9 +425,14 @@ def _estimate_guider_activations(
     """
     if not isinstance(model.guider, LandmarkGuider):
         return 0, 0
+
+    # A frozen guider keeps nothing for the backward pass.
     if not any(name.startswith("guider.") for name in trained_names):
         renders = torch.empty(micro_batch_size, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
         return 0, _measure_forward_peak(lambda: model.landmark_latents(renders))
+
+    # A trained guider keeps only the convolution caches between its groups of frames. The encoder returns the cache as
+    # its second result.
     encoder = model.guider.encoder
     group = _make_meta_drawings(micro_batch_size, _GUIDER_FRAMES, model.transformer.dtype)
     cache_bytes = _count_cache_bytes(encoder(group)[1])
