@@ -6,8 +6,8 @@ is the clip whose landmarks supply the motion. The *guider* is the part of the m
 and the *codec* decodes latents into frames.
 
 The model takes landmarks either as latents (the argument ``landmarks``) or as drawings (``renders``), depending on the
-training stage. The *guard's* ``sync_failures`` precedes each collective operation, so that all ranks give up together if
-one has failed. In a sample's fields, ``__key__`` is the clip's id, and ``n_valid`` in ``meta.json`` is the number of
+training stage. The *guard's* ``sync_failures`` precedes each collective operation, so that all ranks give up together
+if one has failed. In a sample's fields, ``__key__`` is the clip's id, and ``n_valid`` in ``meta.json`` is the number of
 frames before the padding.
 """
 

@@ -3,8 +3,8 @@
 The preview (:mod:`faceloom.training._stand_ins.preview`) trains on *views*: small, upright crops of the face from a few
 frames of a sample.
 
-A batch's *moments* are its stored latents, ``[B, C, F, h, w]``. For the preview, these are thumbnails of the frames, from
-which the views are cut. The base class holds the settings (``_recipe``), the model that supplies the landmarks
+A batch's *moments* are its stored latents, ``[B, C, F, h, w]``. For the preview, these are thumbnails of the frames,
+from which the views are cut. The base class holds the settings (``_recipe``), the model that supplies the landmarks
 (``_backend``), and the way in which these are drawn (``_render``).
 """
 

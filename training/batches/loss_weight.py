@@ -3,8 +3,8 @@
 A *cell* is one spatial position of a latent frame. A sample has 49 frames, and a shorter clip is *padded* by repeating
 its last frame. Padding has the weight 0.
 
-Eq. 7 gives cells that move much a weight above 1, and the others the weight 1. The *variant* says how the flow is scaled
-for it, and ``face`` restricts it to the face. The variant ``landmarks`` weights the mouth and eyes instead.
+Eq. 7 gives cells that move much a weight above 1, and the others the weight 1. The *variant* says how the flow is
+scaled for it, and ``face`` restricts it to the face. The variant ``landmarks`` weights the mouth and eyes instead.
 
 In a sample's ``meta.json``, ``n_valid`` is the number of frames before the padding, and ``p995`` is the 99.5th
 percentile of its flow in pixels. ``valid_x0x1`` is the range of pixel columns between any black bars at the sides.
