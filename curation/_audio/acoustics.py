@@ -34,6 +34,8 @@ def measure_snr_db(audio: np.ndarray) -> float:
     band_power = np.add.reduceat(np.abs(compute_spectra(audio, _FFT_SIZE)) ** 2, _BAND_START_BINS, axis=1)
     smoothed_power = sliding_window_view(band_power, _PAUSE_FRAMES, axis=0).mean(axis=2)
     noise_power = np.quantile(smoothed_power, _NOISE_QUANTILE, axis=0).sum()
+
+    # The mean power is that of signal plus noise, so subtracting 1 from the ratio leaves signal over noise.
     return float(10 * np.log10(np.clip(band_power.mean(axis=0).sum() / (noise_power + 1e-12) - 1, 0.1, 1e6)))
 
 

@@ -3,6 +3,9 @@ it needs.
 
 Speech is detected on both channels of each track. The likeliest track wins, among those that have nearly the most
 speech and are not much quieter than the loudest. An audio *frame* is 32 ms, the speech detector's resolution.
+
+The *likeliest* track is the first in the order of :func:`list_voice_sources`, which lists the tracks of the video and
+of its separate audio file, if it has one. Within a file, the track that players choose by default comes first.
 """
 
 from collections.abc import Iterable, Iterator
@@ -87,6 +90,8 @@ class ChannelActivity:
             # Amplify the chunk, because the detector misses quiet speech.
             gain_db = np.clip(TARGET_SPEECH_DB - _power_to_db(power_chunks[-1].mean(axis=1).max()), 0, _MAX_GAIN_DB)
             left, right = (chunk * np.float32(10 ** (gain_db / 20))).clip(-1, 1)
+
+            # Run the detector only once if the two channels are nearly identical.
             is_mono = np.square(left - right).sum() <= 0.01 * np.square(left).sum()
             speech_masks = [
                 finder.probabilities([channel[None]]) >= SPEECH for channel in ([left] if is_mono else [left, right])
@@ -110,10 +115,13 @@ class ChannelActivity:
         """The channel that alone has the voice, or ``both`` if each has a voice of its own. None for ordinary stereo,
         or without speech.
         """
+        # Reversing the first axis swaps the channels, so ``[::-1]`` gives the values of the other channel.
         is_crosstalk = self.spoken[::-1] & (self.power < _CROSSTALK_POWER_RATIO * self.power[::-1])
         left, right = has_voice = self.spoken & ~is_crosstalk
         if not self.speech_s or (left & right).sum() >= _MIN_STEREO_FRACTION * (left | right).sum():
             return None
+
+        # Measure for how long each channel is both the only one with a voice and the louder one.
         exclusive_s = (has_voice & ~has_voice[::-1] & (self.power > self.power[::-1])).sum(axis=1) * FRAME_S
         if exclusive_s.min() >= _MIN_EXCLUSIVE_SPEECH_S:
             return "both"
@@ -135,7 +143,12 @@ def find_voice(
 ) -> VoiceSource:
     """Return the file, track, channel and gain with which to read the voice in a time span of a video.
 
-    If no speech is found, the audio of the likeliest file is read unchanged.
+    If no speech is found, the audio of the likeliest file is read unchanged. The result's ``from_file`` says whether
+    that is the separate audio file rather than the video.
+
+    Args:
+        probed: The metadata of the video.
+        finder: The speech detector.
     """
 
     def read_blocks(source: VoiceSource, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
@@ -164,6 +177,8 @@ def find_voice(
     # Amplify quiet speech, as far as its peaks allow.
     if config.quiet_db is None or activity.level_db >= config.quiet_db:
         return source
+
+    # Find the peak at the sample rate of stored and exported audio, rather than at the detector's 16 kHz.
     headroom_db = _MAX_PEAK_DB - _power_to_db(max(map(peak_amplitude, read_blocks(source, AUDIO_RATE))) ** 2)
     return replace(
         source, gain_db=round(max(0.0, min(TARGET_SPEECH_DB - activity.level_db, headroom_db, _MAX_GAIN_DB)), 1)

@@ -186,6 +186,7 @@ def lip_shape(metric: np.ndarray) -> np.ndarray:
     Args:
         metric: Landmarks in cm in canonical space, ``[T, 478, 3]``; NaN where there is no face.
     """
+    # Each of the three distances lies between a pair of landmarks. Gather the first ends, and then the second ends.
     endpoint_indices = (
         np.array([pair[end] for pair in (INNER_LIP_MIDDLES, INNER_MOUTH_CORNERS, (BELOW_NOSE_TIP, CHIN))])
         for end in (0, 1)
@@ -207,6 +208,8 @@ def sound_features(sound: np.ndarray) -> np.ndarray:
     power = np.abs(np.fft.rfft(windows * np.hanning(_WINDOW_SAMPLES), _FFT_SIZE)) ** 2
     bands = np.log(power @ _make_mel_filters() + 1e-10)
     bands = np.maximum(bands, bands.max() - _LOG_POWER_RANGE)
+
+    # There are twice as many filters as bands, so average each two neighbours.
     bands = bands.reshape(len(bands), _NUM_BANDS, 2).mean(axis=2)
     bands -= bands.mean(axis=0)
     return _stack_context(bands / max(float(bands.std()), _MIN_LOG_POWER_STD), _AUDIO_CONTEXT_STEPS)

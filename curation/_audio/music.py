@@ -41,6 +41,8 @@ def score_music(audio: np.ndarray, weights: Mapping[str, np.ndarray]) -> float:
     features = np.vstack([compute_music_features(audio[start:]) for start in (0, _FFT_SIZE // 6, _FFT_SIZE // 3)])
     pooled = apply_layer("frame", features).clip(0).mean(axis=0)
     logit = apply_layer("score", apply_layer("clip", pooled).clip(0))[0]
+
+    # This is the logistic function, in a form that cannot overflow.
     return float(1 + np.tanh(logit / 2)) / 2
 
 
@@ -74,6 +76,8 @@ def compute_music_features(audio: np.ndarray) -> np.ndarray:
         _keep_sustained(notes, 4),
         _keep_sustained(notes, 8),
     ]
+
+    # Describe the whole clip by four values for how well its tones are in tune, and two for its rhythm.
     clip_features = [*_rate_tuning(_keep_sustained(steady_peaks, 3)), *_rate_tuning(_keep_sustained(peaks, 6))]
     clip_features += [_rate_repeats(changing_ripple), _rate_repeats(np.diff(level[:, : _BAND_EDGES[1]], axis=0))]
     band_features = [
@@ -92,6 +96,8 @@ def _rate_tuning(tones: np.ndarray) -> list[float]:
     """Return how well ``tones[T, F]`` fit one scale of semitones, from 0 to 1, and the log strength of the tones that do."""
     bins = np.arange(_BAND_EDGES[2], _BAND_EDGES[-1])  # Lower semitones are too close together to be resolved.
     strength = (tones[:, bins] ** 2).mean(axis=0)
+
+    # Give each frequency a phase that turns once per semitone. Tones of one scale then add up, and others cancel.
     tuned_strength = abs(strength @ np.exp(2j * np.pi * 12 * np.log2(bins)))
     return [tuned_strength / (strength.sum() + 1e-6), np.log(tuned_strength + 0.01)]
 

@@ -80,6 +80,9 @@ class SpeechActivity:
 
         is_voiced = np.zeros(len(level_db), bool)
         section_ticks = round(_LEVEL_SECTION_S / _TICK_S)
+
+        # Use two thresholds: a span lasts while the probability reaches the lower one, and counts only if it reaches
+        # ``SPEECH`` (0.5) somewhere. ``runs_of`` returns the half-open ranges in which a mask is True.
         for first_frame, end_frame in runs_of(probabilities >= _CONTINUED_SPEECH_PROBABILITY):
             if (
                 probabilities[first_frame:end_frame].max() < SPEECH
@@ -133,6 +136,8 @@ class SpeechActivity:
         pauses = np.stack([self.runs[:-1, 1], self.runs[1:, 0]], axis=1).clip(earliest_s, latest_s)
         if len(pauses) and np.diff(pauses).max() > 0:
             return float(pauses[np.diff(pauses).argmax()].mean())
+
+        # Ten ticks are 80 ms, and the middle of the quietest ten lies five ticks after their start.
         first_tick = round(earliest_s / _TICK_S)
         summed_levels = np.convolve(self.level_db[first_tick : round(latest_s / _TICK_S)], np.ones(10), "valid")
         return float((first_tick + summed_levels.argmin() + 5) * _TICK_S)
@@ -157,12 +162,16 @@ def fit_words_to_speech(words: np.ndarray, runs: np.ndarray) -> np.ndarray:
 
     # The overlap of each word with each run. A negative value is the distance between them.
     overlaps_s = np.minimum(words[:, 1:], runs[:, 1]) - np.maximum(words[:, :1], runs[:, 0])
+
+    # The running maximum keeps a word from landing in an earlier run than the word before it.
     run_indices = np.maximum.accumulate(overlaps_s.argmax(axis=1))
     is_near_speech = overlaps_s.max(axis=1) > -_MAX_WORD_SHIFT_S
     for run_index in np.unique(run_indices[is_near_speech]):
         is_in_run = is_near_speech & (run_indices == run_index)
         (start, end) = runs[run_index]
         spans = words[is_in_run].clip(start, end)
+
+        # Let close neighbours meet halfway, and then stretch the outer words to the ends of the run if those are near.
         for earlier, later in pairwise(spans):
             if later[0] - earlier[1] < _MAX_WORD_SHIFT_S:
                 earlier[1] = later[0] = (earlier[1] + later[0]) / 2
@@ -174,6 +183,7 @@ def fit_words_to_speech(words: np.ndarray, runs: np.ndarray) -> np.ndarray:
 
 def find_untranscribed_speech(runs: np.ndarray, words: np.ndarray) -> np.ndarray:
     """Return the parts of the speech spans ``runs`` that none of the word spans ``words`` covers."""
+    # Pair each word's end with the next word's start, and then clip every run to every one of these gaps.
     gaps = np.concatenate([[-np.inf], words.ravel(), [np.inf]]).reshape(-1, 2)
     parts = runs[None].clip(gaps[:, :1, None], gaps[:, 1:, None]).reshape(-1, 2)
     return np.asarray(parts[parts[:, 1] > parts[:, 0]])

@@ -41,5 +41,10 @@ def describe_other_voice(columns: Mapping[str, Any]) -> str | None:
 def is_silent_or_listening(role: str | None, speaking_s: float | None) -> bool:
     """Return whether a person is silent or only listens, given the results ``role`` and ``speaking_s`` of the measure
     ``speaker``.
+
+    Args:
+        role: ``speaking``, ``listening`` or ``silent``, or None if it could not be judged.
+        speaking_s: For how long the person speaks in the window. A listener may still say a few words, so this is
+            checked too.
     """
     return role in ("silent", "listening") and (speaking_s or 0) < MAX_LISTENER_SPEECH_S

@@ -1,4 +1,9 @@
-"""Transcripts with word times, and their JSON form in the *ledger*, the dataset's table of per-clip results."""
+"""Transcripts with word times, and their JSON form in the *ledger*, the dataset's table of per-clip results.
+
+The words come from Whisper. A separate speech detector says where there is speech, which reveals what Whisper has
+skipped. A *window* is the few seconds of a video for which one transcript is stored. *Released versions* are earlier
+versions of Faceloom, whose datasets must stay readable.
+"""
 
 import json
 import math
@@ -77,6 +82,8 @@ class Transcript:
         """Whether the transcript is complete, and its words account for all but less than a second of the detected
         speech.
         """
+        # ``word[1:]`` is a word's start and end. Without the detector's spans, the words stand in for the speech, so
+        # only the time beyond :data:`_MAX_WORD_S` in a stretched word counts as missed.
         word_spans = [word[1:] for word in self.words]
         speech_durations_s = _measure_overlaps_s(word_spans if self.speech is None else self.speech, self.span_s)
         word_durations_s = (min(duration_s, _MAX_WORD_S) for duration_s in _measure_overlaps_s(word_spans, self.span_s))

@@ -87,12 +87,15 @@ class SpeechFinder:
             frames: ``[N, 576]``, each frame with its preceding context.
             state: The hidden state and the cell state of the LSTM.
         """
+        # Compute the magnitude spectra of windows that overlap by half, as a product with the model's Fourier basis.
         mirrored = np.concatenate([frames, frames[:, -2 : -2 - _MIRRORED_SAMPLES : -1]], axis=1)
         windows = np.lib.stride_tricks.sliding_window_view(mirrored, len(self._fourier_basis), axis=1)[
             :, :: len(self._fourier_basis) // 2
         ]
         real, imaginary = np.split(windows @ self._fourier_basis, 2, axis=2)
         values = np.hypot(real, imaginary)  # [N, time, channels]
+
+        # Apply each convolution, of width 3, as a matrix product. The strides leave one time step per frame.
         for weights, bias, stride in self._convolutions:
             padded = np.pad(values, ((0, 0), (1, 1), (0, 0)))
             patches = np.lib.stride_tricks.sliding_window_view(padded, 3, axis=1)[:, ::stride]

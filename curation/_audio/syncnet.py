@@ -131,6 +131,9 @@ def closest(seen: np.ndarray, heard: np.ndarray) -> Delay:
     padded = np.pad(heard, ((_MAX_SHIFT_IMAGES, _MAX_SHIFT_IMAGES), (0, 0)))
     shifted_audio = (padded[shift : shift + len(seen)] for shift in range(2 * _MAX_SHIFT_IMAGES + 1))
     distances = [float(np.linalg.norm(seen - audio_embeddings, axis=1).mean()) for audio_embeddings in shifted_audio]
+
+    # The shift :data:`_MAX_SHIFT_IMAGES` means no delay. A smaller one pairs the lips with earlier audio, which gives a
+    # positive delay: the lips come later.
     best_shift = int(np.argmin(distances))
     return Delay(
         (_MAX_SHIFT_IMAGES - best_shift) * 1000 / PICTURES_PER_S, float(np.median(distances)) - distances[best_shift]

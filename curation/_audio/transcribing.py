@@ -68,6 +68,9 @@ class LazyTranscriber:
         self._tools = tools
         self.start_s = start_s
         self.end_s = end_s
+
+        # The times in ``_speech`` and ``_chunk_spans`` count from the beginning of the recording. ``_pieces`` caches
+        # the transcripts by the index of their chunk.
         self._speech = SpeechActivity.from_audio(read(start_s, end_s - start_s), tools.finder)
         self._chunk_spans = self._speech.split_into_chunks()
         self._pieces: dict[int, _ChunkTranscript] = {}
@@ -138,15 +141,20 @@ class LazyTranscriber:
         result, words = self._run_whisper(start_s, end_s, self._tools.language)
         if result.no_speech:
             return _ChunkTranscript(result.language, [], [])
+
+        # The setting wins, because it may also name a script, as ``zh-Hans`` does.
+        language = self._tools.language or result.language
+
         # Whisper sometimes skips a sentence, stops early or falls into a loop. It rarely does so again when it gets
         # that part alone.
-        language = self._tools.language or result.language  # The setting wins, because it may also name a script.
         for missed_start_s, missed_end_s in (
             self._find_missed_speech(start_s, end_s, words)[:_MAX_RETRIES] if words else ()
         ):
             retried_words = self._run_whisper(
                 max(start_s, missed_start_s - _RETRY_MARGIN_S), min(end_s, missed_end_s + _RETRY_MARGIN_S), language
             )[1]
+
+            # Clip the new words to the gap, and merge them with the others in the order of their middles.
             retried_words = [
                 (TimedWord(word.text, *np.clip(word[1:], missed_start_s, missed_end_s).tolist()), probability)
                 for word, probability in retried_words
@@ -174,6 +182,8 @@ class LazyTranscriber:
             dropped.
         """
         blocks = list(self._read(self.start_s + start_s, end_s - start_s))
+
+        # If this span has no audio, the result's language is the code without its script, such as ``zh``.
         if not blocks:
             return WhisperResult((language or "").partition("-")[0]), []
         result = self._tools.whisper(np.concatenate(blocks, axis=1)[0], language)
@@ -197,6 +207,8 @@ class LazyTranscriber:
         """
         word_spans = _get_word_spans(word for word, _ in words)
         untranscribed = find_untranscribed_speech(self._speech.get_runs_between(start_s, end_s), word_spans)
+
+        # Number each gap by the words that end before it.
         gap_indices = np.searchsorted(word_spans[:, 1], untranscribed[:, 0], side="right")
         groups = (untranscribed[gap_indices == gap_index] for gap_index in np.unique(gap_indices))
         return [

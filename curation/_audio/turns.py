@@ -2,6 +2,9 @@
 
 Time is divided into *moments* of 0.2 s. They are classified lazily, in cached chunks, so only the audio near the
 requested times is analysed. A person's *turn* lasts until another voice is heard.
+
+The result, :class:`VoiceStates`, has five masks with one value per moment. Two of them show another voice:
+``listening`` (it is heard without the person's) and ``overlap`` (the person and somebody else in the frame both speak).
 """
 
 import math
@@ -59,6 +62,8 @@ class SpeakerTurns:
         """
         first_moment = min(self._time_to_moment(start_s), self._num_moments - 1)
         end_moment = max(self._time_to_moment(stop_s), first_moment + 1)
+
+        # ``_pieces`` caches the result of :meth:`_classify_chunk` by the index of the chunk.
         chunks = []
         for chunk_index in range(first_moment // _CHUNK_MOMENTS, math.ceil(end_moment / _CHUNK_MOMENTS)):
             if chunk_index not in self._pieces:
@@ -88,6 +93,8 @@ class SpeakerTurns:
             """Return how long the turn goes on in ``states``, from their start (direction 1) or back from their end (-1)."""
             if states is None:
                 return 0.0
+
+            # Append moments with another voice, so that a turn that is never interrupted ends where the states do.
             has_other_voice = np.append(
                 (states.listening | states.overlap)[::direction], np.ones(_TURN_END_MOMENTS, bool)
             )

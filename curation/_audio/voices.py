@@ -11,6 +11,10 @@ Terms used here:
 - The *flutter* is the quick opening and closing of the lips: the distance of their gap from its running median.
 - The *match* is a local correlation of lips and audio. It averages 0 for another person's voice.
 - *Evidence* is a log-likelihood ratio, in nats or nats per second. *Costs* have the same units.
+
+A :class:`LipSync` model projects lip and audio features, with its matrices ``lips`` and ``sound``, to K pairs of values
+that have known ``correlations`` while a person speaks. Lips and audio may be offset, so the match is computed for D
+delays, from -``MOST_STEPS`` to ``MOST_STEPS`` steps.
 """
 
 import itertools
@@ -156,12 +160,16 @@ def attribute_voices(
         for lips in other_lips
         if not _is_same_person(own_lips, lips, start_s, num_steps)
     ]
+
+    # Rank the others by their positive evidence of lip motion, summed over the times with speech.
     most_talkative = sorted(other_evidence, key=lambda evidence: -np.maximum(evidence[0], 0) @ speech_fraction)[
         :_MAX_OTHER_PEOPLE
     ]
     motion, matches = map(
         np.stack, zip(_compute_lip_evidence(own_lips, audio_values, start_s, lip_sync), *most_talkative, strict=True)
     )
+
+    # Keep each person's match at their own delay, ``[P, N]``.
     match = matches[np.arange(len(matches)), _choose_delays(motion, matches)]
 
     states, posterior = _compute_posterior(motion, match, speech_fraction)
@@ -238,6 +246,7 @@ def _compute_lip_evidence(
         rest_evidence = _average_per_moment(np.full(num_steps, _MOTION_EVIDENCE_RANGE[0]))
         return rest_evidence, np.zeros((2 * MOST_STEPS + 1, len(rest_evidence)))
 
+    # The lips are known in a step if a frame with the face lies within :data:`_MAX_FACE_DISTANCE_S` of it.
     is_known = np.searchsorted(times_s, step_times_s + _MAX_FACE_DISTANCE_S) > np.searchsorted(
         times_s, step_times_s - _MAX_FACE_DISTANCE_S
     )
@@ -297,6 +306,8 @@ def _choose_delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:
     # Only the times when a person speaks reveal their delay. Clip the local evidence at 0, so that other times do not
     # count against it.
     support = np.maximum(_get_neighbourhoods(evidence, round(1.5 / MOMENT_S)).mean(axis=-1), 0).sum(axis=-1)
+
+    # Choose the delay that suits all people best, and then let each person deviate from it at a cost.
     delay_costs = _OUT_OF_SYNC_COST * (np.abs(np.arange(-MOST_STEPS, MOST_STEPS + 1)) * 1000 / STEPS_PER_S > IN_SYNC_MS)
     common_delay = (support.sum(axis=0) - delay_costs).argmax()
     return np.asarray(
@@ -326,6 +337,8 @@ def _compute_posterior(
     is_possible = (num_main_voices == 1) | (num_main_voices + num_second_voices == 0)
     states = states[is_possible]
     has_no_speaker = num_main_voices[is_possible] == 0
+
+    # People change their states independently, so the joint transition matrix is a Kronecker product.
     transitions = _TRANSITION_PROBABILITIES + np.diag(1 - _TRANSITION_PROBABILITIES.sum(axis=1))
     transitions = reduce(np.kron, [transitions] * num_people)[np.ix_(is_possible, is_possible)]
 
@@ -339,6 +352,9 @@ def _compute_posterior(
             talk_evidence + _compute_match_evidence(match, _MAIN_MATCH),
         ]
     )
+
+    # Sum the evidence over the people of each joint state, ``[N, S]``. It is per second, so it is multiplied by the
+    # duration of a moment.
     evidence = (
         state_evidence[states, np.arange(num_people)].sum(axis=1).T
         - _OFF_SCREEN_COST * speech_fraction[:, None] * has_no_speaker

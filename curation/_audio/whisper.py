@@ -135,6 +135,8 @@ class Whisper:
             no_speech = (
                 math.exp(_log_softmax(first_logits)[self._get_special_token("notimestamps") - 1]) > _NO_SPEECH_THRESHOLD
             )
+
+            # An English-only model has no ``_languages``, and takes neither a language token nor a task token.
             task_tokens = []
             if self._languages:
                 language = language or max(self._languages, key=lambda code: first_logits[self._languages[code]])
@@ -149,6 +151,7 @@ class Whisper:
                 return WhisperResult(language, no_speech=no_speech)
             attention = decoder.attention(len(log_probabilities), max(1, int(seconds / _STEP_S)))
 
+        # The attention includes the token after the text, whose start is the end of the last word.
         starts_s = align_tokens(attention) * _STEP_S
         words = []
         probabilities = []
@@ -181,6 +184,8 @@ class Whisper:
         tokens: list[int] = []
         log_probabilities: list[float] = []
         while True:
+            # Feed the prefix first, and then one token at a time. All other special tokens follow the end token in the
+            # vocabulary, so the slice rules them out.
             logits = decoder.next(tokens[-1:] or prefix_tokens)[: self._end_token + 1]
             logits[self._suppressed_tokens] = -np.inf
             best_token = int(logits.argmax())
@@ -209,6 +214,8 @@ class Whisper:
                 continue
             fragment = fragment.replace("\ufffd", "")
             has_letters = any(map(str.isalnum, fragment))
+
+            # In a language without spaces, each fragment with letters starts a word, unless it continues ASCII text.
             starts_new_word = (
                 language in _LANGUAGES_WITHOUT_SPACES and has_letters and not (text[-1:] + fragment[:1]).isascii()
             )
@@ -341,6 +348,9 @@ def align_tokens(attention: np.ndarray) -> np.ndarray:
     for row in gain[1:]:
         diagonal_totals = np.concatenate([[-np.inf], best_totals[:-1]])
         row_sums = np.cumsum(row)
+
+        # A path that enters at step e and ends at step s collects the row from e to s. Subtracting the row's sum before
+        # e makes the best entry for each s a running maximum.
         entry_totals = np.maximum(best_totals, diagonal_totals) - (row_sums - row)
         best_entry_totals = np.maximum.accumulate(entry_totals)
         entry_steps.append(np.maximum.accumulate(np.where(entry_totals == best_entry_totals, steps, 0)))

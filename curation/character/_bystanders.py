@@ -3,6 +3,7 @@
 A bystander does not count as a second character, so it does not count against the clip. Crops are expected to leave it
 out, however. Bystanders are found in the *census frames*, the sparse frames (two per second by default) in which all
 faces are detected. The *cast* is the result of that detection: the main face and all other faces of each census frame.
+Its ``tracks`` link the other faces across frames: each maps the index of a census frame to one person's face.
 """
 
 from collections.abc import Mapping, Sequence
@@ -135,7 +136,11 @@ _get_cached_opposite_points = lru_cache(maxsize=1)(opposite_points)
 
 
 def _is_still(faces: list[Face], size: tuple[int, int], config: BystanderConfig) -> bool:
-    """Return whether a face hardly changes its position and its expression, like a face on a poster."""
+    """Return whether a face hardly changes its position and its expression, like a face on a poster.
+
+    Both are measured as standard deviations over the frames: that of the box's centre as a fraction of the frame's
+    width, and that of the blendshapes without the first, which is "neutral".
+    """
     centres = np.array([face.box.centre for face in faces]) / size[0]
     expressions = np.stack([face.blendshapes[1:] for face in faces])
     is_stationary = centres.std(axis=0).max() < config.max_still_move

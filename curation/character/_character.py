@@ -6,6 +6,11 @@ Terms:
 - A *character* is a person whose face is large enough to count.
 - The *cast* holds the main character's face and all other faces of each census frame.
 - A census frame is *contested* if it shows a second character.
+- A *window* is a few seconds of one face that may become a training sample, and a *lane* is one face tracked through one
+  shot. With ``window.tile``, a lane is filled with as many windows as fit.
+
+Most settings of :class:`CharacterConfig` are read by other modules. ``exclude_if`` leaves a value out of a dataset's
+record of its settings, so that the record matches those of releases that lacked the setting.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -172,6 +177,9 @@ def _link_face_tracks(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
         open_tracks = [
             (track, track[last_frame]) for track in tracks if frame - (last_frame := next(reversed(track))) <= 2
         ]
+
+        # ``continues`` accepts boxes that overlap enough, or that are close and of similar size. The index is negated
+        # so that, in the descending sort, the earlier face wins a tie.
         matches = [
             (last_face.box.iou(face.box), -i, track, face)
             for track, last_face in open_tracks

@@ -155,6 +155,7 @@ def movements(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray) -> 
     """Measure how the face changes from the previous frame to each frame.
 
     Args:
+        record: The face's pose and blendshapes in each of T frames; NaN where it was not found.
         metric: Some or all landmarks in canonical space, in cm, ``[T, P, 3]``.
         rigid: The indices among these P points of those that no expression moves, ``[B]``.
 
@@ -163,6 +164,7 @@ def movements(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray) -> 
         step, the expression step itself (the summed change of the blendshapes), and the change of the head's shape in
         cm. A row is 0 unless both frames show the face.
     """
+    # At a frame rate of 1, the speed in degrees per second is the turn in degrees per frame.
     turns_deg = angular_speed_deg_s(record.pose, 1.0)
     # Blendshape 0 is "neutral", which no expression changes.
     expression_steps = np.abs(np.diff(record.blendshapes[:, 1:], axis=0)).sum(axis=1)

@@ -109,6 +109,9 @@ class _Convolution:
     def read(cls, stream: _DlibFileReader) -> "_Convolution":
         """Read the next convolution layer and the affine layer after it."""
         stream.go_to("con_4")
+
+        # The tensor holds the filters and then one bias per output. Kernel size, stride and padding are each stored for
+        # both axes, and only the first value is used.
         values = stream.tensor()
         num_outputs, side, _, stride, _, padding, _ = stream.integers(7)
         stream.go_to("affine_")

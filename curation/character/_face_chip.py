@@ -45,6 +45,7 @@ def extract_face_chip(image: np.ndarray, points_px: np.ndarray) -> np.ndarray | 
     Returns:
         The chip, or None if the five alignment points coincide or hardly any of the face is inside the image.
     """
+    # Fit the rotation and scale from the chip to the image by least squares, and find the chip's centre in the image.
     landmarks = points_px[CHIP_POINTS].astype(np.float64) @ [1, 1j]
     template = _TEMPLATE - _TEMPLATE.mean()
     similarity = np.vdot(template, landmarks) / np.vdot(template, template)
@@ -77,6 +78,7 @@ def extract_face_chip(image: np.ndarray, points_px: np.ndarray) -> np.ndarray | 
         centre = centre / 2 - (1.25 + 0.75j)
         extent_px = extent_px / 2
 
+    # Sample the chip. ``origin`` is its first pixel in the region, and ``step`` leads to the next pixel in a row.
     step = rotation * extent_px / (CHIP_SIDE - 1)
     origin = centre + rotation * extent_px * _CORNERS[0]
     chip_to_region = np.array([[step.real, -step.imag, origin.real], [step.imag, step.real, origin.imag]])

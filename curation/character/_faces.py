@@ -4,6 +4,9 @@ The search for all faces is called the *census*, and runs on sparse frames. In a
 face below about 0.2 of the frame's height. The census therefore also searches square regions with BlazeFace's
 full-range model, or overlapping tiles with its short-range model, or it uses MTCNN. All of these report false
 positives, so a candidate counts only if MediaPipe's FaceLandmarker finds a face in an enlarged crop around it.
+
+A census has two parts, for large and for small faces. With ``census.skim``, the caller runs them separately, so that it
+can skip the second. It then also passes *trusted* places, where recent census frames already had a face.
 """
 
 from collections.abc import Iterable, Sequence
@@ -208,6 +211,7 @@ class FaceFinder:
         # Take larger boxes first. A whole face is then verified before the tiles' detections of its parts, which it
         # covers.
         for score, box in sorted(candidates, key=lambda candidate: (-candidate[1].area, -candidate[0])):
+            # Skip a face that is already known. This is checked before the verification, and again with the fitted box.
             if any(face.box.holds(box.centre) for face in faces):
                 continue
             for face in self._verify_candidate(frame, box, score):
@@ -269,6 +273,8 @@ class FaceFinder:
         mirrored_crop = frame[y : y + h, x : x + w][:, ::-1]
         points = face.points[:MESH_POINTS, :2] * size - [x, y]
         for mirrored_face in self._landmarker.faces(mirrored_crop, (0, 0, w, h), self._config.verify_min_px):
+            # Flip the landmarks back, in px of the crop, and swap each with its counterpart on the other side of the
+            # face.
             unmirrored_points = np.array([w, 0]) + mirrored_face.points[self._opposite_indices, :2] * [-w, h]
             if np.linalg.norm(points - unmirrored_points, axis=1).mean() < _MAX_MIRROR_SHIFT * np.sqrt(face.box.area):
                 return True

@@ -37,6 +37,9 @@ def find_dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
     lit_rows = np.flatnonzero((brightness > _MAX_BLACK_LEVEL).any(axis=1))
     bottom = int(lit_rows.max(initial=0)) + 1  # ignore a black bar at the bottom
     _, _, components, _ = cv2.connectedComponentsWithStats((brightness[:bottom] <= _MAX_BLACK_LEVEL).astype(np.uint8))
+
+    # Component 0 is everything that is not black. Of the others, keep those that touch the bottom, stay well below the
+    # chin and are large enough.
     dark_boxes = [
         Box(x * scale, (y - _BLUR_MARGIN_PX) * scale, (x + width) * scale, len(frame))
         for x, y, width, height, area in components[1:].tolist()

@@ -140,6 +140,9 @@ def manners(record: LandmarkRecord) -> np.ndarray:
         All are scaled to be comparable with degrees.
     """
     pose = np.where(record.found[:, None, None], record.pose, np.nan)
+
+    # The camera looks along the negative z axis, so the distance is the negated z translation. Blendshape 0, "neutral",
+    # is left out below.
     log_distance = np.log(-pose[:, 2, 3])[:, None]
     return np.concatenate(
         [

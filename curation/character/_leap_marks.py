@@ -7,6 +7,10 @@ one frame.
 The test is monotonic in each measurement. If any leap disappears under other thresholds, one of the weakest leaps does
 too. If any other frame becomes a leap, one of the strongest other frames does too. Only the marks of these extreme
 frames are stored.
+
+The six values are the head's turn in degrees, the step of the expression relative to its median, that step itself, the
+change of the head's shape in cm, and the sudden and the lasting change of the image relative to nearby frames. The marks
+are stored in the dataset, so that ``what-if`` can try other thresholds without decoding the video.
 """
 
 from collections.abc import Sequence
@@ -60,6 +64,8 @@ def leap_marks(
     # leap.
     marks = np.where(marks > floors, marks, 0.0)
     marks = marks[marks[:, 4:].any(axis=1)]
+
+    # Keep the strongest marks that are no leaps, and the weakest leaps, which are the strongest when negated.
     is_leap = _is_leap(marks, config)
     return [*_find_strongest(marks[~is_leap]).ravel().tolist(), *(-_find_strongest(-marks[is_leap])).ravel().tolist()]
 
@@ -78,6 +84,8 @@ def shots_differ(column: pa.ChunkedArray, was: ContinuityConfig, now: Continuity
         return np.ones(len(column), bool)
     mark_lists = column.combine_chunks()
     differs = np.array(pc.is_null(column).to_numpy(), bool)
+
+    # Flatten the lists of all clips into rows of six values, and note the clip of each row.
     clip_indices = pc.list_parent_indices(mark_lists).to_numpy()[:: len(_THRESHOLD_NAMES)]
     marks = np.asarray(pc.list_flatten(mark_lists).to_numpy(), np.float64).reshape(-1, len(_THRESHOLD_NAMES))
     differs[clip_indices[_is_leap(marks, was) != _is_leap(marks, now)]] = True

@@ -57,6 +57,8 @@ def face_hash(frame: np.ndarray, face: Face) -> int:
     upright = upright_face(frame, face.points[:, :2] * [width, height], face.box)
     if upright is None:
         return 0
+
+    # ``FREQUENCIES`` lists the rows and columns of the 64 lowest coefficients, without the constant one.
     coefficients = cv2.dct((upright - np.average(upright, weights=_PIXEL_WEIGHTS)) * _PIXEL_WEIGHTS)
     return int(np.packbits(coefficients[tuple(FREQUENCIES.T)] > 0, bitorder="little").view(np.uint64)[0])
 
@@ -102,6 +104,7 @@ def signature(
 
     Args:
         hashes: The results of :func:`face_hash`, by the index of the look.
+        record: The face's pose and blendshapes in each of T frames, and whether it was ``found`` there.
         times_s: The times of the frames of ``record``, ``[T]``.
         embeddings: The face embeddings from a recognition model, if any. Their normalised median is stored.
     """

@@ -48,6 +48,9 @@ class Mtcnn:
             min_face_px: The size of the smallest face to search for.
         """
         boxes = self._propose_boxes(frame, max(min_face_px, _PNET_CELL_PX))
+
+        # Refine the boxes with R-Net and then O-Net. Each stage has its input size in px, its score threshold, and the
+        # way in which non-maximum suppression measures overlap: relative to the union, or to the smaller box.
         for run_stage, size, threshold, overlap_mode in (
             (_run_rnet, 24, _THRESHOLDS[1], "union"),
             (_run_onet, 48, _THRESHOLDS[2], "min"),

@@ -22,7 +22,9 @@ _MIN_CELL_CHANGE = 6.0
 _MIN_CAMERA_CHANGE = 2.0
 """If half of all cells change this much, in grey levels per frame at 30 fps, the camera moves and the frame is ignored."""
 _BODY_MARGINS = np.array([-1.0, -0.7, 1.0, 1000.0])
-"""The offsets from the face's box to the area that the person occupies: x0, y0, x1, y1 in face widths and heights."""
+"""The offsets from the face's box to the area that the person occupies: x0, y0, x1, y1 in face widths and heights. The
+last one extends it to the bottom of the frame.
+"""
 _MIN_AREA_IN_FACES = 2.0
 """The minimum area of a passer, as a multiple of the face's area. The person's own arm is smaller."""
 _MIN_TRAVEL_IN_FACES = 2.0
@@ -49,7 +51,9 @@ def find_passers(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) 
     """Return where and when other people walk past the tracked person.
 
     Args:
-        times_s: The times of the analysed frames, ``[T]``.
+        changes: The differences between N consecutive source frames. Its ``change``, ``[N, R, C]``, holds their size in
+            each cell, in quarters of a grey level.
+        times_s: The times of the analysed frames, ``[T]``. They may be sparser than the source frames.
         faces: The boxes of the person's face at these times in source px, ``[T, 4]``, with NaN where it was not found.
     """
     changes = changes.between(times_s[0], times_s[-1])
@@ -60,7 +64,8 @@ def find_passers(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) 
         [np.interp(changes.times_s, times_s[has_face], coordinate) for coordinate in faces[has_face].T]
     )
 
-    # Mark the cells that change, except while the camera moves, and except where the person is.
+    # Mark the cells that change, except while the camera moves, and except where the person is. Above 30 fps, the same
+    # motion changes each frame less, so the thresholds are lowered in proportion.
     levels_per_unit = to_grey_levels(np.ones(1))[0] * max(1.0, changes.fps / 30)
     is_moving = changes.change >= _MIN_CELL_CHANGE / levels_per_unit
     is_moving[np.median(changes.change, axis=(1, 2)) >= _MIN_CAMERA_CHANGE / levels_per_unit] = False
@@ -70,6 +75,7 @@ def find_passers(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) 
         is_moving[frame][changes.box_to_cells(Box(*body_boxes[frame]))] = False
     is_moving[1:] |= is_moving[:-1].copy()  # bridge repeated frames, which show no change
 
+    # Group the cells into patches that are connected in space and time, and classify each one.
     labels, _ = scipy.ndimage.label(is_moving, np.ones((3, 3, 3)))
     sweeps = []
     for label, (frames, *_) in enumerate(scipy.ndimage.find_objects(labels), 1):
@@ -129,6 +135,8 @@ def _classify_patch(
     columns = np.flatnonzero(weights.any(axis=0))
     crossed_s = times_s @ weights[:, columns] / weights[:, columns].sum(axis=0)
     correlation = float(np.corrcoef(columns, crossed_s)[0, 1]) if len(columns) > 2 and np.ptp(crossed_s) else 0.0
+
+    # Reject a patch that does not move steadily sideways, or whose top usually lies below the chin.
     boxes = [changes.cells_to_box(frame) for frame in cells[is_large]]
     is_brief = is_large.sum() < _MAX_BRIEF_S * changes.fps
     if (

@@ -80,6 +80,8 @@ class Recogniser:
         """
         height, width = frame.shape[:2]
         aligned = align(frame, face.points[:, :2] * [width, height])
+
+        # Without an alignment, a black image is embedded only to learn the length of the NaN result.
         embedding = self.embed_aligned(np.zeros((SIDE, SIDE, 3), np.uint8) if aligned is None else aligned)
         return embedding if aligned is not None else np.full_like(embedding, np.nan)
 

@@ -83,6 +83,8 @@ def _estimate_pan(expected: np.ndarray, detected: np.ndarray) -> tuple[np.ndarra
             _compare_faces(expected + np.append(shift, [0]), detected)[0].min(axis=0, initial=_MAX_MATCH_DISTANCE)
         )
 
+    # Try no shift, and each shift that puts one expected face exactly on a detected one. A shift costs the remaining
+    # distances plus a penalty for its length.
     shifts = [np.zeros(2), *(detected[None, :, :2] - expected[:, None, :2]).reshape(-1, 2)]
     max_pan_per_face_px = _MAX_PAN_PER_FACE * float(np.median(expected[:, 2])) if len(expected) else 1.0
     best_shift = min(

@@ -82,6 +82,8 @@ class SilhouetteFinder:
 
         The model is given no more than that, because it misses people who are small in its input.
         """
+        # The face must fill at least ``_min_face_fraction`` of a crop's height, which gives the height of the widest
+        # crop. The face's centre goes in the middle of the region's width, and at 0.35 of its height.
         size = np.minimum(np.multiply(_SEARCH_SIZE_IN_CROPS, face.height / self._min_face_fraction).round(), bounds[2:])
         corner = np.clip(face.centre - size * (0.5, 0.35), bounds[:2], np.add(bounds[:2], bounds[2:]) - size)
         return int(corner[0]), int(corner[1]), int(size[0]), int(size[1])
@@ -89,6 +91,8 @@ class SilhouetteFinder:
     def _mask(self, frame: np.ndarray, region: Region) -> np.ndarray:
         """Return the probability of a person for ``region`` of the frame, stretched to ``[256, 256]``."""
         x, y, w, h = region
+
+        # Skip rows and columns of a large region, but keep at least twice the input size for the averaging below.
         pixels = frame[y : y + h : max(1, h // (2 * _INPUT_PX)), x : x + w]
         if (step := w // (2 * _INPUT_PX)) > 1:  # equals pixels[:, ::step], which NumPy is slow to copy
             subsampling = np.array([[step, 0.0, 0], [0, 1, 0]])
@@ -117,6 +121,8 @@ def find_others_in_mask(mask: np.ndarray, region: Region, face: Box) -> list[Box
     face_column = max(0, int((face.centre[0] - x) * scale[0]))
     face_area = face.area * scale.prod()
 
+    # A blob that reaches the face's columns is the person's own body, which may touch others. Any other blob is a
+    # candidate as a whole, without its thin parts.
     parts: list[np.ndarray] = []
     for label in range(1, num_labels):
         blob = labels == label
@@ -129,6 +135,8 @@ def find_others_in_mask(mask: np.ndarray, region: Region, face: Box) -> list[Box
             else [blob & is_thick]
         )
     parts = [part for part in parts if part.sum() >= _MIN_PERSON_AREA * face_area]
+
+    # Each rectangle is a corner and a size, so the cumulative sum gives its two corners.
     rects = np.array([cv2.boundingRect(part.astype(np.uint8)) for part in parts]).reshape(-1, 2, 2)
     return [Box(*box.ravel().tolist()) for box in rects.cumsum(axis=1) / scale + (x, y)]
 
@@ -146,6 +154,8 @@ def _iter_parts_beyond_dips(
         min_area: The number of mask pixels that must lie above the dip in the outline.
     """
     for outwards in (np.s_[:, face_column:], np.s_[:, face_column::-1]):
+        # ``argmax`` gives the top row of each column. Rows count downwards, so its running maximum is the lowest point
+        # that the outline has reached so far.
         lowest_outline = np.maximum.accumulate(blob[outwards].argmax(axis=0))
         side = (blob & is_thick)[outwards]
         area_above_dip = (side & (np.arange(len(side))[:, None] < lowest_outline)).sum(axis=0)
@@ -163,6 +173,9 @@ def keep_lasting_silhouettes(silhouettes: Silhouettes, content: Region) -> dict[
 
     Census frames without the tracked face have no entry, and are skipped. Silhouettes that appear only once are mostly
     hands or errors.
+
+    Args:
+        content: The part of the frame that counts, such as the person's panel of a split screen: x, y, width and height.
     """
     x, y, w, h = content
     content_box = Box(x, y, x + w, y + h)

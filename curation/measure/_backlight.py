@@ -1,6 +1,7 @@
 """The measure ``backlight``, which checks that the face itself is lit, however bright its surroundings are.
 
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+Its :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold.
 """
 
 import numpy as np
@@ -38,6 +39,9 @@ class Backlight(Measure):
     def __call__(self, window: Window) -> dict[str, float | None]:
         """Return the median highlight level of three frames, as the statistic ``light``."""
         positions = _SAMPLED_TENTHS * window.length // 10
+
+        # During curation, read the uncropped source frames. ``record.points`` are the landmarks as fractions of their
+        # size. A window that is already stored as a sample has only cropped frames, with landmarks in px.
         if isinstance(window, SourceWindow):
             points = window.record.points[positions, :, :2] * [window.record.width, window.record.height]
             levels = map(measure_highlights, window.source_frames(positions), points)
@@ -61,6 +65,8 @@ def measure_highlights(frame: np.ndarray, points: np.ndarray) -> float:
     (x0, y0), (x1, y1) = np.maximum(
         [box_min + _BOX_MARGIN * (box_max - box_min), box_max - _BOX_MARGIN * (box_max - box_min)], 0
     ).astype(int)
+
+    # Read fewer than about 96 rows, so that a large face takes no longer than a small one.
     stride = 1 + (y1 - y0) // 96
     face_centre = frame[y0:y1:stride, x0:x1:stride]
     return float(np.percentile(face_centre.max(axis=2), 95)) if face_centre.size else np.nan

@@ -2,6 +2,10 @@
 
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
 This one applies a linear classifier to the DINOv2 features of each image patch.
+
+A :class:`SourceWindow` is read from the source video during curation; any other window is a stored sample. The
+:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
+result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Callable
@@ -56,9 +60,13 @@ class Company(Measure):
         a blurred hand may look like another person. During curation, the result is None unless another face is in the
         frame or, in a split screen, in the same panel.
         """
+        # ``others`` are the other tracked people in the frame. ``_is_alone`` means that the face has a panel of a split
+        # screen to itself.
         if isinstance(window, SourceWindow) and (window.shot._is_alone or not window.others):
             # A draped flag looks like a person's back, so a second face is required as further evidence.
             return {"share": None}
+
+        # ``_frames`` returns cropped frames. The two extra ones lie at one sixth and five sixths of the window.
         (middle_fraction,) = map(self.loaded, window._frames(np.array([window.length // 2])))
         extra_frames = window._frames(np.array([1, 5]) * window.length // 6) if middle_fraction else ()
         return {"share": float(np.median([middle_fraction, *map(self.loaded, extra_frames)]))}

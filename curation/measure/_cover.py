@@ -2,6 +2,13 @@
 
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
 The windows of one *shot*, a run of frames without a cut, may overlap, so results are cached per frame.
+
+A :class:`SourceWindow` is read from the source video during curation. It begins at the frame ``start`` of its shot, and
+its ``record`` holds the landmarks as fractions of the uncropped frame. Any other window is a stored sample, which has
+only cropped frames, and no shot.
+
+The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is
+the result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Iterator, Mapping
@@ -107,11 +114,17 @@ def _choose_initial_frames(window: Window) -> Iterator[int]:
     The shot is divided into fixed intervals. From each, this takes a frame in which the face was lost, or else the
     frame with the most unusual skin colours, provided that it lies in the window. Without skin colours, the frames are
     evenly spaced.
+
+    The skin colours, ``[T, P, 3]``, were read at P points on nose, cheeks and chin in each frame of the shot. They are
+    NaN where the face was lost.
     """
     interval_frames = max(1, round(_SAMPLING_INTERVAL_S * window.fps))
     if not isinstance(window, SourceWindow) or (skin := window.shot._skin) is None:
         yield from range(0, window.length, interval_frames)
         return
+
+    # The intervals count from the start of the shot, so that overlapping windows choose the same frames and share their
+    # cached results. A frame is compared with the median over its interval and the two beside it.
     for interval_start in range(
         window.start // interval_frames * interval_frames, window.start + window.length, interval_frames
     ):

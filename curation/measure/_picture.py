@@ -5,6 +5,11 @@ A *measure* is a plug-in that scores *windows*, which are a few seconds of one f
 A small model estimates detail and compression from a *coarse* patch that shows the eyes and the mouth. For detailed
 faces, it also rates a *fine* patch around each eye. Detail is expressed as the height in px of a sharp face that has as
 much of it.
+
+A :class:`SourceWindow` is read from the source video during curation, and its ``record`` holds the landmarks as
+fractions of the uncropped frame. Any other window is a stored sample, which has only cropped frames. Each
+:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
+result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Iterable, Mapping
@@ -140,6 +145,9 @@ class Picture(Measure):
             # because cutting the panel out would hide an enlargement of the whole video.
             panel_enlargement = find_enlargement([blank_outside(grey, panel) for grey in greys])
             enlargement = enlargement if np.isclose(panel_enlargement, enlargement, rtol=0.05) else 1.0
+
+        # In the original, the face was smaller by the enlargement, and it cannot have more detail than that height.
+        # ``face_height_px`` gets a frame size of 1 × 1, because the points are already in px.
         if face_statistics["detail_px"] * enlargement > _MAX_DETAIL_OVERESTIMATE * np.median(
             face_height_px(points, 1, 1)
         ):
@@ -177,6 +185,9 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
     height_px = max(float(face_height_px(points, 1, 1)), 1.0)
     eyes = points[np.array(EYES)]
     centre = (eyes.mean(axis=(0, 1)) + points[MOUTH_CORNER_INDICES].mean(axis=0)) / 2
+
+    # For a patch, the face is scaled to a height of ``COARSE_PX`` or ``FINE_PX``. The model returns the logarithm of
+    # the detail per px if the patch is coarse, the same if it is fine, and the compression.
     patch = cut_patch(frame, centre, COARSE_PX / height_px)
     coarse_log_detail, _, compression = run_quality_model(weights, patch)
     detail_px = COARSE_PX * np.exp(coarse_log_detail)

@@ -21,6 +21,7 @@ def fetch_model(model: str, key: str) -> Path:
     Raises:
         UserError: If the download fails, or the folder lacks ``config.json`` or ``tokenizer.json``.
     """
+    # ``hub.fetch`` returns None if ``model`` is not a hub id.
     folder = hub.fetch(model, wanted_by=key) or Path(model)
     if not (folder / "config.json").is_file() or not (folder / "tokenizer.json").is_file():
         raise UserError(f"{key}: {model!r} has no config.json or no tokenizer.json; give a whole SigLIP model")

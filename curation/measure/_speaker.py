@@ -1,7 +1,13 @@
 """The measure ``speaker``, which finds out whether a person speaks or listens, and whether somebody else speaks too.
 
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
-Voices are attributed to people in *moments* of 0.2 s, and this module sums them up for a window.
+Voices are attributed to people in *moments* of 0.2 s, and this module sums them up for a window. The
+*turns* (:class:`SpeakerTurns`) say who speaks when, and their method ``between`` returns the moments of a time span.
+
+A :class:`SourceWindow` is read from the source video during curation. It begins at the frame ``start`` of its *shot*, a
+run of frames without a cut. Any other window is a stored sample, which has only its own crop and audio. Each
+:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
+result of ``load``, and ``self._own_versions`` holds the chosen versions of the weights that come with Faceloom.
 """
 
 from typing import Any
@@ -97,6 +103,8 @@ class Speaker(Measure):
         The 2D landmarks are converted to cm by the distance between the eyes.
         """
         audio = window.audio()
+
+        # None requests the landmarks of every frame.
         points = window.landmarks(None)
         eye_distances_px = np.linalg.norm(points[:, RIGHT_EYE_OUTER_CORNER] - points[:, LEFT_EYE_OUTER_CORNER], axis=1)
         lips = LipTrack(
@@ -132,6 +140,8 @@ def summarise_voices(voice_states: VoiceStates | None) -> dict[str, Any]:
     """Sum up the voice states of a window into the results of :class:`Speaker`. Without states, all results are None."""
     if voice_states is None:
         return dict.fromkeys([*Speaker.statistics, *Speaker.text_columns])
+
+    # The states are five masks over the moments. The second, ``moving``, says whether the lips move as in speech.
     speech_s, _, speaking_s, listening_s, overlap_s = map(sum_moments_s, voice_states)
     role = None
     if speech_s < _MIN_SPEECH_S:

@@ -3,6 +3,10 @@
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
 During curation, the windows of one *shot*, a run of frames without a cut, share a transcriber. Whisper thus hears whole
 sentences, and overlapping windows reuse its results.
+
+A :class:`SourceWindow` is read from the source video during curation; any other window is a stored sample, which has
+only its own audio. The *clip* is the video that is exported from the start of a window. It lasts ``window.clip_s``
+seconds, which is 0 if that is not known. ``self.loaded`` is the result of ``load``.
 """
 
 import math
@@ -101,9 +105,14 @@ class Transcription(Measure):
 
         All results are None if there is no audio, or if the measure ``speaker`` has found another voice.
         """
+        # Times are on the source's clock, and allow for any correction of the lip sync. ``clip_span`` is the span of
+        # the text, and ``stored_span`` is that of the timed words.
         start_s = window._audio_start_s()
         length_s = window.length / window.fps
         clip_span = stored_span = start_s, start_s + length_s
+
+        # ``window._statistics`` holds the results of earlier measures, from which ``describe_other_voice`` tells
+        # whether somebody else is heard.
         if isinstance(window, SourceWindow):
             transcriber = None if describe_other_voice(window._statistics) else self._get_transcriber(window.shot)
             clip_span = start_s, start_s + (window.clip_s or length_s)
@@ -136,7 +145,7 @@ class Transcription(Measure):
         decoded.
 
         Speech that Whisper missed is included. In a long shot, each run of speech between two pauses counts as one
-        word, which avoids running Whisper.
+        word, which avoids running Whisper. Curation uses these spans to place clips so that they cut no word in two.
         """
         transcriber = self._get_transcriber(shot)
         if transcriber is None:
@@ -152,9 +161,11 @@ class Transcription(Measure):
         """
         probed = shot.probed
 
+        # Read mono audio from ``shot._hearing``: the file, track and channel that have the voice.
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
             return iter_voice_blocks(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
 
+        # ``shot.memo`` is a cache that all windows of the shot share.
         if self.name not in shot.memo:
             audio_start_s = float(shot.times_s[0]) - _SHOT_MARGIN_S
             audio_end_s = float(shot.times_s[-1]) + 1 / shot.fps + _SHOT_MARGIN_S
@@ -192,6 +203,7 @@ class Transcription(Measure):
             UserError: If files are missing, the settings are damaged, the model is not Whisper, or it does not know the
                 configured language.
         """
+        # ``hub.fetch`` returns None if the setting is not a hub id.
         folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
         remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
         missing_files = [file.name for file in whisper_folder.list_model_files(folder) if not file.is_file()]
@@ -200,7 +212,7 @@ class Transcription(Measure):
         try:
             model_type = whisper_folder.read_generation_config(folder).get("model_type")
             languages = [*whisper_folder.read_language_tokens(folder)]
-            hub.weights_in(folder)
+            hub.weights_in(folder)  # This raises ValueError if the index of the weight files is damaged.
         except (ValueError, AttributeError, KeyError, TypeError) as error:
             raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None
         if model_type != "whisper":

@@ -2,6 +2,9 @@
 
 A *shot* is a run of analysed frames that show one face without a cut, and a *window* is a part of it that may become a
 training sample. The *turns* say who speaks when.
+
+``shot.memo`` is a cache that all windows of the shot share. ``shot.record`` holds the face's landmarks in each frame,
+and ``window.others`` has a shot of its own for each other tracked person in the frame.
 """
 
 import math
@@ -23,11 +26,13 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
     """Return the speaker turns of the shot that contains ``window``. They are cached for all windows of the shot.
 
     Args:
-        version: The version of the ``lip_sync`` weights.
+        finder: The speech detector.
+        version: The version of the ``lip_sync`` weights, with which lips and audio are compared.
     """
     shot = window.shot
     probed = window.shot.probed
 
+    # Read mono audio from ``shot._hearing``: the file, track and channel that have the voice.
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
         try:
             return (
@@ -59,6 +64,9 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
 def measure_shot_lips(shot: Shot) -> LipTrack:
     """Return the shape of the lips in each analysed frame of ``shot``, and the face's median height. The result is
     cached.
+
+    A shape is the gap between the lips, the width of the mouth, and the distance from nose to chin, in cm. It is NaN
+    where the face was lost. The height is in source px, and is infinite if the face was never found.
     """
     if "_lips" not in shot.memo:
         record = shot.record

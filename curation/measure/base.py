@@ -4,6 +4,9 @@ A *measure* is a plug-in that scores *windows*, which are a few seconds of one f
 One class declares the measure's settings, the statistics that it computes, and the *limits* on them. Each limit becomes
 a *rule*, a filter that can reject the window. The statistics become columns of the *ledger*, the dataset's table of
 per-clip results.
+
+The *built-in* measures are those with a fixed section in the configuration: ``sound``, ``occlusion`` and ``text``. All
+others are added to a run by name. A *shot* is the run of frames without a cut that contains a window.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -88,7 +91,9 @@ class Measure(Section):
     uses_gpu: ClassVar[bool] = False
     """Whether a GPU makes the measure faster. With ``run.measure.gpus``, it then runs in a worker pool of its own."""
     _effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
-    """For each setting of a built-in measure, what the setting does and which statistics a change of it makes stale."""
+    """For each setting of a built-in measure that is not a threshold, what the setting does and which statistics a
+    change of it makes stale. A setting without such statistics affects only the stored samples.
+    """
     _gives_vector: ClassVar[bool] = False
     """Whether the measure's only result is a packed vector. Only a finished dataset can store that."""
 
@@ -118,7 +123,8 @@ class Measure(Section):
     def _find_word_spans(self, shot: "Shot") -> "np.ndarray | None":
         """Return the start and end of each spoken word in ``shot``, or None if this measure does not know them.
 
-        The result is ``[N, 2]``, in seconds on the same time axis as ``shot.times_s``.
+        The result is ``[N, 2]``, in seconds on the same time axis as ``shot.times_s``. The measure ``transcript``
+        overrides this method, so that clips can be placed where they cut no word in two.
         """
         return None
 
@@ -142,6 +148,8 @@ class Measure(Section):
             loaded: The return value of :meth:`load`.
         """
         loaded_measure = self.model_copy()
+
+        # Settings are frozen, so the models go directly into the copy's ``__dict__``.
         vars(loaded_measure)["_loaded"] = loaded
         return loaded_measure
 

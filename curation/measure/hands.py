@@ -3,6 +3,10 @@
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
 This one complements :mod:`faceloom.curation.measure.occlusion`, which watches for changes of colour and so misses a
 hand that stays in place.
+
+The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``_effects`` says
+what each other setting does, and which statistics a change of it makes stale. ``exclude_if`` leaves a value out of a
+dataset's record of its settings, so that the record matches those of releases that lacked the setting.
 """
 
 from collections.abc import Iterable
@@ -86,6 +90,8 @@ class Hands(Measure):
 
         The uncropped frames are searched, because a hand may reach beyond the crop.
         """
+        # This measure runs only during curation, when a window is read from its source video. ``self.loaded`` is the
+        # result of :meth:`load`.
         assert isinstance(window, SourceWindow)
         sampled_positions = _sample_frame_indices(0, window.length, window.fps)
 
@@ -138,6 +144,9 @@ def hand_before(frame: np.ndarray, points: np.ndarray, finder: HandFinder) -> bo
     box_min = np.array([box.x0, box.y0])
     box_max = np.array([box.x1, box.y1])
     min_diagonal_px = _MIN_HAND_SIZE * float(np.hypot(box.width, box.height))
+
+    # The finder returns each hand's landmarks in px, ``[21, 2]``. Given the minimum diagonal, it saves time by skipping
+    # palms that are too small.
     return any(
         _MIN_LANDMARKS_INSIDE <= ((box_min < hand) & (hand < box_max)).all(axis=1).sum() <= _MAX_LANDMARKS_INSIDE
         and np.hypot(*np.ptp(hand, axis=0)) >= min_diagonal_px

@@ -51,6 +51,7 @@ def skin_points(canonical: CanonicalFace) -> tuple[np.ndarray, np.ndarray]:
     Eyes and lips are left out because they move. So is the rim of the face, where a turn of the head reveals the
     background.
     """
+    # The canonical face is MediaPipe's average face mesh, in cm: x points right, y up and z towards the camera.
     x, y, z = canonical.vertices[:MESH_POINTS].T
     is_front = (np.abs(x) < 5.0) & (y > -7.0) & (y < 1.0) & (z > 1.0)
     is_lips = (np.abs(x) < 2.6) & (y > -4.6) & (y < -2.6) & (z > 4.0)
@@ -108,6 +109,7 @@ def occluded(
             axis=1
         ) > config.max_point_share
         if pose is not None and is_occluded.any() and (is_clear := has_face & ~is_occluded).any():
+            # This is the angle between the head's rotation in each frame and its mean rotation.
             angles_deg = angles_to_mean_deg(pose)
             # Turning the head also changes the colours. Excuse the turned frames only if the head turns in the clear
             # frames too. Otherwise it merely seems to turn behind whatever covers it.

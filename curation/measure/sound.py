@@ -6,6 +6,15 @@ With ``own_turns``, they describe the person's *turn* instead, the part of the s
 
 Lips and audio are compared by a small linear model (:class:`LipSync`), or optionally by SyncNet. Both estimate the
 offset between them, and a score called *gain* for how well they match.
+
+Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. A statistic that is
+None passes. ``_effects`` says what each other setting does, and which statistics a change of it makes stale.
+``exclude_if`` leaves a value out of a dataset's record of its settings, so that the record matches those of releases
+that lacked the setting.
+
+``self.loaded`` is the result of ``load``, and ``self._own_versions`` holds the chosen versions of the weights that come
+with Faceloom. ``shot._hearing`` is the file, track and channel that have the voice, and ``shot.memo`` is a cache that
+all windows of the shot share.
 """
 
 from collections.abc import Iterator
@@ -172,6 +181,7 @@ class SoundConfig(Measure):
 
         Speech is detected in the whole shot when its first window is measured.
         """
+        # This measure runs only during curation, when a window is read from its source video.
         assert isinstance(window, SourceWindow)
         defaults: dict[str, float | None] = dict.fromkeys(self.statistics)
         if self.required:
@@ -335,11 +345,15 @@ def _find_still_lips(shot: Shot, gap_cm: np.ndarray, num_audio_frames: int) -> n
     times_s = shot.times_s
     has_face = np.isfinite(gap_cm)
     gap_cm = np.interp(times_s, times_s[has_face], gap_cm[has_face])
+
+    # Take the range of the gap over about a second around each frame, which needs an odd number of frames.
     frames_per_second = round(shot.fps / 2) * 2 + 1
     neighbourhoods = np.lib.stride_tricks.sliding_window_view(
         np.pad(gap_cm, frames_per_second // 2, mode="edge"), frames_per_second
     )
     low, high = np.percentile(neighbourhoods, [5, 95], axis=1)
+
+    # Give each audio frame the result of the analysed frame that is shown at its middle.
     audio_times_s = times_s[0] + (np.arange(num_audio_frames) + 0.5) * FRAME_S
     return np.asarray((high - low < _MAX_STILL_RANGE_CM)[np.searchsorted(times_s[1:], audio_times_s)])
 
@@ -406,6 +420,8 @@ def _crop_syncnet_faces(shot: Shot, face_frames: np.ndarray, times_s: np.ndarray
     points = record.points[face_frames, :, :2] * [record.width, record.height]
     corners = np.concatenate([points.min(axis=1), points.max(axis=1)], axis=1)
     boxes = np.stack([np.interp(times_s, shot.times_s[face_frames], column) for column in corners.T], axis=1)
+
+    # Find the source frame that is shown at each time. The slack of 0.1 ms absorbs rounding errors in the timestamps.
     source_indices = np.searchsorted(shot.probed.pts_s, times_s + 1e-4, side="right") - 1
     frames = FrameReader(shot.probed).frames(source_indices)
     return (face_picture(frame, *square) for frame, square in zip(frames, face_places(boxes), strict=True))

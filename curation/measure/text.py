@@ -7,6 +7,9 @@ A *measure* is a plug-in that scores *windows*, which are a few seconds of one f
 The text detector also mistakes eyes, teeth and patterns for text, so a detected line counts only if the recogniser can
 read it. That would miss monograms and unknown scripts or fonts. So an unreadable line outside the face also counts if
 the detector is certain of it, and another sampled frame has a readable or equally certain line in the same place.
+
+Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``_effects`` says
+what each other setting does, and which statistics a change of it makes stale.
 """
 
 from collections.abc import Iterable
@@ -62,6 +65,7 @@ class TextConfig(Measure):
     @property
     def wanted_by(self) -> str | None:
         """The first config key that enables this measure, or None if it is off."""
+        # Compare with None, because a limit of 0 enables the measure too.
         for name, value in (
             ("look", self.look or None),
             ("max_share", self.max_share),
@@ -86,6 +90,8 @@ class TextConfig(Measure):
         """Return the fractions of the crop and of the face that text covers, and record its position in
         ``window.text_boxes``.
         """
+        # This measure runs only during curation, when a window is read from its source video. ``self.loaded`` is the
+        # result of :meth:`load`.
         assert isinstance(window, SourceWindow)
         positions = window.positions(TEXT_LOOKS_PER_S)
         text = find_text(window.source_frames(positions), window.record.points[positions], window.crop, self.loaded)
@@ -154,6 +160,7 @@ def find_text(frames: Iterable[np.ndarray], points: np.ndarray, crop: CropWindow
     Args:
         frames: T uncropped images, each uint8 RGB ``[H, W, 3]``.
         points: The face's landmarks, ``[T, 478, 3]``, normalised to the frame.
+        crop: The rectangle ``x``, ``y``, ``w``, ``h`` in source px, and the ``size`` to which it is resized.
     """
     # Scale the crop to the shorter side of a sample, for which the models' cost and thresholds were chosen.
     width, height = (round(side * HEIGHT / min(crop.size)) for side in crop.size)

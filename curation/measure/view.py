@@ -66,6 +66,8 @@ class Window(ABC):
         """Return the stored face tokens, float16 ``[729, 1152]``, or None unless this is a sample with tokens of that
         encoder.
 
+        Face tokens are an image encoder's output for one aligned face of the sample.
+
         Args:
             fingerprint: The fingerprint of the image encoder.
         """
@@ -129,7 +131,9 @@ class SourceWindow(Window):
     Attributes:
         start: The index of the window's first frame in ``shot``.
         indices: The indices of the window's frames in the source, ``[T]``.
-        record: The landmarks of these frames, with gaps filled.
+        record: The landmarks of these frames, with gaps filled. Their x and y are fractions of the source frame.
+        reader: The decoder of the source video.
+        crop: The rectangle of the source frame that the sample will show, and the size to which it is resized.
     """
 
     shot: Shot

@@ -2,6 +2,8 @@
 phrases.
 
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+A window that is already stored as a sample may have *face tokens*, an image encoder's output for one aligned face. Each
+:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold.
 """
 
 from collections.abc import Mapping, Sequence
@@ -114,6 +116,7 @@ class Words(Measure):
 
     def load(self, device: str) -> "_PhraseScorer":
         """Load SigLIP, embed the phrases, and keep only the vision tower."""
+        # Find the fingerprint that stored face tokens have if this model made them.
         encoder_info = describe_encoder(FaceConfig(encoder="siglip", siglip_model=self.model))
         assert encoder_info is not None
         texts = [
@@ -129,6 +132,8 @@ class Words(Measure):
         vision tower. They show the frame that was drawn to represent the person.
         """
         siglip: _PhraseScorer = self.loaded
+
+        # At this rate, the window yields a single frame, its middle one.
         one_frame_per_s = window.fps / window.length
         stored_tokens = window.face_tokens(siglip.fingerprint)
         embeddings = {

@@ -6,6 +6,14 @@ never come out of the decoder. Packets are identified by their index in decoding
 In an *open group* of pictures, some frames are shown before the key frame and depend on the previous group. A *false
 key frame* is a packet that is marked as a key frame, but from which decoding cannot start cleanly, as with intra
 refresh.
+
+Probing the file has already indexed its packets (``probed._packets``). For each packet, that index has the presentation
+time (``times_s``), the index of its frame (``frames``, -1 before the first frame), and whether it is marked as a key
+frame (``keys``). It also lists the packets that are known to be ``broken``, and those whose frame is followed by a
+missing one (``before_gaps``).
+
+A file is *timed* if it states presentation times. Otherwise, its frames can only be identified by counting them from
+the start. A *joined* file holds several recordings with their own clocks or headers, so it too is read from its start.
 """
 
 import re
@@ -63,10 +71,16 @@ class DamageInspection:
         self._packets = probed._packets
         packet_frames = self._packets.frames
         key_packets = np.flatnonzero(self._packets.keys)
+
+        # Widen the range by ``margin``, the number of frames on each side of a damaged frame that are discarded with
+        # it.
         margin = self._packets.margin
         first, self._last_frame = self._packets.find_frames(
             probed.pts_s.take([first - margin, last + margin], mode="clip")
         )
+
+        # Start at the last key frame that is neither shown nor decoded after the first frame. If the file is not timed,
+        # start at its first key frame.
         earlier_keys = (
             key_packets[(packet_frames[key_packets] <= first) & (key_packets <= np.argmax(packet_frames == first))]
             if probed.timed
@@ -115,6 +129,8 @@ class DamageInspection:
             or index.times_s[packet_index] >= index.times_s[earlier_keys[-1]]
         ):
             return False
+
+        # Look for damage in the previous group, apart from the frames that are shown before its own key frame.
         trailing_packets = (
             other
             for other in range(earlier_keys[-2], earlier_keys[-1])
@@ -140,6 +156,9 @@ class DamageInspection:
         assert stream is not None
         tick_s = float(stream.time_base or 1)
         tick = round(self._packets.times_s[self._start_packet] / tick_s)
+
+        # Seek to ever earlier times, and read forwards to the key frame. ``settling_s`` adds the time for which
+        # timestamps may be wrong after a seek. A tick is a timestamp in the stream's time base.
         for lead_s in _SEEK_LEADS_S:
             with suppress(av.FFmpegError):
                 container.seek(tick - round((lead_s + settling_s(container)) / tick_s), stream=stream)
@@ -157,7 +176,7 @@ class DamageInspection:
         Args:
             container: The open file.
             packets: Its video packets from some position on.
-            first_packet_index: The index of the first of these packets.
+            first_packet_index: The index of the first of these packets. It is above 0 only after a seek.
 
         Returns:
             False, without having yielded a frame, if decoding began after a seek at a packet that is not a real key
@@ -180,6 +199,9 @@ class DamageInspection:
         }
         pending_packets.pop(-1, None)
         num_yielded = 0
+
+        # The empty packet at the end makes the decoder release the frames that it holds back. Any error that it causes
+        # is attributed to the last real packet.
         for packet_index, packet in enumerate(
             chain(islice(packets, self._stop_packet - first_packet_index), [flush_packet]), first_packet_index
         ):
@@ -189,6 +211,8 @@ class DamageInspection:
                     frame_index = -1 if frame.time is None else int(packet_table.find_frames(frame.time))
                 frame_packet = pending_packets.pop(frame_index, None)
                 if frame_packet is not None and self._is_in_inspected_range(frame_packet):
+                    # After a seek, the first frame must be a key frame, or the seek has found a false one. The exceptions
+                    # are that damage was already found, or that the key frame lies before the video's first frame.
                     if first_packet_index and not (
                         num_yielded
                         or frame.key_frame
@@ -201,6 +225,7 @@ class DamageInspection:
                     if is_timed and packet_table.keys[frame_packet] and not frame.key_frame:  # intra refresh
                         self._false_keys.add(frame_packet)
                 elif first_packet_index and not num_yielded:
+                    # After a seek, skip the frames that precede the inspected range, such as those of an open group.
                     continue
                 num_yielded += 1
                 yield frame

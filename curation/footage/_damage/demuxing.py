@@ -6,6 +6,9 @@ base.
 
 A transport stream consists of small *transport packets*, each with a continuity counter that reveals losses. Where
 segments were concatenated, at a *joint*, this counter may restart although nothing is lost.
+
+The result is a :class:`VideoPacketIndex`, from which the lost time spans are computed later. Its ``before_gaps`` are
+the packets whose frame is followed by a missing one.
 """
 
 from collections.abc import Iterator
@@ -64,7 +67,10 @@ class PacketDamageScanner:
 
     @property
     def has_lost_times(self) -> bool:
-        """Whether this is a transport stream in which damage can account for all packets that lack a timestamp."""
+        """Whether this is a transport stream in which damage can account for all packets that lack a timestamp.
+
+        The caller then ignores those packets.
+        """
         return self._format == "mpegts" and self._ticks.count(None) <= len(self._flagged_packets) + len(
             self._zeroed_packets
         )
@@ -92,6 +98,8 @@ class PacketDamageScanner:
             self._flagged_packets.append(packet_index)
         if packet.opaque:  # set by drop_stray_packets if it dropped the next packet
             self._broken.add(packet_index)
+
+        # The demuxer skipped bytes on its way to this packet, so the damage is attributed to the previous one.
         if self._take_demuxer_error():
             self._broken.add(packet_index - 1)
         if self._first_misplaced_packet is None and self._sizes.get(packet.dts or 0, packet.size) != packet.size:
@@ -117,6 +125,7 @@ class PacketDamageScanner:
         times_s = pts_s.take(packet_indices, mode="clip")
         is_key = np.array(self._keys)
         if timed:
+            # A packet without a timestamp gets that of the last packet that has one.
             stated_s = np.array(self._ticks, np.float64) * float(self._stream.time_base or 0)
             times_s = np.nan_to_num(stated_s[np.maximum.accumulate(np.where(np.isnan(stated_s), 0, packet_indices))])
             # The second field of a frame does not count as a key frame.
@@ -124,6 +133,9 @@ class PacketDamageScanner:
         # Damage also costs a margin of frames on each side: deinterlacing uses a frame's neighbours, and without
         # timestamps the order of the frames is a guess.
         margin = int(interlaced) + (0 if timed else USUAL_REORDER_FRAMES)
+
+        # A video that was assembled from segments or numbered frames lists its known gaps in its metadata. Pass on the
+        # time at which it resumes after each.
         packets = VideoPacketIndex(
             pts_s, times_s, is_key, margin, [after_s for _, after_s in read_gaps(self._container)]
         )
@@ -131,10 +143,16 @@ class PacketDamageScanner:
         # If half of the packets or more have zeros, that is a habit of the encoder and not damage.
         if len(self._zeroed_packets) < len(is_key) / 2:
             broken.update(self._zeroed_packets)
+
+        # An error from opening the file belongs to no particular packet. Blame the early packets that a gap follows.
         if self._had_error_on_opening:
             broken.update(packets.before_gaps[packets.before_gaps < _OPENING_PACKETS].tolist())
+
+        # In an AVI file that has lost frames, no frame from the first misplaced packet on has a reliable time.
         if incomplete and self._first_misplaced_packet is not None:
             broken.update(range(self._first_misplaced_packet, last_packet))
+
+        # If there is any sign that the file is truncated, mark its last packet, and note where it should have ended.
         has_logged_error = self._take_demuxer_error() or (self._had_error_on_opening and last_packet < _OPENING_PACKETS)
         if (
             incomplete
@@ -165,6 +183,9 @@ class PacketDamageScanner:
         ):
             units.append(data[offset + 4 : offset + 4 + size])
             offset += 4 + size
+
+        # Split at start codes too. Slices have the NAL types 1 and 5 in H.264 (the low five bits of the first byte),
+        # and the types below 32 in HEVC (a first byte below 64).
         for unit in (part for joined_units in units for part in joined_units.split(b"\0\0\1")):
             if unit and (unit[0] & 31 in (1, 5) if self._codec == "h264" else unit[0] < 64):
                 yield unit
@@ -178,6 +199,8 @@ class PacketDamageScanner:
         if self._format != "mpegts":
             yield from self._flagged_packets
             return
+
+        # The flag refers to the next packet, and a joint would lie at the start of the one after that.
         for packet_index in self._flagged_packets:
             if not self._is_joint(packet_index + 2, packets):
                 yield min(packet_index + 1, len(self._keys) - 1)

@@ -3,6 +3,7 @@
 A damaged packet spoils every frame that may be predicted from it, up to the next clean key frame. A *group* (of
 pictures) is a key frame with the packets up to the next one. In an *open* group, some *leading* frames are shown before
 the key frame, and depend on the previous group. A *hole* is a place where whole groups are missing from the file.
+An *entry* is a key frame or a leading frame, so the first frame that a group shows is always one.
 """
 
 from collections.abc import Iterable, Sequence
@@ -83,6 +84,7 @@ class VideoPacketIndex:
             broken: The indices of further damaged packets, in addition to those that this index already knows.
             false_keys: The indices of the packets that are marked as key frames, but depend on earlier frames.
         """
+        # Find the key frame at which each packet's group starts. A false key frame starts no group.
         packet_indices = np.arange(len(self.keys))
         is_key = self.keys.copy()
         is_key[[*false_keys]] = False
@@ -90,13 +92,19 @@ class VideoPacketIndex:
         is_broken = np.isin(packet_indices, [*self.broken, *broken])
         # Damage that destroys the start of a packet begins in the previous packet, often without being reported.
         is_broken[:-1] |= is_broken[1:]
+
+        # A packet is spoiled if the latest broken packet up to it lies in its own group.
         is_spoiled = np.maximum.accumulate(np.where(is_broken, packet_indices, -1)) >= group_starts
         # In an open group, the frames that are shown before the key frame depend on the previous group.
         is_leading = (self.times_s < self.times_s[group_starts]) & (group_starts > 0)
         is_spoiled |= is_leading & is_spoiled[group_starts - 1]
+
+        # After a hole, the previous group is missing, so the leading frames are spoiled too.
         is_entry = self._to_frame_mask(is_key | is_leading)
         holes = self._find_holes(self._to_frame_mask(is_spoiled), is_entry)
         is_spoiled |= is_leading & np.isin(group_starts, group_starts[np.isin(self.frames, holes)])
+
+        # Go from packets to frames, and widen the damage by the margin on both sides.
         is_bad_frame = self._to_frame_mask(is_spoiled)
         for _ in range(self.margin):
             is_bad_frame = is_bad_frame | np.append(is_bad_frame[1:], False) | np.append(False, is_bad_frame[:-1])
@@ -111,6 +119,9 @@ class VideoPacketIndex:
             max_reordered = USUAL_REORDER_FRAMES if is_entry[max(0, start - self.margin)] else _MAX_REORDER_FRAMES
             if is_bad_frame[start] or (start and stop - start <= max_reordered):
                 continue
+
+            # An intact run ends the current span. The next one starts when the run's last frame ends, which is earlier
+            # than the next frame if a hole follows.
             spans.append((damage_start_s, float(self.pts_s[start])))
             damage_start_s = min([float(self.pts_s[stop - 1]) + self.step_s, *self.pts_s[stop : stop + 1].tolist()])
         return [span for span in (*spans, (damage_start_s, self.end_s)) if span[0] < span[1]]

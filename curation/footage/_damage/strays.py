@@ -1,6 +1,10 @@
 """Remove *strays* from a transport stream: packets whose timestamps are corrupted.
 
 FFmpeg does not report them. Each would be mistaken for a pause, or for two boundaries between concatenated recordings.
+
+A packet has a decoding timestamp (``dts``) and a presentation timestamp (``pts``), in *ticks* of 1/90,000 s. A step of
+more than ``_MIN_JUMP_TICKS`` (0.5 s) counts as a jump of the clock, and ``_MAX_GAP_TICKS`` (10 s) is the longest forward
+jump that is taken for a loss of the signal.
 """
 
 from collections import defaultdict, deque
@@ -20,7 +24,8 @@ def drop_stray_packets(packets: Iterable["av.Packet[Any]"]) -> Iterator["av.Pack
     """Yield the packets, dropping the video packets whose timestamps contradict those of their neighbours.
 
     Such audio packets are kept, but lose their timestamps. The packet before a dropped one is marked by setting its
-    ``opaque`` attribute. The order is preserved within each stream, but not across streams.
+    ``opaque`` attribute, so that the search for damage can treat it as broken. The order is preserved within each
+    stream, but not across streams.
     """
     streams: dict[int, _StrayFilter] = defaultdict(_StrayFilter)
     for packet in packets:
@@ -60,10 +65,15 @@ class _StrayFilter:
         last_dts = self._last_dts
         pts = packet.pts
         dts = packet.dts
+
+        # Accept a packet that cannot be checked, or whose timestamps follow the previous packet's closely.
         if last_dts is None or pts is None or dts is None or last_dts <= dts <= pts <= last_dts + _MIN_JUMP_TICKS:
             return False
         # Of several packets that are stored together, only the first has a file offset and a timestamp of its own.
         later_dts = [other.dts for other in self.held if other is not packet and other.pos and other.dts is not None]
+
+        # Check the decoding time. It is corrupted if the packets before and after continue each other, and it lies far
+        # outside the interval between them. After a real jump of the clock, the later packets would have jumped too.
         if (
             later_dts
             and 0 < later_dts[0] - last_dts < _MAX_GAP_TICKS
