@@ -2,7 +2,8 @@
 
 An *export* is a folder of clips for another trainer, and a *control video* shows a drawing of the face's landmarks.
 This module retargets the motion of a driving video onto a portrait, and draws it with the frame rate, crop and line
-thickness of the export.
+thickness of the export. These come from the export's *record* (``export.json``), whose ``target`` describes the trainer
+and its model. A *sample* is the dataset's own 720×480 version of a clip.
 """
 
 import hashlib
@@ -75,6 +76,8 @@ def retarget_for_export(
     # Only the portrait next to it distinguishes an earlier output of this command from an exported clip.
     refuse_foreign(out, lambda path: portrait_out.exists() and is_video(path), inputs=(portrait, driving))
     refuse_foreign(portrait_out, _is_unedited_portrait, inputs=(portrait, driving))
+
+    # The target's `parts` are the kinds of file that each exported clip has.
     if not target.parts & {"control", "landmarks"}:
         report(f"note: {export} has no control videos; to train on some, export with --control landmarks")
 
@@ -94,6 +97,8 @@ def retarget_for_export(
         report(f"note: {driving} shows no face in {pluralize(num_missing, 'frame')}, where the drawing holds still")
     frame_indices = forward_fill_indices(has_face)
     points_px = reader.backend.onto(motion, portrait_landmarks)[frame_indices] * np.array(size, np.float32)
+
+    # `onto` transfers only the expression and the head's rotation, so add its translation and change of size.
     add_head_translation(points_px, motion, frame_indices, reader.backend, Box(0, 0, *size))
 
     try:
@@ -133,10 +138,14 @@ def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, r
     points = record.points
     box = landmark_box(points[0], width, height)
     face_px = float(face_height_px(points, width, height)[0])
+
+    # `faces` includes the largest face itself. `continues` recognises it by the overlap or closeness of the boxes.
     other_boxes = [face.box for face in faces if not face.box.continues(box)]
     if other_boxes:
         report(f"note: the portrait shows {len(other_boxes) + 1} faces; the largest is taken")
     other_heads = [Box(*head) for head in head_boxes(boxes_to_array(other_boxes)).tolist()]
+
+    # The crop may use the whole image, and should avoid the other people's heads.
     subject = CropSubject(boxes_to_array([box]), face_px, (0, 0, width, height), other_heads)
     max_upscale = CropConfig().max_upscale
     crop = choose_export_crop(subject, crops, max_upscale, CharacterConfig().min_face_window_share)
@@ -168,6 +177,8 @@ def _read_motion(
     target = record.target
     probed = probe(str(driving))
     frame_indices = sample_indices(probed.pts_s, target.fps)
+
+    # Find the longest length that the video provides and the model accepts (`takes`), such as 4n + 1 frames.
     max_frames = max(filter(target.takes, range(len(frame_indices) + 1)), default=0)
     if max_frames < (frames or 2):
         requirement = f"--frames asks for {frames}" if frames else f"the model takes {target.lengths}"
@@ -186,6 +197,9 @@ def _read_motion(
         for frame in FrameReader(probed).frames(frame_indices[: frames or min(max_frames, record.frames)]):
             yield block_means(frame[:height, :width], downscale_factor) if downscale_factor > 1 else frame
 
+    # The selector chooses the face to follow. It fills no gaps here, because they are filled below, up to the same
+    # duration as in an exported clip. `in_place` starts from the previous frame's landmarks where possible, instead of
+    # running the detector.
     selector = DrivingFaceSelector(decode, target.fps, reader)
     motion = selector.read(max_gap=0, in_place=True)
     for note in selector.describe(driving, motion, portrait):

@@ -48,8 +48,12 @@ def find_exported_file(export: Path, part: Part, clip_id: str, block: int | None
         target = read_record(export).target
     except (FileNotFoundError, NotADirectoryError):
         return None
+
+    # `target.parts` are the kinds of file that this export has. An id with a folder in it could lead out of the export.
     if part not in target.parts or Path(clip_id).name != clip_id:
         return None
+
+    # If no shard has the clip, it may still be a loose file, because clips are packed only after they have been cut.
     if target._packed and block is not None and (data := read_packed_video(export, block, clip_id, part)):
         (local_copy := current().scratch.file(".mp4")).write_bytes(data)
         return local_copy

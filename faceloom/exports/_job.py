@@ -22,7 +22,8 @@ def open_export_job(out: Path) -> AbstractContextManager[object]:
     """Return the context manager that records the job of ``export-clips`` in ``out``.
 
     It does nothing unless the folder is an export, empty or absent, so nothing is written where the command will refuse
-    to work.
+    to work. The job watches the export's record, ``export.json``: a command that is refused without having changed it
+    leaves no job file, unless it resumed an earlier job.
     """
     with suppress(OSError):
         names = exclude_job_files(file_names(out))
@@ -37,7 +38,8 @@ def find_export_jobs(out: Path) -> list[JobStatus] | None:
         return jobs
     if read_bytes_if_exists(out / RECORD) is None:
         return None
-    # There is no job file, but the export may be written by a build, a review or an earlier release.
+    # There is no job file, but the export may be written by a build, a review or an earlier release. A sighting says
+    # who holds the lease, and whether that process is still running (`at_work`).
     if (lease_sighting := sighting(lease_path(out))) is not None and lease_sighting.at_work:
         return [JobStatus.from_lease(EXPORT_JOB_NAME, lease_sighting)]
     if read_record(out).complete:

@@ -1,7 +1,8 @@
 """Detect that an export was moved or copied, and correct the paths in its trainer configurations.
 
 The configurations contain absolute paths. An export therefore records its *places*, the paths for which they were
-written, and includes the script ``relocate.py``, which corrects them on any machine.
+written, and includes the script ``relocate.py``, which corrects them on any machine. A :class:`Move` maps the paths
+below former places to the folder's present path, and its ``apply`` rewrites a file accordingly.
 """
 
 import re

@@ -2,6 +2,12 @@
 
 A *part* is one block of the dataset's clips, stored in its own tar. A *takedown* removes footage from a dataset for
 good, and leaves a *receipt* there. Most optional fields are omitted from the file while they have their default value.
+
+A dataset's *checksum* identifies one state of it, and changes when clips are added, taken down or repaired. The
+dataset's own record (``base``) lists its earlier checksums in ``continues``. A dataset that was restored from an older
+backup lacks the later checksums, so the export may then reflect another *history* of it. A *sample* is the dataset's
+own 720×480 version of a clip, and a *reference* is an image or a voice of the clip's person. *Released versions* are
+earlier releases of Faceloom, whose exports must still resume.
 """
 
 import hashlib
@@ -93,6 +99,9 @@ class ExportRecord(SealedRecord):
         """
         if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base._id:
             return True
+
+        # If the dataset's record was created again, its checksum and id may differ, but the hashes of its tars still
+        # match.
         return bool(self.shards) and not self._find_stale_parts(base)
 
     def _find_stale_parts(self, base: DatasetRecord) -> list[int]:
@@ -130,6 +139,9 @@ class ExportRecord(SealedRecord):
         target = target_of(self.trainer, self.fps)
         target = add_voice_references(target) if self.voice_references else target
         target = add_control_videos(self.trainer, target, self.control)
+
+        # `together` marks the generic targets, `folder` and `webdataset`. If their clips have the samples' crops, the
+        # videos get no audio `track`.
         is_silent = target.together and self.crops is None
         return replace(
             target,

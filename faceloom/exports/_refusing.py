@@ -1,7 +1,8 @@
 """Remove a new export again if its command is refused after the folder has been created.
 
 The folder is created early because the check of the cluster's nodes needs it. A *refusal* is a :class:`UserError`. The
-*lease* is the lock file that keeps a second command out of the export.
+*lease* is the lock file that keeps a second command out of the export. The *record* is ``export.json``, and *job files*
+hold the state of a running command. A dataset keeps an entry for each of its *derivatives*, such as exports.
 """
 
 from collections.abc import Iterator
@@ -56,6 +57,8 @@ def _remove_empty_export(dataset: Path, out: Path) -> bool:
         return False
     record_path = out / RECORD
     lease_file = lease_path(out)
+
+    # `_CHOICE` stores which clips were selected. `_DIRTY_MARKER` flags a remote export whose files are being changed.
     initial_files = {record_path, lease_file, out / _CHOICE, out / _DIRTY_MARKER, logs.default_file(out, "export")}
     with Lease(lease_file, "export"):
         # The job removes its own files.

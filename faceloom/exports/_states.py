@@ -3,6 +3,10 @@
 A clip is exported, failed or *left out*. If it is left out after it was cut, it is *set aside*: its files are kept in a
 separate folder, so that it can be restored without its source. To *mend* such a clip is to give it new references. The
 messages in this module are stored in rows and compared later, so they must not be reworded.
+
+A *reference* is an image or a voice of the clip's person, usually taken from another sample, its *origin*. A *worse
+copy* is a near-duplicate of a better sample. A sample is *replaced* when its clip is processed again or removed from
+its list.
 """
 
 from collections.abc import Mapping
@@ -69,6 +73,9 @@ def read_state(row: Mapping[str, object]) -> ClipExportState:
         return ClipExportState(str(row["outcome"]))
     if row.get("stage") is not None:
         return ClipExportState(str(row["stage"]))
+
+    # `LEFT_OUT_REASONS` begin the messages of samples that the dataset itself leaves out. The end is tested too,
+    # because a worse copy of a dropped sample has a message such as "is a copy of ..., which was dropped ...".
     if (message := str(row["message"])).startswith(LEFT_OUT_REASONS):
         return (
             ClipExportState.DROPPED if message.endswith((DROPPED_REASON, REPLACED_REASON)) else ClipExportState.UNWANTED
@@ -83,6 +90,9 @@ def is_waiting(row: Mapping[str, object]) -> bool:
 
 def is_retryable_failure(stage: str, error: str, has_clips: bool = True) -> bool:
     """Return whether the next export tries a failed clip again.
+
+    It does if the source could not be fetched or opened, or differs from the one that was curated, because the right
+    file may be back by then.
 
     Args:
         stage: The step in which the clip failed.

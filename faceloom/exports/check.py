@@ -8,6 +8,11 @@ only on request. This module uses these terms:
 - A *listing* is a group of rows that the trainer reads in the same way, with their frame rate and number of frames.
 - A *fault* says what is wrong with a row, what the trainer then does, and how to fix it.
 - A *still* is a single image that is trained on in place of a video.
+- A *bucket* is one of the sizes to which the trainer scales and crops its videos.
+
+``target.loader`` describes the trainer's data loader. Its text fields, such as ``broken`` (for a missing or unreadable
+file), ``short`` and ``no_caption``, are *effects*: phrases that continue "the trainer ..." in a fault. Some are empty
+if the case cannot arise for that trainer, and so also serve as flags.
 """
 
 import filecmp
@@ -89,6 +94,9 @@ def check(
         yield from check_shards(given)
         return
     _skim.cache_clear()  # The files may have changed since the last check.
+
+    # Some trainers need all rows to agree in the shape of their reference images, or in having references at all. These
+    # hold the first row of each kind.
     row_by_shape: dict[tuple[int, int], str] = {}
     row_by_has_references: dict[bool, str] = {}
     trial = DecordTrial(target.loader.broken) if decord else None
@@ -107,6 +115,8 @@ def check(
                         *_check_reference_shape(row, listing, row_by_shape),
                     )
                 )
+
+                # With `loader.references`, a row may list images, videos and audio that its prompt refers to.
                 if target.loader.references and row.cells:
                     faults += tuple(
                         find_mixed_reference_fault(row.cells, _format_row_name(row, listing), row_by_has_references)
@@ -220,6 +230,7 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
             caption = next((cells.get(column) for column, part in target.columns.items() if part == "caption"), "")
             yield from find_voice_faults(path, name, seconds, caption, stereo=target.track is not None)
 
+    # `loader.constants` are the further columns that the trainer's list has, with their values.
     if "type" in loader.constants and cells.get("type") != loader.constants["type"]:
         yield Fault('type is not "video"', loader.untyped, 'write "type": "video"')
     # Without a list, captions are in files next to the videos, and a missing one has already been reported.
@@ -276,6 +287,8 @@ def _check_reference_shape(row: Row, listing: Listing, row_by_shape: dict[tuple[
         width, height = image_size(listing.root / cells[column])
     except (UserError, ValueError):
         return  # An unreadable image is reported as a separate fault.
+
+    # Compare the shapes as the trainer sees them: scaled to a common area, and rounded down to multiples of 16 px.
     scale = math.sqrt(_COMMON_SHAPE_AREA_PX / (width * height))
     shape = int(width * scale) // 16 * 16, int(height * scale) // 16 * 16
     row_by_shape.setdefault(shape, row.name)
@@ -324,6 +337,9 @@ def _check_main_video(
     yield from _check_format_and_rate(video, listing)
 
     num_needed = _count_needed_frames(video, listing)
+
+    # A trainer with `trains_middle` uses only the middle four fifths of a video. One with `spreads` samples its frames
+    # from the whole video, so a video that is too long is a fault too.
     if video.frames < num_needed:
         detail = f", of which the middle {video.frames * 4 // 5} are used" if target.trains_middle else ""
         yield Fault(
@@ -346,6 +362,7 @@ def _check_main_video(
         seconds = min(video.frames, num_needed) / (video.fps or listing.fps)
         yield from find_audio_track_faults(video.path, audio_path, video.start_s, seconds, target.loader, check_voice)
 
+    # Some trainers' lists state each video's size, which then decides the shape to which it is cropped.
     if "width" in target.loader.constants and cells.get("width") is not None and cells.get("height") is not None:
         try:
             stated_size = int(cells["width"]), int(cells["height"])
@@ -362,9 +379,12 @@ def _check_main_video(
 
 def _check_geometry(video: _VideoInfo, listing: Listing) -> Iterator[Fault]:
     """Yield the faults in how the trainer would rotate, crop and scale a video."""
+    # `sideways` means that the trainer ignores a video's rotation tag.
     if listing.target.loader.sideways and (degrees := probe(str(video.path)).rotation_deg):
         problem = f"{video.column} has a tag that turns it by {min(degrees, 360 - degrees)}°"
         yield Fault(problem, "ignores it, and learns turned faces", "encode it again, upright")
+
+    # The bucket is None if the trainer's configuration is unknown, or keeps each video's aspect ratio.
     if listing.bucket is None:
         return
 
@@ -390,7 +410,9 @@ def _check_format_and_rate(video: _VideoInfo, listing: Listing) -> Iterator[Faul
     if loader.videos and video.ending not in loader.videos:
         yield Fault(f"{video.column} is a {video.ending or 'nameless'} file", loader.broken, "convert it to MP4")
 
-    # `loader.repeats` is set for trainers that resample videos, so for them a higher frame rate is fine.
+    # `loader.repeats` is set for trainers that resample videos, so for them a higher frame rate is fine. Those with
+    # `counts_time` resample by the mean rate, which is wrong if the rate varies. Of the other trainers, those with
+    # `any_rate` pass each video's rate to the model, and the rest need the model's rate after their stride.
     if loader.repeats:
         if video.fps < fps * (1 - _FPS_TOLERANCE):
             problem = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
@@ -419,6 +441,8 @@ def _check_format_and_rate(video: _VideoInfo, listing: Listing) -> Iterator[Faul
 def _choose_trained_length(video: _VideoInfo, listing: Listing) -> Listing:
     """Return the listing with ``frames`` set to the longest of its lengths that the video provides, or unchanged if no
     longer one fits.
+
+    A listing starts with its shortest length in ``frames``, and has the others in ``longer``, in ascending order.
     """
     num_fitting = bisect_right(
         listing.longer, video.frames, key=lambda length: _count_needed_frames(video, replace(listing, frames=length))
@@ -430,9 +454,15 @@ def _count_needed_frames(video: _VideoInfo, listing: Listing) -> int:
     """Return how many frames the video must have, at its own frame rate, to provide the listing's number of trained
     frames.
     """
+    # `written` adds the frames at both ends that some trainers skip.
     frames = listing.target.written(listing.frames)
+
+    # This trainer resamples by the mean frame rate and rounds the count down, so the video must last as long as all
+    # frames.
     if listing.target.loader.counts_time and video.fps:
         return math.ceil(frames * video.fps / listing.fps - 0.05)  # Matroska rounds its timestamps.
+
+    # Other trainers that resample need only the time from the first frame to the last.
     if listing.target.loader.repeats and video.fps > listing.fps * (1 + _FPS_TOLERANCE):
         return round((frames - 1) * video.fps / listing.fps) + 1
     return frames * _get_frame_stride(video, listing)
@@ -453,6 +483,9 @@ def _check_companion_file(
     """
     target = listing.target
     loader = listing.target.loader
+
+    # A trainer with `same_numbers` reads these files at the frame indices that it drew for the video, so they must
+    # cover all of it. Other trainers read each file from its start.
     min_frames = video.frames if video and loader.same_numbers else target.written(listing.frames)
     size: tuple[int, int] | None = None
     if part == "sound":
@@ -474,6 +507,7 @@ def _check_companion_file(
     elif part == "reference":
         size = image_size(path)
     else:
+        # This is a face video, a pose video, or a driver, in which somebody else makes the same motion.
         companion = _VideoInfo(column, path)
         yield from _check_format_and_rate(companion, listing)
         min_frames = max(min_frames, _count_needed_frames(companion, listing))
@@ -502,6 +536,8 @@ def _check_control_video(column: str, path: Path, video: _VideoInfo | None, list
         video: The row's video, or None if it cannot be read.
     """
     loader = listing.target.loader
+
+    # Some trainers also accept something other than a video here, such as an image or a folder of frames.
     if listing.target._trainer.is_control_substitute(path) and path.exists():
         return
     control = _VideoInfo(column, path)

@@ -10,6 +10,17 @@ a longer span around the sample (``window.longer_s``) may begin earlier. This mo
 - A *driver* is the other video of a pair, which shows the same motion.
 - A *precut* is a clip that a build has already cut, while it had the frames in memory.
 - A clip is *set aside* if it was left out after it had been cut. Its files are kept in a separate folder of the export.
+- *Curation* is the run that made the dataset. A *build* is the command that curates and then exports.
+- A clip's *candidates* (``KeptClip._candidates``) are the samples that may provide its references. They are None if the
+  export does not record origins.
+- ``KeptClip._cut`` is set if a reviewer has cut the clip by hand, which exempts it from the quality rules.
+
+Of a target, ``track`` is the sample rate and channel count of the video's audio (None for no audio), and ``hears`` says
+whether the model trains on audio. ``delay`` is the number of frames by which the face, pose and sound files start after
+the video. ``together`` marks the generic targets, whose caption file is JSON that also describes the clip.
+
+In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
+padding. In a :class:`ClipCutSpec`, ``shown`` is the index of the source frame for each output frame.
 """
 
 import json
@@ -151,6 +162,9 @@ class ClipCutter:
         # Encoders need local files, so the files of a remote export are written to the scratch folder and then
         # uploaded.
         self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
+
+        # These are the lengths of the written videos. They exceed the trained ones if the trainer skips both ends of a
+        # video.
         self._lengths = tuple(map(target.written, parse_frames(frames)))
         self._sources = _LastSourceCache(storage)
         self._drivers = _LastSourceCache(storage)
@@ -161,6 +175,8 @@ class ClipCutter:
         self._interpolates_frames = shapes is not None and shapes.config.export.even_steps
         """Whether a frame that falls between two source frames is interpolated, instead of being the nearer one."""
         bring_to_node(models_of(target, shapes))
+
+        # The reframer chooses and checks new crops. It is not needed if curation has already done so for these sizes.
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
         self._poses = PoseModels() if _has_skeleton(target) else None
         self._measured = sorted(target.parts & MEASURED)
@@ -260,6 +276,9 @@ class ClipCutter:
         candidates = kept_clip._candidates
         if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
             return None
+
+        # `row` is the clip's row in the export's outcomes. It has a size only if the export has sizes of its own, and a
+        # length only if it has several.
         size = (row.get("width", WIDTH), row.get("height", HEIGHT))
         frames = row.get("frames", self._lengths[-1])
         meta = long_enough(sample_meta, target.fps, self._lengths[-1])
@@ -346,6 +365,9 @@ class ClipCutter:
         target = self._target
         transcript = kept_clip.said and kept_clip.said.between(start_s, start_s + num_frames / target.fps)
         caption = add_silence_sentence(kept_clip.caption, kept_clip._silence)
+
+        # `target.speech` names the style in which the model's prompts quote speech. An export that was begun with
+        # revision 1 of the export rules keeps its stricter test of whether the caption already has the spoken words.
         prompt = build_prompt(
             target.speech, caption, transcript, music=kept_clip._has_music, loosely=target._revision > 1
         )
@@ -401,6 +423,9 @@ class ClipCutter:
             landmarks = self._load_field(kept_clip, "landmarks.u16.npy")
             if self._shapes is None:  # Reject a crop with black bars before fetching anything.
                 window_of(long_enough(sample_meta, self._target.fps, self._lengths[-1]))
+
+        # `_judged` holds what identifies the source as it was curated. If that file is missing or has changed, its
+        # duplicates are tried.
         probed = self._duplicates.probe(kept_clip._judged or CuratedSource(kept_clip.clip), self._sources, clock)
         return self._choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
 
@@ -424,8 +449,12 @@ class ClipCutter:
         """
         target = self._target
         meta = long_enough(sample_meta, target.fps, self._lengths[-1])
+
+        # Without sizes of its own, the export takes the sample's crop. `window_of` rejects one that has black bars.
         crop = window_of(meta) if self._shapes is None else None
         with clock.step("probe"):
+            # Read the source as curation did: with its separate audio file, if the voice is there, and with the same
+            # frame times, frame size and deinterlacing.
             if VoiceSource.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
                 probed = attach_curated_audio(self._sources, kept_clip.clip, probed, meta["audio_file_bytes"], clock)
             sample_meta = align_meta_times(sample_meta, probed)
@@ -503,7 +532,8 @@ class ClipCutter:
         probed = spec.probed
         parts = {"video", *self._measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
 
-        # This is the cache key, so it must cover everything that `_write_videos` reads.
+        # This is the cache key, so it must cover everything that `_write_videos` reads. `_combing` is the plan for
+        # deinterlacing, and `_thickness` is that of the lines in control videos.
         inputs = {
             "frames": [
                 self._sources.get_combined_checksum(probed),
@@ -539,6 +569,8 @@ class ClipCutter:
         face_tracker = (
             ClipFaceTracker(spec, target.fps, in_full="landmarks" in target.parts) if self._measured else None
         )
+
+        # The face video and the pose model work on the whole source frame, and not on the crop.
         if needs_rgb := pose_tracker is not None or "face" in target.parts:
             frame_times_s = spec.probed.pts_s[spec.shown]
             face_crop_boxes = face_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
@@ -610,9 +642,13 @@ class ClipCutter:
             raise UnfitError("its video is in no kept pair")
         begin_s = float(probed.pts_s[source_frames[0]] - probed.pts_s[0])
         end_s = begin_s + (spec.frames - 1) / self._target.fps
+
+        # The two videos were compared only for their first `driver.seconds`.
         if end_s > driver.seconds:
             raise UnfitError("goes on after the end of its pair")
 
+        # In the source's combined checksum, that of a separate audio file follows the "+". Only the video's was
+        # recorded for the pair.
         with clock.step("probe"):
             checksum = self._drivers.open(replace(kept_clip.clip, path=driver.path)).read_checksum(clock)
             driver._verify_checksums(
@@ -687,6 +723,8 @@ class ClipCutter:
         clip_span_s = (start_s, start_s + num_frames / target.fps)
         sample_rate = target.track[0]
         voice = self._reference_extractor.extract_voice(kept_clip.clip, clip_span_s, candidates, sample_rate)
+
+        # A trainer with `names_references` has a list of references for each clip, in which the voice is optional.
         if voice is None and not target.names_references:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
         return voice and (voice[0], sample_rate, voice[1])
@@ -757,6 +795,8 @@ class ClipCutter:
         )
         times_s = align_meta_times(sample_meta, spec.probed)["pts_s"]
         source_frames = np.array([np.abs(spec.probed.pts_s - time_s).argmin() for time_s in times_s])
+
+        # `found` is False for the frames whose landmarks were interpolated, because no face was detected.
         is_usable = (
             (spec.shown[0] <= source_frames) & (source_frames <= spec.shown[-1]) & np.array(sample_meta["found"])
         )
@@ -764,6 +804,7 @@ class ClipCutter:
 
     def _write_caption(self, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
         """Write the caption file next to a clip's video, if the trainer reads one. A JSON file also includes ``details``."""
+        # `beside` is the extension of such a file, and is empty if there is none.
         if self._target.loader.beside:
             path = self._output_path("caption", kept_clip)
             fields = {"caption": kept_clip.caption, **details}
@@ -777,6 +818,8 @@ CutWorker: Any = ray.remote(ClipCutter)
 
 def _judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
     """Return the clip, without its transcript if ``meta`` reports another person's voice.
+
+    Only the metadata of a longer span around a sample has the entry ``other_voice``; see :func:`long_enough`.
 
     Raises:
         UnfitError: If there is another voice although the clip must have only one, unless a reviewer has cut the clip.

@@ -2,6 +2,11 @@
 
 The summary is computed from the export's *outcomes*, the tables with one row per clip. A clip is exported, failed or
 *left out*, which means that it is not wanted or that the trainer cannot use it. A *still* is a single training image.
+
+A *fragment* is one such table, and a row's ``stage`` is the step that failed, or the kind of reason why its clip is
+left out. A *twin* is a sample whose id has changed since it was exported. A *reference* is an image or a voice of the
+clip's person. The plan's ``record`` holds the export's options, its ``target`` describes the trainer, and ``_followed``
+says what this run has changed in an existing export.
 """
 
 import json
@@ -72,6 +77,10 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             merge_threshold = 2 * len(reason_counts) + _MAX_DISTINCT_MESSAGES
         exported_rows = table.filter(pc.equal(table["outcome"], "exported"))
         origin_counts += count_reference_origins(exported_rows)
+
+        # The tables have further columns only for the options that need them: the size if the export has sizes of its
+        # own (`shapes`), `silence` with --silent-share, and `frames` if there are `shorter` lengths. `speech` is set if
+        # the prompts quote what is said.
         if plan.target.speech is not None:
             num_with_speech += sum(map(has_speech_sentence, exported_rows["caption"].to_pylist()))
             num_chinese += sum(map(quotes_chinese, exported_rows["caption"].to_pylist()))

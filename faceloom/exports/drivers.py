@@ -51,6 +51,8 @@ class Driver:
             partner_checksum: The current checksum of the partner.
         """
         files = (self.path, checksum), (partner_path, partner_checksum)
+
+        # Without `_compared`, there is only this video's size, so the zip ends before the partner.
         for (path, current_checksum), recorded_checksum in zip(files, self._compared or [str(self.size)], strict=False):
             if recorded_checksum not in (current_checksum, current_checksum.partition(":")[0]):
                 raise SourceChangedError(f"{path} has changed since it was compared; run `faceloom pairs` again")
@@ -68,10 +70,15 @@ class Drivers:
         kept_rows = [row for row in read_pairs(ledger) if row["outcome"] == "kept"]
         if not kept_rows:
             raise UserError(f"{ledger} has no kept pair; compare other videos with `faceloom pairs`")
+
+        # A video's state in the ledger begins with its size. `_split_state` returns the size, modification time and
+        # measured duration limit as one string, and then the checksum.
         self.fingerprint = fingerprint(
             pairs=[[value for side in SIDES for value in (row[side], _split_state(row, side)[0])] for row in kept_rows]
         )
         self._drivers: dict[str, list[Driver]] = {}
+
+        # Each video of a pair is a driver for the other.
         for row in kept_rows:
             for side, other_side in (SIDES, SIDES[::-1]):
                 boxes = np.reshape(np.array(row[f"{other_side}_boxes"], np.float32), (-1, 4))
@@ -107,6 +114,8 @@ def same_moments(driver: Probe, source: Probe, shown: NDArray[np.int64], fps: in
     """
     output_times_s = source.pts_s[shown[0]] - source.pts_s[0] + np.arange(len(shown)) / fps
     driver_times_s = driver.pts_s - driver.pts_s[0]
+
+    # Find the two driver frames around each output time, and take the nearer one.
     right = np.clip(np.searchsorted(driver_times_s, output_times_s), 1, len(driver_times_s) - 1)
     return np.asarray(
         np.where(output_times_s - driver_times_s[right - 1] <= driver_times_s[right] - output_times_s, right - 1, right)

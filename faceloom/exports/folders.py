@@ -2,7 +2,12 @@
 
 A trainer reads a list file, a folder of videos with their captions, or a configuration that names such lists or
 folders. A *target* describes a trainer and one of its models. A :class:`Listing` is a group of rows that the trainer
-reads in the same way, and a *fault* is a problem with one row.
+reads in the same way, and a *fault* is a problem with one row. A *still* is a single training image, and a *control
+video* is a drawing of the landmarks or a mask. An *export* is such a folder that Faceloom has written.
+
+``target.loader`` says how the trainer finds its data: ``lists`` are the extensions of its list files, and ``settings``
+names its kind of configuration. ``target.together`` marks the generic targets, which keep all files of a clip side by
+side.
 """
 
 import json
@@ -52,6 +57,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
         raise UserError(f"--frames {invalid_lengths[0]}: the model takes {target.lengths}")
     requested_lengths = lengths if frames is not None and len(lengths) == 1 else None
 
+    # If the folder is an export that was moved, `move` maps the old paths in its configurations to the present ones.
     move = find_move(given if given.is_dir() else given.parent)
     adapter = _find_configuration_reader(target)
     yield from _check_moved_paths(move, target)
@@ -65,6 +71,8 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
         path = _find_list_file(given, Path(target.listing).stem) if given.is_dir() else given
         target = add_optional_columns(path, _apply_former_column_names(path, target))
         listing = Listing._from_lengths(listed(path, target), target, lengths, target.fps, path.parent)
+        # A row may name an image only for the trainers whose configuration Faceloom writes (`recipe`), and not if every
+        # row needs a reference voice.
         yield replace(listing, _stills=target.recipe is not None and "voice" not in target.parts)
     elif target.loader.settings and (path := given if given.is_file() else given / adapter.configuration).is_file():
         configured_listings = list(adapter.read_configuration(path, target, requested_lengths, move))
@@ -78,6 +86,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
                 path, target, Fault("names no stills", "leaves them out", f"add {IMAGES}/ as a dataset")
             )
     elif given.is_dir() and target.together and target._list_stills(given):
+        # This is a generic export with stills. Their captions are text files, whereas those of the clips are JSON.
         yield Listing._from_lengths(beside(given / target.folder, target), target, lengths, target.fps, Path())
         yield list_images(given / IMAGES, replace(target, loader=replace(target.loader, beside=".txt"), together=False))
     elif given.is_dir():
@@ -105,6 +114,8 @@ def _apply_former_column_names(path: Path, target: Target) -> Target:
             columns={former_name if name == column else name: part for name, part in target.columns.items()},
             _control_columns={part: former_name if name == column else name for part, name in target._controls.items()},
         )
+
+        # Read the list without requiring any column, and let its first readable row decide.
         first_cells = next((row.cells for row in listed(path, replace(renamed_target, columns={})) if row.cells), {})
         if former_name in first_cells and column not in first_cells:
             target = renamed_target

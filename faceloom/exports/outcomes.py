@@ -5,6 +5,11 @@ They are stored in ``outcomes/`` as one Parquet *fragment* per *part* (a block o
 after it had been cut is *set aside*, and keeps its files. A clip's *driver* is the other video of its pair, for models
 that learn from pairs.
 
+In a row, ``stage`` is the step in which the clip failed, or its :class:`ClipExportState` if it is left out. ``error``
+is the name of the exception, and ``caption`` is the whole prompt. ``voice_sample``, where present, is the sample that
+provides the clip's reference voice. A :class:`Cut` is the result of cutting one clip: it has a ``failure``, a reason
+why the clip is left out (``unfit``), or neither.
+
 Only this module writes the fragments and the export's record, ``export.json``.
 """
 
@@ -119,6 +124,9 @@ def write_fragment(
     for cut in cuts:
         failure = cut.failure
         old_row = rows.get(cut.clip.clip_id)
+
+        # Record why the attempt did not succeed, so that a later run can decide whether to repeat it. A clip with the
+        # state `WAITING` has not been attempted.
         if old_row and is_set_aside(old_row) and (failure or cut.unfit):
             if cut.clip._state is not ClipExportState.WAITING:
                 old_row["error"] = failure.error if failure else ClipExportState.UNFIT
@@ -141,7 +149,8 @@ def write_fragment(
             "words": cut.clip.said.reliable_text if cut._description is not None and cut.clip.said else None,
         }
 
-    # Choose the columns. Cells of other columns are dropped when the table is built.
+    # Choose the columns. Cells of other columns are dropped when the table is built. `CUT_COLUMN` holds the id of the
+    # review decision, for a clip that a reviewer has cut by hand.
     integer_columns = [*_SIZE_COLUMNS] * sized + ["frames"] * several
     fields = [*SCHEMA, *((name, pa.int32()) for name in integer_columns), *origins.FIELDS * traced, *SPOKEN * spoken]
     fields += [("silence", pa.string())] * silence
@@ -150,6 +159,8 @@ def write_fragment(
     # Removing footage for good (a takedown) needs the driver of each clip. It is stored as metadata, so that the
     # columns are the same in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
+
+    # A fragment of a released version has no such metadata (None). It gets none now, because it would be incomplete.
     old_drivers = drivers_of(old_fragment) if len(old_fragment) else {}
     _store_fragment(out, part, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
 

@@ -11,6 +11,13 @@ no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be 
 - A clip is *set aside* if it was left out after it had been cut. It keeps its files.
 - A *takedown* removes footage from the dataset for good, and leaves a *receipt*.
 - The *lease* is the lock that keeps a second command out of the export.
+- The dataset's *checksum* changes when it grows, is repaired or has a takedown. A part is *stale* if it was cut from a
+  block that the dataset no longer has, for example because an older backup was restored.
+- The *condition* is ``--where``, and the *selection* is the caps and ``--take``. Together they give the *chosen* clips.
+- A sample is *dropped* if a reviewer has rejected it. A *reference* is an image or a voice of a clip's person.
+- An update's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
+  (``review``), or also near-duplicates and the choice of people (``all``).
+- A *window* is a span of the source that curation tried as a sample.
 """
 
 import sys
@@ -185,6 +192,9 @@ class ExportPlan:
         parts = self._parts_left
         planner = self._make_planner()
         chooser = None
+
+        # If references may come from any part, they are chosen here, in the main process. Otherwise the reader of each
+        # part assigns them among its samples.
         if self.record.references:
             chooser = ReferenceChooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
         committed_set = set(committed_parts(self.out, self.parts))
@@ -272,12 +282,17 @@ class _ExportPartPlanner:
         clips = self.reader.read(part, request.only, dropped_ids if request.hidden is None else request.hidden)
 
         has_silent_share = record.silent_share is not None
+
+        # This maps each sample whose person does not speak to "silent" or "listening". With `allow_silent`, curation
+        # has kept such samples, so they must be found even without --silent-share.
         silent_roles = find_silent(dataset, part) if has_silent_share or self.config.sound.allow_silent else {}
         if has_silent_share:
             clips = [
                 replace(clip, _silence=silent_roles[clip.clip_id], said=None) if clip.clip_id in silent_roles else clip
                 for clip in clips
             ]
+
+        # The remaining rules apply only to a model that trains on audio.
         if not record.target.hears:
             return clips
 
@@ -285,6 +300,7 @@ class _ExportPartPlanner:
         unfit_reasons = find_unfit_audio(dataset, part, self.config) | (
             find_other_voices(dataset, part) if needs_single_voice else {}
         )
+        # Without --silent-share, there is no room for a silent person. With it, `_silence` exempts the clip below.
         unfit_reasons = {
             clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"
         } | unfit_reasons
@@ -371,6 +387,8 @@ def prepare(
     record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
+
+    # Taking references from any part needs the dataset's table of people, which says who is in each sample.
     records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
     record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
     record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
@@ -412,6 +430,8 @@ def _make_plan(
     applied_changes = ExportChanges()
     is_new = read_bytes_if_exists(out / RECORD) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
+        # `kept_out` is what the dataset's takedowns have removed. Applying them rewrites the record, so it is read
+        # again.
         if not is_new and kept_out(dataset):
             applied_changes = _sync_with_dataset(dataset, out, "takedowns")
             record = _reconcile_record(dataset, base, out, record.model_copy(update={"complete": False}))
@@ -423,6 +443,8 @@ def _make_plan(
         num_samples_by_part = _count_samples_by_part(base, chosen)
         num_parts = base.manifest.blocks
         num_samples = sum(num_samples_by_part.values())
+
+        # `complete_parts` need no more cutting, and `refused` lists the failed clips that are worth another try.
         done_parts = update_plan.complete_parts
         retry_ids = update_plan.refused if retry else {}
         if retry_ids or len(done_parts) < num_parts:
@@ -774,6 +796,8 @@ class _ClipReader:
         (ledger,) = ClipTable(dataset, [part]).iter_samples(_LEDGER_COLUMNS, taken_down)
         # The driver of a clip may come from a corpus that has no sample in this part.
         all_samples = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
+
+        # A corpus is a named collection of footage, which the ledger stores in its column `dataset`.
         is_taken_down = partial(taken_down.has_file, corpora=all_samples["dataset"].unique().to_pylist())
 
         rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
@@ -825,6 +849,8 @@ def _assign_reference_samples(rows: list[dict[str, Any]]) -> dict[str, str]:
     The face track takes precedence over the person id. After a shot change, the only face, or the one in a given box,
     may be somebody else's.
     """
+    # Samples share a `track` if they show the same person in the same shot. `of_clip` is the id of the listed clip from
+    # which a further sample was taken, and is null for its first one.
     groups: dict[tuple[str, ...], list[str]] = {}
     for row in rows:
         identity = (
@@ -832,4 +858,6 @@ def _assign_reference_samples(rows: list[dict[str, Any]]) -> dict[str, str]:
         )
         identity = ("track", row["track"]) if row.get("track") else identity
         groups.setdefault((row["dataset"], row["source_key"], *identity), []).append(row["clip_id"])
+
+    # Each sample takes the one before it in its group, and the first takes the last.
     return {clip_id: group[index - 1] for group in groups.values() for index, clip_id in enumerate(group)}

@@ -2,6 +2,11 @@
 
 A *row* is one training example, and a *target* describes the trainer. Rows are read one at a time. Whatever the
 trainer could not read becomes a :class:`Fault` of the row, and reading continues after it if possible.
+
+``target.loader`` describes the trainer's data loader. Its texts ``broken``, ``no_caption`` and ``images`` say what the
+trainer does with an unreadable row, a missing caption and an image among the videos. ``beside`` is the extension of the
+caption file next to a video, and ``absent`` holds the texts that count as a missing value in CSV, which only trainers
+that use pandas have. ``AT_START`` and ``ON_ROW`` say that the trainer stops at its start, or when it reaches the row.
 """
 
 import codecs
@@ -122,6 +127,7 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
             return
 
     for parent, subfolders, names in os.walk(folder):
+        # A trainer with `hides` skips these files and folders.
         hidden_names = {
             name for name in (*subfolders, *names) if loader.hides and (name.startswith(".") or name == "_controls")
         }
@@ -132,6 +138,9 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
             row_name = str(path.relative_to(folder))
             if target.together and _is_control_video(path, target):
                 continue
+
+            # `loader.videos` are the extensions that the trainer reads as videos. `loader.skips` is None unless the
+            # trainer tries to open every file, and then holds the extensions that it skips.
             if suffix in loader.videos:
                 yield (
                     _read_row_from_caption_file(path, row_name, target)

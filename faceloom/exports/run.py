@@ -3,7 +3,13 @@
 A *part* is one block of the dataset, and *committing* it writes its table of outcomes (its *fragment*). The *driver* is
 the process that runs the command. A *precut* is a clip that a build has already cut while it had the frames in memory.
 A *packed* export stores its clips in tar shards. A clip that is *set aside* is left out but keeps its files, and it is
-*mended* when it gets new references.
+*mended* when it gets new references (an image or a voice of its person). A *worse copy* is a near-duplicate of a better
+sample, and is exported only if that one is not. A *still* is a single training image.
+
+The base class supplies ``progress`` and ``_watch``, which holds the lock on the export. ``_watch.check()`` raises if
+the lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls
+back ``name``, ``identity``, ``verdict``, ``_commit`` and ``committed``. In the plan, ``done`` are the finished parts,
+``_refused`` the failed clips to try again, and ``_followed`` collects the changes for the report to the user.
 """
 
 import time
@@ -63,6 +69,7 @@ _MAX_PACKS_WITH_LOSSES = 2
 """How often packing may find lost clips. A run may find damage among the old shards, and again when it adds to them."""
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
+"""The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
 
 
 class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
@@ -87,6 +94,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         self._copied = 0
         """The number of clips that were copied from an earlier export."""
         self._on_cluster = self._has_cut = False
+
+        # The nodes of a cluster must see the dataset as well as the output.
         self._watch._needs.append(NodeRequirement.from_path("folder", plan.dataset))
         self._num_packs_with_losses = 0
         self._mending_parts: set[int] = set()
@@ -138,6 +147,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                     # A clip that is cut again may get other references, and no row would then account for the old
                     # files.
                     sync_files_with_rows(plan.out, plan.target)
+
+                # A remote export is marked while files exist that no row records, so that the run after a kill cleans
+                # them up.
                 with mark_files_dirty(plan.out, plan.target):
                     self._place_precuts()
                     if self._plan._parts_left:
@@ -152,7 +164,10 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             remove_unfinished(plan.out, plan.target)
         self._watch.check()
 
+        # Hand the captions that the user had edited on to the clips that a reviewer's cut has put in their place.
         restore_recut_texts(plan.dataset, plan.out, plan.target)
+
+        # An export that was begun without skeletons has one black video in place of every pose video.
         if plan.target.black:
             write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
         if plan.record._gets_stills:
@@ -170,6 +185,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         The tar shards of a packed export are updated too.
         """
         plan = self._plan
+
+        # The scope "run" assumes that the dataset's samples and captions have not changed since the export was planned.
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
         self._watch.check()
         incomplete_record = plan.record.model_copy(update={"complete": False})
@@ -177,9 +194,12 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             # A clip that stands in for a sample with a new id was mended with the caption of its old sample.
             changes.recaptioned |= self._mending_parts
         self._mending_parts = changes.mending
+
+        # Before the first round, this is done even without changes, which marks the export's record as incomplete.
         if changes.actions or changes.recaptioned or not self._has_cut:
             plan._followed.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
 
+        # `settled` counts the rows that do not wait to be cut, and `lacking` are the parts in which a clip does.
         samples_done = min(changes.settled - sum(map(len, plan._refused.values())), plan.samples)
         self._plan = replace(
             plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.left_out
@@ -196,6 +216,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         Raises :class:`UserError` if that keeps happening.
         """
         plan = self._plan
+
+        # New clips are admitted to shards only once all are cut, so that an interruption cannot change how they are
+        # packed.
         num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
         self._num_packs_with_losses += bool(num_lost)
         if self._num_packs_with_losses > _MAX_PACKS_WITH_LOSSES:
@@ -252,6 +275,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 self._watch.check()
                 yield plan._make_part_request(part)
 
+        # A part yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its part
+        # remains to be cut.
         for placement in filter(
             None, map(place, iter_requests()) if is_small else map_tasks(place, iter_requests(), None, len(parts))
         ):

@@ -60,6 +60,9 @@ def target_of(trainer: str, fps: int | None) -> Target:
     target = TARGETS[trainer]
     if fps is None:
         return target
+
+    # Only the generic targets, `folder` and `webdataset`, have `together`. They are for no particular model, so any
+    # rate will do.
     if not target.together:
         raise UserError(
             f"--fps {fps}: {trainer} does not resample videos, and its model needs {target.fps} frames per second; leave out "

@@ -1,4 +1,8 @@
-"""Choose between a clip's caption in the dataset and the export's ``--caption``."""
+"""Choose between a clip's caption in the dataset and the export's ``--caption``.
+
+``CAPTION`` is the default of that option. A *placeholder* is a caption that a sample has only until a person or a model
+describes it.
+"""
 
 from faceloom.exports.targets import CAPTION
 from faceloom.managing.captions._by_build import is_placeholder_source

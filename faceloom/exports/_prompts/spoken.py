@@ -53,6 +53,9 @@ def read_clip_speech(
             sample_meta = decode_field(
                 "meta.json", read_field(tar_path(dataset, part), index.entry(clip_id, "meta.json"))
             )
+
+            # A clip that outlasts its sample was cut from a longer span around it, so take that span's metadata, as the
+            # cutter does. It has `other_voice` if somebody else is heard there.
             meta = long_enough(sample_meta, target.fps, target.written(lengths[-1]))
             if not meta.get("other_voice"):
                 start_s = get_sound_start_s(meta)

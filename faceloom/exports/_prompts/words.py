@@ -5,6 +5,9 @@ puts it between ``<d>`` and ``</d>``, and its prompts may consist of named *fiel
 
 A *part* is the files of one block of consecutive clips in the dataset, and a *measure* is a plug-in that scores or
 annotates samples.
+
+A transcript's ``reliable_text`` is its text if that can be relied on, an empty string if it is known that nobody
+speaks, and None otherwise.
 """
 
 import re
@@ -220,11 +223,14 @@ def _contains_transcript(caption: str, transcript: Transcript) -> bool:
     """Return whether the caption already has the transcript's words, ignoring punctuation. One or two words count only
     inside a quotation.
     """
+    # `plain` folds the case, and removes spaces and punctuation.
     letters = plain(transcript.text)
     quotations = find_quotations(caption)
     if len(transcript.words) <= 2:
         whole_words_pattern = re.compile(r"(?<!\w)" + r"\W*".join(letters) + r"(?!\w)")
         return any(whole_words_pattern.search(quotation.casefold()) for quotation in quotations)
+
+    # The caption may split the speech into several quotations, so also try all of them joined.
     quoted_letters = map(plain, [*quotations, "".join(quotations)])
     return letters in plain(caption) or any(
         letters in quotation_letters
@@ -281,6 +287,8 @@ def is_same_except_speech(text: str, speechless_prompt: str) -> bool:
     if match := _ADDED_SPEECH_SENTENCE.search(text):
         prefix = text[: match.start()].rstrip()
         suffix = text[match.end() :]
+
+        # Adding the sentence may also have added a full stop before it.
         variants += [prefix + suffix, prefix.removesuffix(".") + suffix]
     return any(variant.split() == speechless_prompt.split() for variant in variants)
 

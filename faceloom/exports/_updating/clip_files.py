@@ -7,6 +7,10 @@ latents.
 The files of a local export are found by listing it. On remote storage that takes too long, so the rows are trusted
 instead. While rows and files may disagree, a remote export has a *dirty marker*. A run that finds the marker lists the
 export once, and makes the files agree with the rows.
+
+The *target* describes the trainer. Its ``folders`` hold the clips' files, and its ``caches`` hold one file of latents
+per clip, whereas ``packed_caches`` have many clips in one file. A *reference* is an image or a voice of the clip's
+person, which may come from another sample.
 """
 
 import re
@@ -45,6 +49,9 @@ _FOLDERS_PER_TASK = 16
 def clip_folders(root: Path, target: Target) -> list[str]:
     """Return the folders within the local ``root`` whose files are named after clips, including the trainer's caches."""
     top_folders = [*target.folders, *target.caches]
+
+    # With `_digits`, the files are spread over subfolders that are named after the first digits of their ids. Otherwise
+    # only the caches may have subfolders.
     parents, pattern = (top_folders, "**/") if target._digits else (target.caches, "*/")
     subfolders = (str(folder.relative_to(root)) for parent in parents for folder in (root / parent).glob(pattern))
     return list(dict.fromkeys([*top_folders, *subfolders]))
@@ -54,6 +61,7 @@ def list_files(root: Path, target: Target) -> Iterator[tuple[str, str]]:
     """Yield the clip id and the path relative to ``root`` of each file that is named after a clip, including cached
     latents.
     """
+    # A cache inside the video folder is reached by walking that folder, so it must not be named again.
     if is_remote(root):
         return _pair_with_clip_ids(
             _walk_remote(
@@ -171,6 +179,7 @@ def sync_files_with_rows(
     Returns:
         The number of files that were moved or deleted.
     """
+    # Stills, the single training images, count too, because their cached latents are named like those of clips.
     exported_ids = ClipIds(
         chain(_find_clips(out, outcome=ClipExportState.EXPORTED), (still.still_id for still in list_stills(out)))
     )
@@ -236,6 +245,9 @@ def _read_set_aside_state(
     bereft_ids = set[str]()
     awaiting_reference_ids = set[str]()
     voiceless_ids = set[str]()
+
+    # A clip is bereft if its references may come from footage that the dataset has lost. The message `LOST` means that
+    # it waits for new references. `voice_sample` is the sample that provides its reference voice, if it has one.
     for _, rows in _read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
         for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
             if row["stage"] in SET_ASIDE_STATES:

@@ -1,7 +1,7 @@
 """Report where the export of a build differs from the samples that ``faceloom train`` and ``faceloom.open`` get.
 
 A build's export is the folder next to its dataset. A sample is *left out* if the dataset stores it, but training does
-not use it. A *part* is one block of the dataset.
+not use it. A *part* is one block of the dataset. A *twin* is a sample that the export has under an earlier id.
 """
 
 from collections.abc import Collection, Mapping
@@ -63,14 +63,20 @@ def describe_differences(
         return {}
 
     has_selection = record.where is not None or record.selection is not None
+
+    # If the part has its table of outcomes, a clip without a row there was excluded by --where or the selection.
     no_row_reason = NOT_CHOSEN if has_selection and fragment_path(export, part).exists() else AWAITS_UPDATE_MESSAGE
     differences = {}
     for clip_id in samples:
         left_out_reason = left_out.get(clip_id)
         if left_out_reason and clip_id in exported_ids:
+            # Training leaves out a near-duplicate of a better sample, but the export keeps it if it lacks that sample.
+            # This does not apply if a reviewer has dropped the better one.
             is_copy = left_out_reason.startswith(COPY_REASON_PREFIX) and not left_out_reason.endswith(DROPPED_REASON)
             differences[clip_id] = f"{ONLY_EXPORTED}: {STANDS_IN_MESSAGE if is_copy else AWAITS_UPDATE_MESSAGE}"
         elif not left_out_reason and clip_id not in exported_ids:
+            # If the row gives one of the dataset's own reasons (`LEFT_OUT_REASONS`), it is outdated, because training
+            # now gets the sample.
             message = rows[clip_id]["message"] if clip_id in rows else no_row_reason
             differences[clip_id] = (
                 f"{NOT_EXPORTED}: {AWAITS_UPDATE_MESSAGE if not message or message.startswith(LEFT_OUT_REASONS) else message}"

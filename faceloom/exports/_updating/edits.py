@@ -1,7 +1,8 @@
 """Find the files that the user has edited in an export, and back up those that must be written again.
 
 A file counts as edited if it differs from what the export's *outcomes*, its tables with one row per clip, say was
-written.
+written. The *target* describes the trainer, and its *lists* are the files in which it finds the videos and prompts. A
+clip that is *set aside* is left out, but keeps its files in :data:`ASIDE`. A *still* is a single training image.
 """
 
 import json
@@ -46,6 +47,8 @@ def back_up_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) 
     Args:
         prompts: The expected prompt of each clip to check, by id.
     """
+    # Clips in tar shards have no loose caption files, nor do those of a trainer without `loader.beside`, their
+    # extension.
     if target._packed:
         return []
     names = [(target.file("caption", clip_id), prompt) for clip_id, prompt in prompts.items() if target.loader.beside]
@@ -65,6 +68,8 @@ def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> lis
     column_by_part = {part: column for column, part in target.columns.items()}
     list_paths = find_lists(out, target)
     columns = (column_by_part["video"], column_by_part["caption"])
+
+    # A trainer with one list per bucket (a size and length of video) has its own names for these two columns.
     if bucket_lists := target._trainer.bucket_lists:
         columns = bucket_lists.columns
     stills = target._list_stills(out) if target.loader.lists else []
@@ -90,6 +95,8 @@ def is_moved(out: Path) -> bool:
     """
     if is_remote(out) or not find_configurations(out):
         return False
+
+    # The places are the paths of the export for which its configurations were written.
     return read_places(out) != [str(get_trainer_path(out))] or not (out / SCRIPT).is_file()
 
 

@@ -1,4 +1,8 @@
-"""Report the exports that a change of their dataset has made outdated, each with the command that updates it."""
+"""Report the exports that a change of their dataset has made outdated, each with the command that updates it.
+
+An export's *record* (``export.json``) holds its options. A *build* keeps its own export next to its dataset. Other
+exports are registered in the dataset as *derivatives*, with their absolute path and, where possible, a relative one.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -92,6 +96,7 @@ def _build_export_command(dataset: Path, base: DatasetRecord, out: Path, record:
         (None, None),
     )
 
+    # The record has only a fingerprint of the video pairs and not their file, so the command gets a placeholder for it.
     options: dict[str, object] = {
         "--for": record.trainer,
         "--out": out,

@@ -10,6 +10,9 @@ This module uses these terms:
 - A *takedown* removes footage from the dataset for good. A clip is *bereft* if it may have borrowed from removed footage.
 - A *twin* is a sample that the export already has under an earlier id. Ids change when a reviewer cuts a neighbouring
   clip.
+- A sample is *dropped* if a reviewer has rejected it. A *worse copy* is a near-duplicate of a better sample.
+- The *chosen* clips are those that the export's condition (``--where``) and selection (caps and ``--take``) include.
+- A clip is *unfit* if the trainer cannot use it. The *run* is the later step that cuts the clips.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -192,6 +195,7 @@ class _UpdatePlanner:
         """The ids of the chosen clips of all parts, including those that stand in for twins. None if no choice was
         passed.
         """
+        # These are the dataset's tables of samples that are left out, dropped or replaced. They are not video sources.
         self._sources = SideTableCache(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
         self._left_out = self._find_exclusions()
         self._stand_in_ids = set(self._substitute_twins())
@@ -231,10 +235,15 @@ class _UpdatePlanner:
         """
         left_out = self._sources.left_out
         unavailable_ids = set[str]()
+
+        # The column `instead` lists the better samples that take a worse copy's place. It is null for all other
+        # reasons.
         if len(better_ids := left_out["instead"].combine_chunks().flatten()):
             unavailable_ids = set() if self._chosen_ids is None else set(better_ids.to_pylist()) - self._chosen_ids
             unavailable_ids |= self._unusable_ids
         rows = filter_still_left_out(left_out, pa.array(unavailable_ids, pa.string()))
+
+        # The barred samples are the dropped and the replaced ones, and the worse copies of the dropped ones.
         states = pc.if_else(
             is_among(rows["clip_id"], self._sources.barred["clip_id"]),
             ClipExportState.DROPPED,
@@ -280,6 +289,7 @@ class _UpdatePlanner:
         for old_sample, new_sample, part in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
             is_wanted = new_sample not in left_out_ids and (self._chosen_ids is None or new_sample in self._chosen_ids)
             if is_wanted and new_sample not in states and old_sample in left_out_ids:
+                # Swap the two: the old id is wanted again, and the new one is left out.
                 left_out_ids ^= {old_sample, new_sample}
                 twin_rows_by_old_id[old_sample] = {
                     "clip_id": new_sample,
@@ -331,6 +341,8 @@ class _UpdatePlanner:
             clip_id = row["clip_id"]
             state = read_state(row)
             reason = left_out.get(clip_id)
+
+            # If the choice is not known, a clip that an earlier update found unchosen stays so.
             if clip_id in unchosen_ids or (self._chosen is None and row["message"] == UNCHOSEN_MESSAGE):
                 reason = ExportExclusionReason(ClipExportState.UNWANTED, UNCHOSEN_MESSAGE)
 
@@ -350,6 +362,9 @@ class _UpdatePlanner:
             _record_action(changes, part, row, state, action, has_clips)
 
         changes.erased |= erased_ids
+
+        # A wanted clip without a row must be cut. If the export has a condition or a selection but the choice is not
+        # known, such a clip may simply not be chosen.
         if wanted_ids - row_ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.lacking.add(part)
 
@@ -363,6 +378,8 @@ class _UpdatePlanner:
             looks: Check the files of an exported clip too, and not only those of a set-aside one.
         """
         is_exported = state is ClipExportState.EXPORTED
+
+        # A set-aside clip has an `error` if an attempt to mend it did not succeed.
         is_mending = is_waiting(row) or row["error"] is not None
         if is_mending and self._scope in ("takedowns", "review"):
             # These scopes do not know everything that is left out, so the clip stays as it is.
@@ -474,6 +491,9 @@ class _UpdatePlanner:
         target = self._target
         if target._packed:  # The clip may still be in its tar, and packing finds out what is lost.
             return []
+
+        # The caption of a paired video is only a cell of the trainer's list, and so is the clip's own unless the
+        # trainer reads a file `beside` the video. An export without skeletons has no pose videos.
         is_absent_by_design = {
             "driver_caption": True,
             "caption": not target.loader.beside,
@@ -506,6 +526,8 @@ class _UpdatePlanner:
         It is empty unless the licences must be checked, because an input list may have corrected one since a reference
         was chosen.
         """
+        # Only from revision 2 of the export rules on must a reference have its clip's licence. A dataset without a
+        # `history` has recorded no change since it was first complete.
         must_check = self._record.revision > 1 and self._base.history and self._scope in ("all", "run")
         return group_by_licence(self._dataset, self._base.manifest.blocks) if must_check else {}
 
@@ -575,6 +597,9 @@ def _record_action(
         has_clips: Returns whether the export has any exported clip.
     """
     clip_id = row["clip_id"]
+
+    # A clip without an action may be due for a retry: a set-aside one whose mending has failed, or one with a retryable
+    # failure. The error `UNFIT` means that mending found the clip unfit, which is not retried.
     if action is not None:
         changes.actions.setdefault(part, {})[clip_id] = action
     elif row["error"] not in (None, ClipExportState.UNFIT) and (

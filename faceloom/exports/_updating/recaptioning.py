@@ -4,6 +4,11 @@ A *caption* describes a sample. The *prompt* is the text that the trainer gets, 
 names of references. It is stored in the clip's row of a *fragment*, the export's table for one *part* (block) of the
 dataset, and for some trainers also in a caption file next to the video.
 
+In a row, the column ``caption`` holds the whole prompt. If the model's prompts quote speech (``target.speech``), then
+``description`` holds the caption from which it was built, and ``words`` the transcript. ``silence`` says whether the
+person is silent or listens, and ``voice_sample`` names the sample that provides the reference voice. The *trigger word*
+is a word that the dataset puts in front of its captions.
+
 Caption files that the user has edited are not overwritten. The others are rewritten before their rows, so a *journal*
 records the new prompts first. After a kill, it distinguishes those files from edited ones.
 """
@@ -127,6 +132,7 @@ def find_outdated_prompts(
     read_rows = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample", "silence"])
     trigger = table.sources.captions.trigger
 
+    # The scope "stored" yields every sample in the dataset's tars, including the dropped and the replaced ones.
     def read_captions(part_numbers: Sequence[int]) -> Iterator[tuple[int, str, str]]:
         for batch in table.iter_batches(columns, "stored", part_numbers):
             for part, clip_id, text, source in zip(*batch.to_pydict().values(), strict=True):
@@ -193,6 +199,7 @@ def _rewrite_part_prompts(
             zip(clip_ids, map_parts(out, lambda index: action(clip_ids[index]), range(len(clip_ids))), strict=True)
         )
 
+    # A caption file counts as edited if it holds neither the old prompt nor the new one.
     is_edited_by_id = for_each_file(
         lambda clip_id: is_edited(caption_files[clip_id], rows[clip_id]["caption"], changed_prompts[clip_id])
     )
@@ -207,6 +214,8 @@ def _rewrite_part_prompts(
         hashes = [_hash_prompt(clip_id, changed_prompts[clip_id]) for clip_id in caption_files]
         write_atomic(journal, json.dumps({"part": part, "hashes": hashes}).encode())
         for_each_file(lambda clip_id: _write_prompt_file(caption_files[clip_id], changed_prompts[clip_id]))
+
+        # A fragment of a released version lacks the columns `description` and `words`, so add them.
         schema = fragment.schema
         for column in SPOKEN if target.speech is not None and SPOKEN[0].name not in schema.names else ():
             schema = schema.append(column)
@@ -270,6 +279,9 @@ def _build_row_prompt(
 ) -> str:
     """Build the prompt for the clip of a fragment's row from a caption and a transcript, as the cutter does."""
     caption = add_silence_sentence(caption, row.get("silence"))
+
+    # An export that was begun with revision 1 of the export rules keeps its stricter test of whether the caption
+    # already has the spoken words.
     prompt = build_prompt(target.speech, caption, transcript, music=has_music, loosely=target._revision > 1)
     return (
         format_reference_prompt(prompt, voice=row.get("voice_sample") is not None)

@@ -4,6 +4,9 @@ A *piece* is a span of a source that is processed as a unit. A reviewer's cut gi
 clip that is otherwise unchanged keeps its files under its old id, and its new sample is called its *twin*. If another
 clip has a caption file that the user has edited, that file is backed up, and later moved to the clip that succeeds it.
 If there is no successor, the backup stays. A *part* is one block of the dataset.
+
+The dataset still stores the samples with the old ids, and marks them as *replaced*. In :class:`ReplacedRows`,
+``recut_ids`` are those that a cut has replaced, and ``recut_parts`` are their parts.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -77,6 +80,7 @@ def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
     current_samples = replaced.drop_replaced(samples.filter(pc.is_in(samples["source_key"], old_samples["source_key"])))
     span_index = FaceSpanIndex(current_samples)
     for old_sample in reversed(old_samples.to_pylist()):
+        # A successor shows the same face, and has more than half of its own duration within the old clip's span.
         successors = current_samples.take(
             span_index.find_overlapping(get_face_span(old_sample, old_sample["clip_id"]), 0.5)
         )

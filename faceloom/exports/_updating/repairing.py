@@ -1,4 +1,8 @@
-"""Find the missing and damaged files of an export for ``build --repair``, so that the next run creates them again."""
+"""Find the missing and damaged files of an export for ``build --repair``, so that the next run creates them again.
+
+A *packed* export has its clips in tar shards, whose list has their checksums. The checksums of another export's videos
+are recorded in its dataset. The *lease* is the lock that keeps a second command out of the export.
+"""
 
 import hashlib
 from pathlib import Path
@@ -34,12 +38,16 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
             backups = [back_up_edited_file(out, file) for file in altered_files]
             remove_files(altered_files)
         elif shard_list := find_clip_shards(out):
-            # It is enough to unlist a faulty tar, because packing then checks each of its clips.
+            # It is enough to unlist a faulty tar, because packing then checks each of its clips. `volumes` holds the
+            # hashes by which packing finds what has changed, so it is cleared too.
             intact_shards = tuple(shard for shard in shard_list.shards if not find_faulty_files(out, shard))
             if intact_shards != shard_list.shards:
                 shard_list.model_copy(update={"shards": intact_shards, "volumes": {}, "complete": False}).write(
                     out / SHARDS_NAME
                 )
+
+        # The scope "review" applies takedowns, drops and captions. `looks` checks that each exported clip has its
+        # files, and so finds those that were just deleted.
         applied_changes = _sync_with_dataset(dataset, out, "review", looks=True)
     applied_changes.copies += backups
     return applied_changes
@@ -47,6 +55,7 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
 
 def _find_altered_files(dataset: Path, out: Path) -> list[Path]:
     """Return the export's files that exist, but do not have the checksum that the dataset has recorded for them."""
+    # Loading the export as if it were an earlier one of its own dataset gives a table of its files and their checksums.
     files = ExportChecksums.load(dataset, {dataset: out}).earlier
 
     def get_path_if_altered(index: int) -> Path | None:

@@ -72,6 +72,8 @@ class ExportChanges:
                 f"{UNKNOWN}/ until you or the next takedown delete them"
             )
         if self.edited:
+            # With a generic target (`together`), the caption file also records where the clip comes from, so it should
+            # not be deleted.
             advice = "copy it there" if target.together else "delete the file to get it"
             yield (
                 f"note: {pluralize(len(self.edited), 'prompt')} that you have edited in the export, such as "

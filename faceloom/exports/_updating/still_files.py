@@ -2,7 +2,8 @@
 
 The images are copied from the dataset, so no source is read. The *list* is the export's table of stills. A file is
 listed before it is written, and deleted before it leaves the list, so the list covers every file even after a kill. A
-*takedown* removes a person or footage from the dataset for good.
+*takedown* removes a person or footage from the dataset for good. It also *withholds* (drops) the stills that may show
+that person. The *target* describes the trainer, and the *trigger word* is put in front of the dataset's captions.
 
 The caller must hold the export's lease (its write lock), and write the trainer's lists afterwards. The functions may
 raise ``OSError`` and :class:`UserError`.
@@ -68,6 +69,8 @@ def sync_stills(
     Args:
         before_change: Called before the list is updated, if any entry differs.
     """
+    # These are the dataset's stills with the reviewers' decisions applied. `left_out` is the reason to omit one, or
+    # None.
     wanted_rows = [row for row in resolve_still_decisions(dataset) if not row["left_out"] and row["caption"]]
     old_stills = {still.still_id: still for still in restore_stills_list(dataset, out)}
     if not wanted_rows and not old_stills:
@@ -107,6 +110,8 @@ def sync_stills(
         for still in recaptioned_stills
         if is_edited(out / _get_caption_name(still), old_stills[still.still_id].prompt, still.prompt)
     ]
+
+    # Delete the outdated files and update the list. Whatever is then missing, new or outdated, is written afterwards.
     if [*new_stills.values()] != [*old_stills.values()]:
         before_change()
         edited_caption_names = (
@@ -121,6 +126,7 @@ def sync_stills(
         )
         _write_list(out, [*new_stills.values()])
 
+    # This count includes the resized images, which are not reported as added.
     num_written = _write_missing_files(dataset, out, wanted_rows, [*new_stills.values()])
     return StillChanges(
         num_written - len(stale_images),
@@ -249,6 +255,8 @@ def _delete_stills(out: Path, target: Target, stills: Sequence[ExportedStill]) -
     The latents must go now, because a later takedown would not know that these stills were in the export.
     """
     if ids := {still.still_id for still in stills}:
+        # `packed_caches` are the trainer's caches with many items in one file. Only those of the stills are emptied,
+        # and not those of the clips.
         still_caches = tuple(folder for folder in target.packed_caches if folder.startswith(IMAGES))
         remove_files(out, replace(target, packed_caches=still_caches), ids)
         storage.remove_temporaries(out / IMAGES)

@@ -45,6 +45,9 @@ def move_unknown_clips(out: Path, target: Target, block_by_clip: Mapping[str, in
 def forget_origins(out: Path, target: Target, clip_ids: Collection[str]) -> None:
     """Remove the origins of the reference image and voice from the JSON files of the given clips. A damaged file is
     deleted.
+
+    An *origin* names the sample and source from which a reference was taken, which may since have been taken down. Only
+    the generic targets (``together``) have such JSON files.
     """
     names = [target.file("caption", clip_id) for clip_id in clip_ids if target.together]
     for file in (folder / name for name in names for folder in (out, out / ASIDE)):
@@ -72,6 +75,8 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
         if STILL_FILE.fullmatch(path.name) and path.stem not in listed_still_ids
     ]
     dataset_still_ids = set(read_stills(dataset)["still_id"].to_pylist()) if unlisted_stills else set()
+
+    # The dataset's record lists its takedowns and repairs, by which the id of a removed sample can still be recognised.
     takedown_gaps = TakedownGaps(base.removals)
     unexplained_ids = set()
 

@@ -9,6 +9,12 @@ A *part* is one block of the dataset, and its *fragment* is the table of its row
 longer has the block that it was cut from, and a clip is *erased* if the dataset no longer has its sample. A *takedown*
 removes footage from the dataset for good, and leaves a *receipt*. A clip is *bereft* if its reference or paired video
 may come from such footage. A clip that is *set aside* is left out but keeps its files.
+
+The plan's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
+(``review``), or everything (``all``). The scope ``run`` is used by the *run*, which cuts the clips, between its rounds.
+The plan's ``parts`` are those that have a fragment, and ``lacking`` are those in which a clip must still be cut. A
+*reference* is an image or a voice of a clip's person, and to *mend* a clip is to give it new ones. A *still* is a
+single training image.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -121,6 +127,8 @@ class _UpdateWriter:
 
         After a repair or a restored backup, the files are kept in :data:`UNKNOWN` instead.
         """
+        # The record counts the receipts that the export has applied, so another number means a takedown that it has not
+        # followed.
         return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
 
     def apply(self, relist: bool) -> ExportChanges:
@@ -137,6 +145,9 @@ class _UpdateWriter:
         if not self._before.complete:
             recover_dirty_files(out, target)
             roll_back_interrupted_prompts(out, target)
+
+        # No run follows the scopes "takedowns" and "review", so they write the lists of an incomplete export
+        # themselves.
         if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
             self._begin_change()
         elif not self._record.complete:
@@ -174,6 +185,9 @@ class _UpdateWriter:
         """
         record = self._record
         changes = self._changes
+
+        # `admit` lets new clips into shards, which must wait until all are cut. `pack` returns the number of lost
+        # clips.
         packer = ClipShardPacker(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
         if packer.has_work:
             self._mark_incomplete()
@@ -198,6 +212,9 @@ class _UpdateWriter:
         # If parts are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
         if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:
             self._followed.copies += back_up_edited_lists(self._out, self._target, parts)
+
+            # Earlier releases kept no hidden copy of `dataset.toml` by which to detect edits. Write it now, while the
+            # clips are still those for which it was made.
             if is_legacy_dataset_toml(self._out):
                 self._write_lists(unchanged=True)
         self._store(self._stored_record.model_copy(update={"complete": False}))
@@ -302,6 +319,9 @@ class _UpdateWriter:
         out = self._out
         target = self._target
         changes = self._changes
+
+        # A killed update may have changed the rows without moving the files. In a remote export, `recover_dirty_files`
+        # has dealt with that.
         if not changes.actions:
             if not self._before.complete and not is_remote(out):
                 sync_files_with_rows(out, target, changes.is_unwanted)
@@ -323,6 +343,8 @@ class _UpdateWriter:
 
         if changes.erased:
             self._discard(parts, changes.erased.__contains__)
+
+        # The JSON files of bereft clips must no longer name the footage from which their references came.
         forget_origins(out, target, changes.bereft)
         with mark_files_dirty(out, target):
             for part, fragment in _read_fragments(out, parts):
@@ -339,6 +361,9 @@ class _UpdateWriter:
         left_out = self._changes.left_out.get_part_reasons(part)
         rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
         new_fragment = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
+
+        # The drivers are the paired videos by clip id. They are None for a fragment of a released version, which did
+        # not record them.
         drivers = drivers_of(fragment)
         if drivers is None and self._changes.scope != "takedowns":
             return new_fragment
@@ -367,7 +392,8 @@ class _UpdateWriter:
             reason = _WAITING_REASON if action is ClipUpdateAction.CUT else left_out[clip_id]
             return without_files(row, reason.message) | {"stage": reason.state}
 
-        # The remaining actions, MEND and SET_ASIDE, both set the clip aside.
+        # The remaining actions, MEND and SET_ASIDE, both set the clip aside. A bereft clip also loses the columns
+        # (`FIELDS`) that say where its references came from.
         if clip_id in self._changes.bereft:
             row = row | {column.name: None for column in FIELDS} | {"stage": ClipExportState.BEREFT}
         if action is ClipUpdateAction.MEND:
