@@ -7,7 +7,13 @@ receives the frames exactly as the file stores them, the full examination also u
 
 A *part* is a run of frames with one frame size and no damage. The *store* is the cache of a clip's analysis results.
 The examination gives one *letter* per frame, which says how to repair it (see :class:`DecombPlan`); ``.`` means no
-change.
+change. It needs only the *luma columns*, a subset of the pixel columns of each frame.
+
+A part's ``probed`` describes its file to every frame reader, and has three fields that matter here:
+
+- ``_lookout`` is a hook that a reader calls with each frame, during a pass that inspects every frame.
+- ``_lend`` supplies the frames that the search for damage decodes anyway. The analysis then *borrows* them.
+- ``_combing`` is the plan by which readers repair the frames. It overrides the file's interlacing flags.
 """
 
 from collections import deque
@@ -85,6 +91,7 @@ class InterlacingCheck:
             reads_every_frame: Whether the analysis will read every frame. Otherwise the hooks would miss some, so they are
                 used only for footage that an earlier build found clean.
         """
+        # At least one part was checked and had no interlaced frame, and no other part had any.
         is_known_clean = 0 in self._stored_fractions and not any(self._stored_fractions)
         if self._watchers is not None and (is_known_clean or (reads_every_frame and not self._stored_fractions)):
             return [watcher.watched_part() for watcher in self._watchers]
@@ -97,6 +104,8 @@ class InterlacingCheck:
         """
         parts = self._parts if self._watchers is None else [watcher.decombed_part() for watcher in self._watchers]
         fractions = [part.statistics.get(_COMBED_SHARE_KEY) for part in parts]
+
+        # Compare only the parts that are repaired. A clean part (0) and an unchecked one (None) give the same pixels.
         if [*filter(None, self._stored_fractions)] != [*filter(None, fractions)]:
             self._store.clear()
         return parts
@@ -128,6 +137,8 @@ class _InterlacingWatcher:
 
     def __init__(self, part: SourceSegment, recent_bytes: float) -> None:
         self._part = replace(part, statistics=part.statistics | {_COMBED_SHARE_KEY: 0.0})
+
+        # The span covers every source frame of the part, including those after its last sampled frame.
         end_s = part.sampling.times_s[0] + part.sampling.duration_s + SAME_INSTANT_S
         self._span = range(part.sampling.indices[0], np.searchsorted(part.probed.pts_s, end_s))
         self._steps: deque[FieldMotion] = deque(maxlen=_NUM_TESTED_PAIRS)
@@ -156,6 +167,9 @@ class _InterlacingWatcher:
         probed = self._part.probed
         sampling = self._part.sampling
         uninspected = range(max(self._span.start, self._last_inspected_index + 1), sampling.indices[-1] + 1)
+
+        # The exception only ends the loop here, because the letters are recorded before it is raised.
+        # ``_decode_sequentially`` takes the frames to decode, and the set of those that may be missing.
         with suppress(_Combed):
             for index, frame in (
                 FrameReader(probed)._decode_sequentially([*uninspected], {*uninspected}) if uninspected else ()
@@ -163,6 +177,8 @@ class _InterlacingWatcher:
                 self._inspect_frame(index, frame)
         if not self._letters.strip("."):
             return self._part
+
+        # Telecine repeats some film frames, so the sampled frames are chosen again, to leave out the repeats.
         plan = DecombPlan(self._span.start, self._letters)
         indices = plan.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
         return replace(
@@ -182,6 +198,9 @@ class _InterlacingWatcher:
 
         probed = self._part.probed
         frames = probed._lend() if probed._lend else None
+
+        # In a file without timestamps, frames are identified by counting from its start. The rest of the borrowed
+        # frames could then not be matched to their indices.
         self._borrowed_frames = frames if probed.timed else None
         return None if frames is None else map(check, frames)
 
@@ -194,6 +213,9 @@ class _InterlacingWatcher:
         if index <= self._last_inspected_index:
             return
         self._last_inspected_index = index
+
+        # A frame that is not borrowed may already be deinterlaced, so the full examination must decode the part itself.
+        # It does so if it had begun on borrowed frames, if the file is flagged as interlaced, or on a suspicion.
         if self._borrowed_frames is not None:
             self._inspect_borrowed_frame(index, frame, self._borrowed_frames)
         elif self._letter_finder or self._part.probed.interlaced or self._suspects(index, sample_luma_columns(frame)):
@@ -217,11 +239,14 @@ class _InterlacingWatcher:
             if evicted := range(self._span.start, self._recent[0][0]):
                 for frame_index, earlier_frame in _decode_as_stored(probed, evicted):
                     self._letter_finder.add(frame_index, sample_luma_columns(earlier_frame))
+
+        # During the examination, hand over the remembered frames. Before it, forget the oldest if memory is short.
         while self._letter_finder and self._recent:
             self._letter_finder.add(*self._recent.popleft())
         if len(self._recent) * columns.luma.nbytes > self._recent_bytes:
             self._recent.popleft()
 
+        # The analysis reads no further than this frame, so fetch the part's remaining frames here.
         if index == self._part.sampling.indices[-1]:
             self._recent.clear()
             if self._letter_finder:
@@ -243,6 +268,7 @@ class _InterlacingWatcher:
 
     def _finish_examination(self, letters: str) -> None:
         """Record the letters of the whole part, and raise :class:`_Combed` if any of them is not ``.``."""
+        # Mark the whole part as covered, so that further frames are ignored.
         self._last_inspected_index = self._span.stop
         self._letters = letters
         if letters.strip("."):

@@ -5,6 +5,9 @@ statistic ``damaged``. The *store* is the cache of a clip's analysis results.
 
 Some damage shows only during decoding. To avoid decoding clean footage twice, the analysis borrows the frames that the
 damage inspection decodes, and starts again if the inspection finds damage.
+
+A clip's ``t0_s`` and ``t1_s`` count from the file's first frame. Damaged spans are on *the file's clock*, that of the
+frame times ``Probe.pts_s``, which need not start at 0.
 """
 
 from collections.abc import Sequence
@@ -41,6 +44,8 @@ class DamageSplitter:
         self._clock = clock
         self._store_key = [clip.t0_s, clip.t1_s]
         with clock.step("probe"):
+            # Only a probe that was made with ``salvage`` has the index of packets and their damage. Keep what is known
+            # about the audio, which may come from a separate file.
             if probed._packets is None:
                 probed = replace(
                     probe(probed.path, salvage=True), has_audio=probed.has_audio, _audio_file=probed._audio_file
@@ -103,7 +108,7 @@ def _clamp_spans_to_clip(spans: Sequence[Span], clip: Clip, probed: Probe) -> li
     """
     assert probed._packets is not None
     pts_s = probed.pts_s
-    step_s = probed._packets.step_s
+    step_s = probed._packets.step_s  # The usual time between two frames.
 
     def snap_to_next_frame(offset_s: float) -> float:
         """Convert an offset from the first frame to the file's clock, and round it up to a frame if one is near."""
@@ -122,6 +127,8 @@ def _split_at_damage(
 ) -> tuple[list[SourceSegment], list[SourceSegment]]:
     """Return the intact parts of ``clip``, longest first, and one part for each of the damaged ``spans`` within it."""
     spans = _clamp_spans_to_clip(spans, clip, probed)
+
+    # Between the clip's start and end, the edges alternate: each even one begins an intact span, and the next ends it.
     edges_s = [clip.t0_s, *(np.ravel(spans) - probed.pts_s[0]).tolist(), clip.t1_s]
     intact_clips = [replace(clip, t0_s=t0_s, t1_s=t1_s) for t0_s, t1_s in zip(edges_s[::2], edges_s[1::2], strict=True)]
     nonempty_clips = [
@@ -131,6 +138,8 @@ def _split_at_damage(
     ]
     intact = [part for intact_clip in nonempty_clips for part in split_into_segments(intact_clip, probed, config)]
     damaged = [_make_damaged_part(clip, probed, span, config.fps) for span in spans]
+
+    # Collect the times of the first and the last frame of every part. Their range is the duration of the whole clip.
     ends_s = [
         part.sampling.times_s[0] + offset_s for part in intact + damaged for offset_s in (0, part.sampling.duration_s)
     ]
@@ -150,5 +159,7 @@ def _make_damaged_part(clip: Clip, probed: Probe, span: Span, fps: float) -> Sou
     seconds = min(span[1] - span[0], _MAX_CLIP_HOURS * 3600)  # A damaged header can state any length.
     times_s = span[0] + np.arange(0, seconds, 1 / fps)
     indices = np.searchsorted(probed.pts_s, times_s).clip(max=len(probed.pts_s) - 1)
+
+    # A sampling's duration ends where its last frame begins, so one source frame is subtracted.
     sampling = Sampling(indices, times_s, fps, seconds - (1 / probed.fps if probed.fps else 0))
     return SourceSegment(probed, sampling, probe_statistics(probed, clip, sampling))

@@ -3,6 +3,9 @@
 A driving video may have cuts, covered faces and other people. This module reuses curation's *census*, which is face
 detection on two frames per second. The chosen person is the *driver*. A *scene* ends at a cut across which no face
 stays in place, and each scene has its own :class:`Cast`: the driver's face in each census frame, and all other faces.
+
+``a.continues(b)`` says that two boxes are so alike in place and size that they can show the same face a few frames
+apart. ``landmarker.follow`` searches for a face only around a box.
 """
 
 from bisect import bisect_right
@@ -69,6 +72,7 @@ class DrivingFaceSelector:
         self._changes: list[float] = []
         self.looks: dict[int, list[Face]] = {}
         """All faces in each census frame, by frame index."""
+        # This is the first pass. :meth:`_watch` fills the three collections above while the cut detector reads from it.
         self._cuts = [start for start, _ in find_shots(self._watch(), fps, ShotConfig())[1:]]
         self._scene_starts = [0, *_iter_scene_cuts(self.looks, self._keep_lasting_cuts(self._cuts))]
         self._casts = [
@@ -100,6 +104,8 @@ class DrivingFaceSelector:
         """
         cast = self._casts[bisect_right(self._scene_starts, frame_index) - 1]
         landmarker = self._reader.landmarker
+
+        # The expected box is interpolated between the census frames that show the driver.
         expected = cast.expected(time_s := frame_index / self._fps)
 
         # If the census found no driver or nobody else in this scene, any face will do.
@@ -107,6 +113,7 @@ class DrivingFaceSelector:
             face = tracked_face or next(iter(faces_of(frame, landmarker)), None)
             return face or (landmarker.follow(frame, expected) if expected else None)
 
+        # Collect the other people's boxes in the census frames on either side of this frame.
         census_index = int(np.searchsorted(cast.times_s, time_s))
         other_boxes = [face.box for faces in cast.others[max(0, census_index - 1) : census_index + 1] for face in faces]
 
@@ -142,6 +149,7 @@ class DrivingFaceSelector:
             ]
             # Require two census frames, because a single one may mistake a hand for a face.
             if len(shared_frames) >= min(2, len(cast.main)) > 0:
+                # Describe the frame with the median number of other people.
                 main, others = sorted(shared_frames, key=lambda frame_faces: len(frame_faces[1]))[
                     len(shared_frames) // 2
                 ]
@@ -157,11 +165,17 @@ class DrivingFaceSelector:
         """Return a list with one note on where the video is cut or the face in ``record`` jumps, or an empty list."""
         canonical = self._reader._canonical
         config = ContinuityConfig()
+
+        # Besides the detected cuts, two things count. The first is a *leap*: a change of pose, expression or head shape
+        # that is too large for one frame, while the image also changes unusually much. The shape is measured on
+        # ``canonical.basis``, the points that no expression moves.
         rigid = metric_landmarks(record.points, record.width, record.height, canonical, only=canonical.basis).points
         is_leap = leaps(record, rigid, np.arange(rigid.shape[1]), config)
         breaks = np.flatnonzero(
             at_breaks(is_leap, np.array(self._changes), np.stack(self._thumbnails), self._cuts, config)
         )
+
+        # The second is a face box that does not continue the previous one.
         face_frames = np.flatnonzero(record.found).tolist()
         boxes = {
             frame_index: landmark_box(record.points[frame_index], record.width, record.height)
@@ -211,6 +225,8 @@ class DrivingFaceSelector:
             if cuts
             else ()
         ):
+            # Compare the frame before the group with the frame at each of its cuts. The image has returned if at most
+            # half of the largest difference is left at the last cut.
             changes = [cv2.norm(self._thumbnails[group[0] - 1], self._thumbnails[cut], cv2.NORM_L1) for cut in group]
             peak_change = cv2.norm(self._thumbnails[group[0] - 1], self._thumbnails[group[-1]], cv2.NORM_INF)
             if changes[-1] > max(changes) / 2 and peak_change >= _MIN_CUT_GREY_LEVELS:
@@ -229,11 +245,14 @@ def describe_start_pose(
         motion: The landmarks of the driving video at ``path``.
         portrait: The landmarks of the portrait.
     """
+    # Fit the poses as if each face were in the centre of its frame, so that its position does not count as a turn.
     poses, portrait_pose = (_measure_centred_faces(record, reader._canonical)[0].pose for record in (motion, portrait))
     face_frames = np.flatnonzero(motion.found)
     gaps_deg = geodesic_deg(poses[face_frames], np.repeat(portrait_pose, len(face_frames), axis=0))
     if gaps_deg[0] - gaps_deg.min() < _MIN_POSE_GAIN_DEG:
         return []
+
+    # Suggest the earliest frame that is nearly as close as the best one.
     better_start = face_frames[np.argmax(gaps_deg < gaps_deg.min() + _MIN_POSE_GAIN_DEG / 4)]
     return [
         f"{path} begins with the head turned {gaps_deg[0]:.0f}° from the portrait's pose, so all turns are off by that much; "
@@ -266,6 +285,8 @@ def _choose_driver(faces_by_frame: dict[int, list[Face]], fps: float, place: Box
 
     faces = [*faces_by_frame.values()]
     ranked_people = sorted(group_faces_by_person(faces), key=rank)
+
+    # The last argument says when a person must not be merged into the driver: if the ranges of their frames overlap.
     return _assign_roles(
         np.array([*faces_by_frame]) / fps, faces, ranked_people, lambda a, b: min(a) <= max(b) and min(b) <= max(a)
     )

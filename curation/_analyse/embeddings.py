@@ -2,6 +2,8 @@
 
 A *lane* is one face tracked through one shot. The *census* is face detection on sparse frames, by default two per
 second. The embeddings serve to recognise the same person in other shots and videos.
+
+Times *on the file's clock* are presentation times, which need not start at 0.
 """
 
 from collections.abc import Iterable, Sequence
@@ -126,6 +128,8 @@ def measure_head_turns_deg(points: np.ndarray, size: tuple[int, int], canonical:
         points: The faces' landmarks, ``[N, 478, 3]``.
         size: The width and height of the image.
     """
+    # Only the pose is needed, so a single landmark is asked for. The pose is in camera space: its third column is the
+    # face's forward direction, and its fourth is the face's position.
     pose = metric_landmarks(points, *size, canonical, only=[0]).pose.astype(np.float64)
     face_directions = pose[:, :3, 2]
     face_positions = pose[:, :3, 3]
@@ -194,6 +198,9 @@ def _separate_strangers(embeddings: np.ndarray, max_distance: float) -> tuple[np
     face is whatever lies within ``max_distance`` of the most central embedding.
     """
     distances = np.linalg.norm(embeddings[:, None] - embeddings, axis=2)
+
+    # A distance is NaN if an embedding is. It counts as far for the choice of the centre, and such an embedding is in
+    # neither mask, unless it is the centre itself.
     medoid = int(np.nan_to_num(distances, nan=2 * max_distance).sum(axis=1).argmin())
     is_usual = distances[medoid] <= max_distance
     is_usual[medoid] = True

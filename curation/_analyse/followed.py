@@ -42,10 +42,13 @@ class FollowedClip:
         sampling: The T sampled frames.
         census: The census, with this face as the main character.
         clear: False near a second character whose frames must be left out, ``[T]``.
+        track: The face's landmarks. Its ``record.found`` marks the frames that show the face, and its ``starts`` those
+            that do not continue the previous frame, as after a cut; both are bool ``[T]``.
         canonical: The reference face mesh to which poses are fitted.
         neighbours: The other faces, which crops leave out. None if they are not known.
         silhouettes: The bodies of other people, which crops avoid where they can.
-        changes: The frame-to-frame changes of every source frame of the part.
+        changes: The frame-to-frame changes of every source frame of the part, on a coarse grid of cells. None if no
+            setting needs them.
         overlays: The captions and logos of the shot, which crops avoid where they can.
     """
 
@@ -80,6 +83,7 @@ class FollowedClip:
         """Whether the face has a panel to itself.
 
         A neighbour who shares only one census frame with it is ignored, because that is more often a hand or a pattern.
+        This is False if the census has no ``_panel``, which it has only on a split screen with ``character.own_panel``.
         """
         main_frames = {census_index for census_index, face in enumerate(self.census.cast.main) if face}
         return bool(self.census._panel) and all(
@@ -91,6 +95,9 @@ class FollowedClip:
         """Where and when other people pass this person, in source pixels. Empty without ``changes``."""
         if self.changes is None:
             return []
+
+        # Search only the grid cells inside the panel. ``cells_region`` is their area in source pixels, or None without
+        # a panel.
         changes, cells_region = self.changes._crop_to_panel(self.census._panel)
 
         # `place[:2] * 2` repeats the tuple, which gives the offset (x, y, x, y) for a box.
@@ -108,7 +115,7 @@ class FollowedClip:
     def _shown_before_s(self) -> np.ndarray | None:
         """When each frame's image was last shown before, ``[T]``, as in :func:`find_replays`.
 
-        None if that cannot be computed.
+        None without ``changes``, or if the track lacks ``_views``, the tiny grey images of its frames.
         """
         if self.changes is None or (views := self.track._views) is None:
             return None
@@ -136,12 +143,17 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepM
     track = clip.track
     times_s = clip.sampling.times_s
     face_boxes = clip._per_frame.boxes
+
+    # Repeated frames, as in footage whose frame rate was raised, can look like cuts, and are skipped. A build that was
+    # begun without this fix has ``history.fixes`` 0, and keeps its behaviour.
     skips_repeats = config.history.fixes >= 1
     if steps is None:
         is_edit = find_edits(clip.changes, times_s, face_boxes, clip.census.content, config.edits, skips_repeats)
     else:
         verifier = EditVerifier(clip.changes, steps, clip.census.content, config.weights, skips_repeats)
         is_edit = verifier.find_edits(times_s, face_boxes, config.edits)
+
+    # Each run of edit frames counts as one further cut, unless the track already breaks within it.
     num_new_cuts = sum(not track.starts[start:stop].any() for start, stop in runs_of(is_edit))
     return replace(clip, track=replace(track, starts=track.starts | is_edit, cuts=track.cuts + num_new_cuts))
 
@@ -159,7 +171,11 @@ def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -
     def longest_s(spans: list[Span]) -> float:
         return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
 
+    # The tiny grey images of the frames and the skin colours tell whether the footage lacks colour grading.
     thumbnails = track._views if config.quality.grading else None
+
+    # The three runs are ever stricter. ``track_run_s`` ends only where the face is lost, ``shot_run_s`` also where the
+    # track breaks, and ``single_run_s`` also at a second character.
     return {
         **({} if thumbnails is None else {"ungraded": float(looks_ungraded(thumbnails, track.skin))}),
         "cuts": float(track.cuts),

@@ -9,6 +9,14 @@ This module uses the following terms:
 - A *panel* is one rectangle of a split screen, and a *seam* is the border between two.
 - A *silhouette* is the box around another person's body, which is found even if no face shows.
 - *Overlays* are captions, logos and the like. They are *sure*, or *doubtful* if they may be objects in the scene.
+- The *changes* say how much each cell of a coarse grid differs between consecutive source frames. The *steps* hold the
+  optical flow at those pairs of frames that may be edits.
+- An *inset* is a picture-in-picture. The inset finder collects the static edges of a shot, which also reveal seams.
+
+``store.get(table, inputs, compute)`` calls ``compute`` only if nothing is stored for these inputs. Literal words and
+numbers among the inputs mark revisions of an algorithm, so that results of other revisions are not reused.
+
+``history.fixes`` says which bug fixes a build applies. A new build takes all, and a begun build keeps its number.
 """
 
 import math
@@ -109,6 +117,8 @@ class SegmentReader:
         self._tools = tools
         self._config = config
         self._clock = clock
+
+        # The landmarks of a track share the worker's memory budget with the cached frames.
         track_mib = len(part.sampling.indices) * TRACK_BYTES / 2**20
         self.reader = SharedReader(part.probed, track_mib, config.run.face.kept_mib, export_fps)
         self._current_shot = part.sampling
@@ -144,6 +154,7 @@ class SegmentReader:
         # too little to be confirmed as a cut.
         cuts = [cut for (start, cut), (_, stop) in pairwise(spans) if min(cut - start, stop - cut) > 1]
         false_cuts = self._find_false_cuts(cuts, sampling)
+        # Leaving out a boundary joins the two spans that meet there.
         return [*pairwise([0, *(stop for _, stop in spans if stop not in false_cuts)])]
 
     @cached_property
@@ -216,11 +227,18 @@ class SegmentReader:
         @cache
         def get_inset_finder() -> InsetFinder:
             """Return the inset finder, after feeding it the census frames if the census came from the store."""
+            # ``_looks`` is the number of frames that the finder has been fed.
             for frame in read_frames() if not inset_finder._looks else ():
                 inset_finder.add(frame)
             return inset_finder
 
         def locate_panel(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
+            """Return the panel around ``face``, and the evidence for an inset there (see :data:`PanelLocator`).
+
+            With ``overlays.find``, the panel is narrowed to what the camera filmed, without filler or the surroundings
+            of an inset. If ``others`` is None, the panel is all of ``content``, the area inside the black bars.
+            """
+
             def find() -> tuple[Region, float]:
                 panel = content if others is None else find_panel(get_inset_finder(), face, others, content)
                 if camera_region_key:
@@ -231,6 +249,8 @@ class SegmentReader:
             return self.store.get(PANELS_TABLE, [frames_key, face, others, content, *camera_region_key], find)
 
         frames_key = hash_inputs([times_s, self._size])
+
+        # Two census settings stay out of the key: ``fps`` is implied by the times, and ``rest`` only affects tracking.
         inputs: list[object] = [
             frames_key,
             self._get_census_model_key(),
@@ -305,6 +325,8 @@ class SegmentReader:
             self._config.character.min_face_window_share,
             weight_hashes,
         ]
+
+        # Bodies are stored as sure overlays that last for one instant. Sort them back into their census frames.
         bodies_by_frame: dict[int, list[Box]] = {census_index: [] for census_index in face_boxes}
         try:
             for body in self.store.get(SILHOUETTES_TABLE, inputs, find).sure:
@@ -315,7 +337,7 @@ class SegmentReader:
 
     @property
     def computes_embeddings(self) -> bool:
-        """Whether lanes get face recognition embeddings."""
+        """Whether lanes get face recognition embeddings. Without loaded models, they can still come from the store."""
         return self._config.people.find and (self._tools is None or self._tools._embedder is not None)
 
     def compute_embeddings(self, lanes: Sequence[LaneObservations]) -> list[LaneEmbedding | None]:
@@ -363,6 +385,9 @@ class SegmentReader:
         """
         people_config = self._config.people
         embeddings = [embedding for embedding in (lane.embedding, lane.stranger) if embedding is not None]
+
+        # ``photos`` holds only the photos' checksums. Their embeddings, ``_faces``, are never stored, so a later run
+        # may lack them. A peeked result must be recorded again to be saved with this build.
         if not people_config._faces:
             stored_distance = self.store.peek(PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings])
             return (
@@ -410,12 +435,19 @@ class SegmentReader:
         face_boxes = [
             [face.box for face in frame_faces if is_inside(face.box, panel)] for frame_faces in census_frames.faces
         ]
+
+        # The key of the thorough search includes the hashes of its fitted models, unless they are in their first
+        # version. ``laid_text`` tells captions from text in the scene. ``patches`` belongs to the *probe*, an optional
+        # model that may refute a graphic, and that replaces the search for new colours.
         model_keys = self._config.weights.hash_refits("laid_text")
         if _needs_overlay_probe(self._config):
             model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
         # The 3 is the revision of the thorough search.
         thorough_key = ["thorough", 3, *model_keys] if self._config.overlays.thorough else []
         wants_watermarks = bool(thorough_key) and self._config.overlays.watermarks
+
+        # The legacy watermark search mistakes some eyes and glasses for lettering. The current one has the key "no
+        # eyes".
         uses_legacy_search = self._config.history.fixes < 1
 
         @cache
@@ -491,6 +523,8 @@ class SegmentReader:
         """
         assert self._tools is not None
         times_s = sampling.times_s
+
+        # ``search`` is the thorough search. If it is None, the quick one runs, which follows lines of text.
         search = self._tools._overlays if self._config.overlays.thorough else None
         panel_changes, cells_region = changes._crop_to_panel(panel)
         # The quick search compares its text lines with the grid cells of the frame changes, so it must use their
@@ -520,6 +554,8 @@ class SegmentReader:
                     get_watermark_finder().add(frame)
                 yield image
 
+        # The thorough search does not see the frame changes, so images that pop up are found separately. In the quick
+        # search, ``classify_overlays`` gets the changes itself.
         shot_changes = panel_changes.between(times_s[0], times_s[-1])
         if search:
             probe = self._tools._probe if _needs_overlay_probe(self._config) else None
@@ -560,6 +596,8 @@ class SegmentReader:
         recognition_model = NETWORKS.get(config.identity_check.model) if recognise else None
 
         def run_tracker() -> Sightings:
+            # Cache the frames of the whole shot, which its other lanes read too. If they do not all fit, prefer those
+            # that the thorough overlay search will need.
             shot = self._current_shot
             self.reader.plan_span(
                 shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.thorough else ()
@@ -606,6 +644,8 @@ class SegmentReader:
         """
         if not cuts or self.steps is None or self.changes is None:
             return set()
+
+        # With this fix, repeated frames, as in footage whose frame rate was raised, do not make motion look like a cut.
         skips_repeats = self._config.history.fixes >= 1
         verifier = EditVerifier(
             self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights, skips_repeats
@@ -622,6 +662,8 @@ class SegmentReader:
     def _needs_every_frame(self) -> bool:
         """Whether a setting needs the changes of every source frame, and not just the sampled frames."""
         config = self._config
+
+        # These are the limits on passers-by, on repeated frames and on freezes. Each is None if its check is off.
         limits = config.character.max_passer_share, config.quality.repeat_fps, config.quality.max_held_s
         return config.edits.find or config.edits.replays or config.overlays.find or set(limits) != {None}
 
@@ -676,6 +718,7 @@ def _has_silhouettes(census_frames: CensusFrames) -> bool:
 
     It is not searched if a crowd begins there.
     """
+    # ``beside`` has an entry, keyed by ``id(face)``, for each face around which bodies were searched for.
     return not census_frames.faces[-1] or id(census_frames.faces[-1][0]) in (census_frames.beside or {})
 
 

@@ -60,6 +60,9 @@ class CensusFrames:
             counts.append(len(_select_characters(faces, self.size, config)))
             if _is_crowd(counts, config.max_people):
                 break
+
+        # Take the smaller count of each pair of consecutive frames, so that a detection in a single frame does not
+        # count.
         return max(map(min, counts, counts[1:]), default=counts[0])
 
 
@@ -100,6 +103,7 @@ def scan_census_frames(
                 silhouettes.find_other_people(frame, _select_characters(frame_faces, size, config))
             )
 
+    # Skimming ends for the rest of the shot once a fully searched frame shows a second face or another body.
     may_skim = skim
     skimmed_frame = None
     for index, frame in enumerate(frames):
@@ -107,6 +111,9 @@ def scan_census_frames(
         if edges is not None:
             edges.add(frame)
         size = (frame.shape[1], frame.shape[0])
+
+        # With ``skim``, the search has two stages: large faces first, and the rest in ``_complete_census``. Faces at
+        # the steady boxes are verified less.
         steady_boxes = _find_steady_boxes(faces)
         faces.append(finder._detect_large_faces(frame, steady_boxes) if skim else finder.census(frame))
 
@@ -118,6 +125,8 @@ def scan_census_frames(
 
         if skim:
             faces[-1] = finder._complete_census(frame, faces[-1], steady_boxes)
+
+        # The scan stops at a crowd, so its silhouettes are not needed.
         if not has_crowd():
             add_silhouettes(frame, faces[-1])
         may_skim = may_skim and len(faces[-1]) <= 1 and not any(silhouettes_by_face.get(id(face)) for face in faces[-1])

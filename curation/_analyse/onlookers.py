@@ -78,8 +78,14 @@ def create_onlooker_tracks(
             this number, so that these people displace nobody.
     """
     probed = footage.part.probed
+
+    # Other people's lips are needed by the measure ``speaker``, and by ``sound.own_turns``, which limits the audio
+    # statistics to the person's own turn in a dialogue.
     if not (censuses and probed.has_audio and (SPEAKER_MEASURE in config.measures or config.sound.own_turns)):
         return []
+
+    # All censuses of a shot share their face objects, so identity tells which faces are accounted for: those of the
+    # lanes (``cast.main``), and those on posters and in mirrors (``aside``).
     known_face_ids = {id(face) for census in censuses for face in census.cast.main}
     known_face_ids |= {
         id(face) for census in censuses for bystander in census.aside for face in bystander.faces.values()
@@ -88,15 +94,20 @@ def create_onlooker_tracks(
     lane_frames = {
         census_index for census in censuses for census_index, face in enumerate(census.cast.main) if face is not None
     }
+
+    # ``cast.tracks`` lists everybody but the main character, each as a mapping from census frames to faces.
     cast = censuses[0].cast
     tracks = [
         track
         for track in cast.tracks
         if len(track.keys() & lane_frames) >= _MIN_SHARED_FRAMES and known_face_ids.isdisjoint(map(id, track.values()))
     ]
+
+    # The most visible people have the largest sum of face heights over the census frames.
     tracks.sort(key=lambda track: -sum(face.box.height for face in track.values()))
 
     def track_onlooker(track: Mapping[int, Face]) -> Shot | None:
+        """Track one onlooker, from the census frame before they are first seen to the one after they are last seen."""
         first_s, last_s = cast.times_s[[max(min(track) - 1, 0), min(max(track) + 1, len(cast.times_s) - 1)]]
         visible_frames = np.flatnonzero((first_s <= sampling.times_s) & (sampling.times_s <= last_s))
         onlooker_cast = Cast(

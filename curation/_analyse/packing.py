@@ -99,6 +99,8 @@ def unpack_array(cell: Mapping[str, Any]) -> np.ndarray:
     for plane_index, plane in enumerate(cell["planes"]):
         if plane:
             planes[:, plane_index] = np.frombuffer(pa.decompress(plane, size, "zstd"), np.uint8)
+
+    # Undo the steps in reverse order: join the byte planes, decode the zigzag, and sum up the differences.
     zigzag = planes.view(f"u{num_planes}").reshape(cell["shape"])
     integers = ((zigzag >> 1) ^ -(zigzag & 1)).view(f"i{num_planes}")
     for axis in cell["axes"]:

@@ -4,7 +4,8 @@ The input is the shot's *census*: face detections on sparse frames. Each chosen 
 which they are the main character and everybody else is a *neighbour* for the crop to avoid. A *character* is a person
 whose face is large enough to count, and a *bystander* is a face on a poster or in a mirror. A *panel* is one rectangle
 of a split screen, and a *seam* is the border between two. In this module, a *track* maps census frames to one person's
-face.
+face, and a *cast* divides a census into the main character's faces (``main``) and everybody else's (``others`` per
+frame, and ``tracks`` per person). A *silhouette* is the box around another person's body.
 """
 
 import math
@@ -64,17 +65,23 @@ def find_people_to_track(
         canonical: The reference face mesh to which poses are fitted.
         chosen_box: ``(x0, y0, x1, y1)`` in pixels, or as fractions of the frame if no value exceeds 1.
     """
+    # With a single main character, tracks that never share a frame with theirs are merged into it.
     if not (config.character.each or chosen_box):
         cast = find_cast(census_frames.times_s, census_frames.faces)
         track = {census_index: face for census_index, face in enumerate(cast.main) if face is not None}
         return (
             [_person(track, cast.tracks, census_frames, locate_panel, canonical, config, alone=True)] if track else []
         )
+
+    # With ``character.rejoin``, somebody who is lost in a pan or behind something may be found again elsewhere. Without
+    # it, they must reappear at the same place.
     tracks = (
         group_faces_by_person(census_frames.faces)
         if config.character.rejoin
         else _join_interrupted_tracks(_link_face_tracks(census_frames.faces))
     )
+
+    # Put the most prominent person first. The sizes of the others are compared with theirs.
     tracks.sort(key=lambda track: -sum(face.box.area * face.score for face in track.values()))
     if not tracks:
         return []
@@ -131,6 +138,9 @@ def _person(
 
     found_bystanders = bystanders(cast, census_frames.size, canonical, config.bystanders)
     min_area = compute_min_character_area(face_box, census_frames.size, config.character)
+
+    # With this setting, a poster that is too small to be a character is treated like a living face of that size. It
+    # moves the crop, but rejects nothing.
     if config.bystanders.allow_small:
         found_bystanders = [
             bystander
@@ -143,6 +153,8 @@ def _person(
     # A single detection is more often a hand or a pattern than a face. A face that is never seen together with this
     # person is more often the same person, who has moved.
     confirmed_tracks = [track for track in real_cast.tracks if len(track) > 1 and track.keys() & person_track.keys()]
+
+    # Crops must leave out these large neighbours. They may show a smaller one if no other crop is possible.
     large_track_ids = {
         id(track) for track in confirmed_tracks if max(face.box.area for face in track.values()) >= min_area
     }
@@ -155,6 +167,8 @@ def _person(
         if 2 * len(track.keys() & person_track.keys()) >= len(person_track)
     ]
     panel, inset = locate_panel(face_box, [box for box in staying_boxes if box.area >= min_area], census_frames.content)
+
+    # With ``character.own_panel``, only what is inside the person's panel counts. None stands for the whole frame.
     own_panel = panel if config.character.own_panel and panel != census_frames.content else None
 
     # Ignore faces outside the panel. The box around a head is generous, so it might otherwise reach across a seam.
@@ -168,9 +182,13 @@ def _person(
             for frame_faces in real_cast.others
         ],
     )
+
+    # Mark the census frames that show a second character. Without ``alone``, none is marked.
     contest = contested(real_cast, census_frames.content[2] * census_frames.content[3], config.character) & alone
     census = Census(cast, panel, contest, census_frames.size, found_bystanders, inset, own_panel)
 
+    # ``beside`` holds the silhouettes next to each face, keyed by ``id(face)``. It is None if they were not searched
+    # for.
     if census_frames.beside is None:
         return PersonInShot(face_box, census, neighbours, None)
     silhouettes = {
@@ -194,6 +212,8 @@ def _join_interrupted_tracks(tracks: list[dict[int, Face]]) -> list[dict[int, Fa
             for person in people
             if max(person) < first_frame and _is_same_place(person[max(person)].box, track[first_frame].box)
         ]
+
+        # Continue the predecessor that was seen last.
         if predecessors:
             max(predecessors, key=max).update(track)
         else:
@@ -240,6 +260,7 @@ def _sort_in_reading_order(people: list[PersonInShot]) -> list[PersonInShot]:
     """Sort people into rows from top to bottom, and each row from left to right."""
     rows: list[list[PersonInShot]] = []
     for person in sorted(people, key=lambda person: person.face.centre[1]):
+        # A face joins the row if its top is less than half a face height below the bottom of the row's first face.
         if rows and person.face.y0 < rows[-1][0].face.y1 + rows[-1][0].face.height / 2:
             rows[-1].append(person)
         else:

@@ -2,6 +2,9 @@
 
 A *window* is a range of frames that can become a training sample. Dozens of candidate windows may contain the same
 frame, so each value is computed once for the whole track.
+
+The track's ``record`` holds the landmarks, with x and z as fractions of the frame's width and y of its height. Its
+``rigid`` points are those that no expression moves, in cm, and ``canonical.basis`` lists their indices.
 """
 
 from functools import cached_property
@@ -67,6 +70,8 @@ class PerFrameValues:
         """The face's box ``(x0, y0, x1, y1)`` in source pixels, ``[T, 4]``."""
         record = self._record
         boxes = np.empty((len(record), 4))
+
+        # Work in chunks of frames, to limit the memory of the intermediate results.
         for chunk in pieces(len(record)):
             x = record.points[chunk, :, 0] * record.width
             y = record.points[chunk, :, 1] * record.height
@@ -95,6 +100,7 @@ class PerFrameValues:
     @cached_property
     def light(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """The clipped fraction of the skin ``[T]``, the contrast ``[T]``, and the colour jumps ``[T - 4]``."""
+        # Use the colours at points on the skin and the forehead, and ``_views``, a tiny grey image of each whole frame.
         colours = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32)
         thumbnails = self._track._views
         contrast = np.full(len(colours), np.nan) if thumbnails is None else measure_contrast(colours, thumbnails)
@@ -103,8 +109,8 @@ class PerFrameValues:
     def estimate_pose_in_crop(self, crop: CropWindow, window: Span) -> tuple[np.ndarray, np.ndarray]:
         """Return a window's head poses ``[n, 4, 4]`` and lip gaps ``[n]`` in cm, as seen in ``crop``.
 
-        They are fitted for a camera that is aimed at the crop's centre. To the camera of the whole frame, a face at its
-        side seems to be turned by 12°.
+        They are fitted for a camera that is aimed at the crop's centre. To the camera of the whole frame, a face at the
+        side of that frame seems to be turned by 12°.
         """
         centre = (crop.x + crop.w / 2, crop.y + crop.h / 2)
         start, stop = window
@@ -125,7 +131,9 @@ class PerFrameValues:
     def compute_identity_statistics(self, window: Span, shot: Span) -> dict[str, float]:
         """Return the statistics that say whether a window and its shot show a single person.
 
-        A value is NaN if it is unknown.
+        The two shifts say how much the head's shape differs between the halves of the window and of the shot. The
+        similarity compares the window's face recognition embeddings with the shot's median one. A value is NaN if it is
+        unknown.
         """
         embeddings = self._track.embeddings
         if shot not in self._shots:
@@ -143,8 +151,13 @@ class PerFrameValues:
         height = self._record.height
         (_, _, w, h) = self._content
         points, depth = (values[start:stop] for values in self._fit_inputs)
+
+        # Express the points as fractions of an image that has the size of the filmed area, and ``centre`` in its
+        # middle.
         normalised_centre = np.array([centre[0] / width, centre[1] / height, 0])
         centred_points = (points - normalised_centre) * [width / w, height / h, width / w] + [0.5, 0.5, 0]
+
+        # The fit uses the rigid points, and returns the points that follow them in cm: the middles of the two lips.
         pose, lips = _fit_metric_face(centred_points, depth, w, h, self._canonical)
         return _PoseFit(centre, start, pose, _distance(lips, 0, 1))
 

@@ -78,20 +78,29 @@ def analyse_photo(
         return embed_lanes([lane], [(0.0, read_small_image())], embedder, 0.0)[0]
 
     model_keys = [config.landmarks.runtime, *map(sha256_of, [*census_weights(config), *_silhouette_weights(config)])]
+
+    # The census settings that are left out of the key apply only to a sequence of frames.
     settings = (
         config.census.model_dump(mode="json", exclude={"fps", "rest", "skim"}),
         config.character.min_face_window_share,
     )
     (faces,) = store.get(CENSUS_TABLE, [PHOTO_RULE, model_keys, settings], scan).faces
+
+    # Store the photo as a part with one frame, as for a video. Its nominal duration is not 0, because an empty time
+    # span would match nothing. ``PHOTO_RULE``, the word "photo", takes the place of the frame times in both keys.
     part = SourceSegment(
         probed,
         Sampling(np.zeros(1, np.int64), probed.pts_s, 1 / PHOTO_DURATION_S, 0.0),
         {"source_fps": 1 / PHOTO_DURATION_S},
     )
     store.record_result(PARTS, PHOTO_RULE, (store.source or "", part))
+
+    # Treat each face as a track of one frame, to choose among them as in a video.
     if clip.box and faces:
         faces = [track[0] for track in _select_track_in_box([{0: face} for face in faces], clip.box, size)]
     faces = sorted(faces, key=lambda face: face.box.centre)
+
+    # The embeddings are computed only to be saved in the store.
     if (embedder := tools._embedder) is not None:
         for lane_number, face in enumerate(faces):
             inputs = [lane_number, face.points, embedder.name, Embedder.sha256_of(embedder.name)]
@@ -103,6 +112,9 @@ def _scan_photo(small_image: np.ndarray, size: tuple[int, int], tools: FaceTools
     """Detect faces, bodies and black bars in a shrunken photo, and scale the results to the photo's full ``size``."""
     scale = max(size) / max(small_image.shape[:2])
     small_faces = _find_faces(small_image, tools.finder) if min(small_image.shape[:2]) >= _MIN_SIDE_PX else []
+
+    # Landmarks are fractions of the image, and need no scaling. ``_sighting``, the raw detection that a next frame
+    # could reuse, is in pixels of the small image, and is dropped.
     faces = [replace(face, box=_scale_box(face.box, scale), _sighting=None) for face in small_faces]
     silhouettes_by_face = None
     if tools._silhouettes is not None:
@@ -111,6 +123,8 @@ def _scan_photo(small_image: np.ndarray, size: tuple[int, int], tools: FaceTools
             id(face): [_scale_box(box, scale) for box in face_bodies]
             for face, face_bodies in zip(faces, bodies, strict=True)
         }
+
+    # Scale ``(x, y, width, height)`` of the area inside the bars. Multiplying a size by 2 repeats the tuple.
     content = (
         np.multiply(content_of([small_image]), size * 2) // (small_image.shape[1::-1] * 2)
         if faces
@@ -149,6 +163,7 @@ def _find_faces(image: np.ndarray, finder: FaceFinder) -> list[Face]:
         margin = min(width, height) // 2
         image_scale = np.array([width, height, width])
         for face in finder.census(np.pad(image, ((margin, margin), (margin, margin), (0, 0)))):
+            # Convert from the padded image back to the original. Landmarks are fractions of width, height and width.
             points = (face.points * (image_scale + 2 * margin) - (margin, margin, 0)) / image_scale
             box = Box(*(side - margin for side in astuple(face.box)))
             faces.append(replace(face, points=points.astype(np.float32), box=box))

@@ -1,4 +1,9 @@
-"""Choose the frames of a clip that are analysed, and compute the statistics that need no decoding."""
+"""Choose the frames of a clip that are analysed, and compute the statistics that need no decoding.
+
+A :class:`Probe` describes a video file. Its ``pts_s`` holds the time of every frame on *the file's clock*, which need
+not start at 0, and its ``parts`` are the runs of frames that have one size. A :class:`Clip` is a time span of that
+file, counted from its first frame.
+"""
 
 from dataclasses import dataclass, replace
 
@@ -42,6 +47,8 @@ class Sampling:
         If these are all of the clip's sampled frames, count up to its very last source frame instead.
         """
         half_frame_s = 0.5 / source_fps if source_fps else 0.0
+
+        # Sampling the whole clip gives one frame more than this number of intervals.
         covers_clip = stop - start > int((self.duration_s + half_frame_s) * self.fps + 1e-9)
         return self.duration_s if covers_clip else float(self.times_s[stop - 1] - self.times_s[start])
 
@@ -62,6 +69,8 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     times_s = probed.pts_s[span_indices]
     half_frame_s = 0.5 / probed.fps if probed.fps else 0.0
     duration_s = float(times_s[-1] - times_s[0])
+
+    # The rate is ``config.fps``, or a little more if a short clip can then fill the ``FRAMES`` frames of a sample.
     fps = analysis_fps(duration_s, FRAMES, config, half_frame_s)
     if duration_s * fps > MAX_FRAMES:
         raise OversizedVideoError(
@@ -81,8 +90,12 @@ def _split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
         [part.start - span_indices[0] for part in probed.parts if span_indices[0] < part.start <= span_indices[-1]],
     )
     result = []
+
+    # The key is the negated duration, which puts the longest run first.
     for frames in sorted(frame_runs, key=lambda frames: times_s[frames[0]] - times_s[frames[-1]]):
         part = _part_at(probed, frames[0])
+
+        # A clip's end is exclusive, so it is placed just after the last frame.
         part_clip = replace(clip, t0_s=float(times_s[frames[0]]), t1_s=float(times_s[frames[-1]]) + SAME_INSTANT_S)
         result.append((replace(probed, width=part.width, height=part.height), part_clip))
     return result

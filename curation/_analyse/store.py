@@ -124,6 +124,7 @@ class AnalysisStore:
         if row is None:
             row = self._find_earlier(table, inputs, key)
         if row is not None and usable(result := table.decode(_read_row(row))):
+            # Count a result as reused only at its first request, and not at all if this build computed it.
             self.reused += key not in self._recorded_rows.setdefault(table.name, {})
             self._recorded_rows[table.name][key] = row
             return result
@@ -180,6 +181,8 @@ class AnalysisStore:
         if row_index is None:
             return None
         row = self._earlier[table.name].slice(row_index, 1)
+
+        # The earlier build wrote the other format, so pack or unpack the row.
         if table.packed and _is_packed(row) != self.compact:
             return self._encode_row(table, key, self._round_result(table, table.decode(_read_row(row))))
         # Apply the schema again, because Parquet renames the items of lists, which would change the new file's bytes.

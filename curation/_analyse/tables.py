@@ -5,6 +5,10 @@ compresses their arrays. docs/reference/analysis.md describes the columns.
 
 A *part* is a run of a clip's frames with one frame size. The *census* is face detection on sparse frames, a *lane* is
 one face tracked through one shot, and a *panel* is one rectangle of a split screen.
+
+The arguments of :class:`AnalysisTable` are the table's name, its revision, its columns, the encoder and the decoder.
+Two more may follow for a compact store: the columns to compress, each with the axes along which its values are similar,
+and a function that rounds the result. Arrays are stored flat, so the decoders restore their shapes.
 """
 
 import math
@@ -67,6 +71,7 @@ def _encode_part(source_and_part: tuple[str, SourceSegment]) -> Row:
 
 def _decode_part(row: Row) -> tuple[str, SourceSegment]:
     """Restore a source's checksum and a part. The part's probe has no path, and only the time of the file's first frame."""
+    # The rotation, codec, pixel format and ``timed`` flag are not stored, and get placeholders.
     probed = Probe("", row["width"], row["height"], 0, np.array([row["zero_s"]]), "", "gray", row["has_audio"], True)
     sampling = Sampling(row["indices"], row["times_s"], row["fps"], row["duration_s"])
     return row["source"], SourceSegment(probed, sampling, dict(row["statistics"]))
@@ -191,6 +196,8 @@ def _encode_census(census_frames: CensusFrames) -> Row:
     """
 
     def encode_face(face: Face) -> Row:
+        # ``_sighting`` is the raw detection behind the landmarks, which tracking may reuse in the next frame. It is
+        # stored as the searched ``region`` and nine numbers: the score, two corners and two eyes.
         sighting = face._sighting
         silhouettes = (census_frames.beside or {}).get(id(face))
         detection = sighting and sighting.detection
@@ -334,6 +341,9 @@ PATCHES_TABLE = replace(OVERLAYS_TABLE, name="patches", revision=1)
 def _encode_sightings(sightings: Sightings) -> Row:
     """Convert the per-frame results of tracking one face to a row."""
     record = sightings.record
+
+    # ``hashes`` and ``embeddings`` are dictionaries. Their keys go into the columns ``hash_looks`` (time intervals) and
+    # ``embedded`` (frames).
     return {
         **vars(sightings),
         **{name: getattr(record, name) for name in ("points", "blendshapes", "pose", "width", "height")},

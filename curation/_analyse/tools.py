@@ -74,9 +74,14 @@ class FaceTools:
             smirk = SmirkEncoder(user_path("smirk-encoder", "landmarks.backend"))
         model = config.identity_check.model
         recogniser = None if model == "none" else Recogniser(model, user_path(NETWORKS[model].file, MODEL_KEY))
+
+        # A built-in measure's ``wanted_by`` is the setting that turns it on, or None if it is off. Its name is also
+        # that of its field in this class.
         optional_tools: dict[str, Any] = {
             measure.name: measure.load("cpu") for measure in built_in(config).values() if measure.wanted_by
         }
+
+        # A measure that was read from a dataset's record has no ``code``, and cannot be loaded.
         user_measures = tuple(
             make_remote_measure(measure, _ask)
             if _ask and measure in _list_pool_measures(config)
@@ -86,6 +91,8 @@ class FaceTools:
         )
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
+
+        # Overlays are captions, logos and the like. The quick search needs only the first model, the text detector.
         overlay_files = [model_path(name, key) for name, key in _overlay_weights(config).items()]
         if overlay_files and config.overlays.thorough:
             optional_tools["_overlays"] = OverlaySearch(*overlay_files, weights=config.weights)

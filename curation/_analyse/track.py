@@ -5,6 +5,7 @@ Tracking has two stages. :func:`sight` reads the pixels and returns raw :class:`
 
 The *census* is the earlier face detection on sparse frames, and its *cast* says where the main face is in them. A
 *leap* is a change of pose, expression or head shape between two frames that is too large for one continuous face.
+``a.continues(b)`` says that two boxes are so alike in place and size that they can show the same face.
 """
 
 from collections.abc import Iterable, Mapping
@@ -167,6 +168,8 @@ def sight(
     blendshapes = np.full((num_frames, BLENDSHAPES), np.nan, np.float32)
     jumped = np.zeros(num_frames, bool)
     face_change = np.full(num_frames, np.inf)
+
+    # The known thumbnails cannot serve for a panel, or if the cut detectors must be fed.
     thumbnails = _whole if _whole and one_shot and (w, h) == size else FrameThumbnails()
     sharpness = np.full(num_frames, np.nan)
     skin_indices, forehead_indices = skin_points(canonical)
@@ -192,6 +195,7 @@ def sight(
             face_change[i] = _measure_head_change(face.box, previous_frame, frame)
         previous_frame = frame
 
+        # With ``census.rest``, the detector is skipped while the face stays in place.
         face, continues = _search(
             frame, float(times_s[i]), previous_box, face if config.census.rest else None, cast, finder
         )
@@ -202,6 +206,8 @@ def sight(
             previous_box = face.box
             sharpness[i] = face_sharpness(frame, face.box)
             colours[i] = skin_colours(frame, face, np.concatenate([skin_indices, forehead_indices]))
+
+            # Hash the first face of each interval. The hashes serve to find copies of this footage in other files.
             interval = int((times_s[i] - times_s[0]) * LOOKS_PER_S)
             if interval not in hashes:
                 hashes[interval] = face_hash(frame, face)
@@ -213,6 +219,8 @@ def sight(
     rigid = np.empty((num_frames, len(canonical.basis), 3), np.float32)
     for chunk in pieces(num_frames):
         chunk_points = points[chunk]
+
+        # Convert the landmarks from fractions of the frame to fractions of the panel.
         if panel is not None:
             chunk_points = ((chunk_points * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
         fitted = metric_landmarks(chunk_points, w, h, canonical, only=canonical.basis)
@@ -247,6 +255,8 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
     if config.character.rejoin:
         for start, stop in runs_of(~seen.record.found):
             jumped[stop : stop + 1] &= stop - start <= config.character.max_gap
+
+    # Each frame of a dissolve begins a new span, and so does the frame after it.
     starts = jumped | seen.mixed | np.concatenate([[False], seen.mixed[:-1]])
     starts[seen.cuts] = True
 
@@ -290,12 +300,15 @@ def _search(
         previous_face: The face in the previous frame. If it is passed, tracking is first tried without the detector.
     """
     census_face = cast.at(time_s)  # A census frame need not be searched again.
+    # But a face that was found in an enlarged image is not reused, because its landmarks come out slightly different.
     if (
         census_face is not None
         and not census_face.enlarged
         and (previous_box is None or census_face.box.continues(previous_box))
     ):
         return census_face, previous_box is not None
+
+    # Search around the last position, and then around the box that is interpolated between the census frames.
     if previous_box is not None:
         face = (previous_face and finder._track_without_detector(frame, previous_face)) or finder.follow(
             frame, previous_box

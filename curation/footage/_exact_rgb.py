@@ -39,6 +39,9 @@ class ExactRgbReader:
         # HDR and wide-gamut frames are left to the reader, which converts them with 16 bits per channel.
         if not (pixel_format.is_rgb or pixel_format.has_palette or _is_hdr_or_wide_gamut(frame)):
             frame.colorspace = _get_colour_matrix(frame)
+
+            # Formats with two or four components have an alpha channel, which the reader needs to make transparent
+            # parts white.
             target_format = "rgba" if len(pixel_format.components) in (2, 4) else "rgb24"
             frame = self._converter.reformat(frame, format=target_format, interpolation=_EXACT_SWS_FLAGS, threads=1)
         return self._reader._to_display_rgb(frame, index)

@@ -73,6 +73,8 @@ class DecodedFrameCache:
         The decoder's own frame is not kept, because a decoder frees none of its memory while one of its frames is held.
         """
         if (buffer_args := _format_buffer_args(frame)) not in self._graphs:
+            # This is the first frame of a new size or format. Work out how much of the cache's budget the plan leaves
+            # unused.
             free_mib = (self.room - len(self.planned)) * sum(plane.buffer_size for plane in frame.planes) / 2**20
             # Trim the heap only if memory is short, because fetching the pages again is slow.
             if resident_mib() > _WORKER_MIB + free_mib:

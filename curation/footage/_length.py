@@ -72,6 +72,8 @@ def _measure_duration_s(container: av.container.InputContainer, trusted_below_s:
     stated_s = stream.duration * tick_s if stream.duration else (container.duration or 0) / av.time_base
     # A long file is processed in pieces, so the part that remains of a truncated one is still usable.
     truncated_duration_s = stated_s if stated_s > trusted_below_s else None
+
+    # An MP4 file's index lists every frame. The file is truncated if the last of them lies beyond its end.
     if "mp4" in container.format.name and len(entries := stream.index_entries):
         last_entry = entries[len(entries) - 1]
         if last_entry.pos + last_entry.size > container.size:

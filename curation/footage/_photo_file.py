@@ -75,6 +75,8 @@ def probe_photo(path: str) -> Probe:
         # JPEG spreads a C2PA manifest over segments, each with 16 bytes of headers.
         manifest = b"".join(data[16:] for name, data in getattr(image, "applist", ()) if name == "APP11")
         tags = {GENERATED_STATISTIC: float(declares_generated(path, [*image.info.items(), ("C2PA", manifest)]))}
+
+    # The probe has no rotation, one frame at time 0, no codec and no audio. Readers get the pixels from ``_photo``.
     return Probe(
         path, width, height, 0, np.zeros(1), "", "rgb24", False, True, _photo=partial(read_photo, path), _tags=tags
     )
@@ -98,6 +100,7 @@ def read_photo(path: str, size: tuple[int, int]) -> np.ndarray:
         UnreadablePhotoError: If it cannot be decoded.
     """
     with open_image(_read_file(path), path) as image:
+        # Let a JPEG be decoded at a reduced scale. The size must be given as it is stored, before any rotation.
         image.draft(None, size if _get_upright_size(image) == image.size else (size[1], size[0]))
         pixels = decode_image(image)
     return pixels if pixels.shape[1::-1] == size else cv2.resize(pixels, size, interpolation=cv2.INTER_AREA)
@@ -220,6 +223,9 @@ def _is_adobe_rgb(image: Image.Image) -> bool:
         with suppress(KeyError, TypeError, *_DAMAGED_FILE_ERRORS):
             exif = image.getexif()
             colour_space = exif.get_ifd(ExifTags.IFD.Exif).get(ExifTags.Base.ColorSpace)
+
+            # The standard way is to leave the colour space uncalibrated, and to set the interoperability index (tag 1)
+            # to "R03".
             return colour_space == _ADOBE_RGB or (
                 colour_space != _SRGB and exif.get_ifd(ExifTags.IFD.Interop).get(1) == "R03"
             )
@@ -233,12 +239,16 @@ def _convert_to_srgb(image: Image.Image) -> np.ndarray:
     """
     profile = image.info.get("icc_profile")
     colour_codes = image.info.get("nclx_profile")
+
+    # Reduce 16-bit grey values to 8 bits.
     if image.mode.startswith("I"):
         image = Image.fromarray((np.asarray(image).clip(0, 0xFFFF) >> 8).astype(np.uint8))
     mode = image.mode if image.mode in ("L", "CMYK") else "L" if image.mode == "LA" else "RGB"
     if image.has_transparency_data:
         image = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image.convert("RGBA"))
     image = image.convert(mode)
+
+    # An ICC profile takes precedence, except for HDR, which is tone-mapped below.
     if profile and not (colour_codes and colour_codes["transfer_characteristics"] in HDR):
         # The profile may be for other channels than the image has. It is then ignored, as most programs do.
         with suppress(ImageCms.PyCMSError, OSError, ValueError, TypeError):

@@ -76,6 +76,8 @@ def _read_metadata_boxes(file: BinaryIO) -> Iterator[bytes]:
     is_riff = head.startswith(b"RIFF")
     if not (is_png or is_riff or head[4:].isalpha()):
         return
+
+    # Skip the file's signature. An MP4 file has none, and begins with a box whose type is four letters.
     offset = 8 if is_png else 12 if is_riff else 0
     for _ in range(_MAX_VISITED_BOXES):
         if offset + 8 > file_size:
@@ -92,15 +94,17 @@ def _read_metadata_boxes(file: BinaryIO) -> Iterator[bytes]:
             box_type = head[:4]
         elif is_png:
             size += 4  # a checksum follows the data
-        elif size == 1:
+        elif size == 1:  # in MP4, a 64-bit size follows, which includes the 16 bytes of the header
             size = int.from_bytes(file.read(8)) - 16
         elif size == 0 and not box_type.isalpha():  # QuickTime may end `udta` with four zeros
             offset += 4
             continue
-        else:
+        else:  # an MP4 size includes the header, and 0 means that the box extends to the end of the file
             size = (size or file_size - offset) - 8
         if size < 0:
             return
+
+        # Step into a parent box, and over any other.
         offset = file.tell() + (0 if box_type in _PARENT_BOX_TYPES else size)
         if box_type in _METADATA_BOX_TYPES:
             data = file.read(min(size, num_bytes_left))

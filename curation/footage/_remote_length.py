@@ -96,6 +96,8 @@ def _read_member_duration_s(
 
     If much of the member had to be fetched, it is stored in ``member_cache``.
     """
+    # Take the raw member out of its buffered reader. Its ``index`` is the archive's listing, and ``entry`` its own
+    # record.
     member = path.open("rb").detach()
     with _EofOnErrorReader(member, _RANGE_BYTES // 2) as file:
         if is_too_large(member.index, member.entry, storage.source_mib << 20):
@@ -122,6 +124,9 @@ def _read_duration_by_ranges(
             return NoRangeSupport()
         if size > storage.source_mib << 20:
             return None
+
+        # Test whether the web server honours ranges, by asking for the last byte. fsspec's HTTP file system lists both
+        # protocols.
         if "https" in path.fs.protocol:
             try:
                 file.seek(max(0, size - 1))

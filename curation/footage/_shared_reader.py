@@ -42,6 +42,9 @@ class SharedReader(FrameReader):
     def __init__(self, probed: Probe, taken_mib: float, kept_mib: float, export_fps: float | None = None) -> None:
         super().__init__(probed)
         frame_mib = probed.width * probed.height * self._bytes_per_px / 2**20
+
+        # The cache gets two capacities in frames: the full one, and a limit for *spare* frames, which only an export
+        # may need.
         spare_mib = max(_SPARE_MIB, kept_mib - _RESERVED_MIB)
         self._memory = DecodedFrameCache(*(max(0, int((mib - taken_mib) / frame_mib)) for mib in (kept_mib, spare_mib)))
         """The cache of decoded frames."""
@@ -104,6 +107,8 @@ class SharedReader(FrameReader):
         needed_indices = list[int]()
         for position, index in enumerate(indices):
             if (frame := self._kept.get(index)) is None:
+                # At the first miss, list all that must be decoded: the remaining requests and the planned frames,
+                # unless they are cached.
                 needed_indices = needed_indices or sorted(
                     {*indices[position:], *self._memory.planned} - self._kept.keys()
                 )
@@ -148,6 +153,7 @@ class SharedReader(FrameReader):
         """Return whether seeking to frame ``index`` is possible and probably cheaper than decoding on from frame
         ``position``.
         """
+        # Concatenated recordings, and files without timestamps, can only be read from their start.
         if self._probe.joined or not self._probe.timed:
             return False
 
@@ -155,6 +161,8 @@ class SharedReader(FrameReader):
         # gap.
         if index > self._last_watched_index:
             return bool(self._probe.pts_s[index] - self._probe.pts_s[position] > _MAX_DECODED_GAP_S)
+
+        # Seek if there is a key frame that is far enough ahead, and not after the wanted frame.
         return bisect_right(self._key_frame_indices, index) > bisect_right(
             self._key_frame_indices, position + _MIN_SEEK_GAIN_FRAMES
         )

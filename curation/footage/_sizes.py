@@ -82,6 +82,8 @@ class SizeChangeFinder:
         """
         match = self._pattern.search(memoryview(packet)[:_SEARCHED_BYTES]) if self._pattern else None
         header = bytes(match[1]) if match else None
+
+        # A container may also announce a new header outside the packet's bytes, as the codec's *extradata*.
         has_new_extradata = packet.has_sidedata("new_extradata")
         if has_new_extradata:
             self._extradata = bytes(packet.get_sidedata("new_extradata"))

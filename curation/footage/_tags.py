@@ -60,6 +60,9 @@ def _find_speed(capture_fps: float, intervals_s: np.ndarray, has_audio: bool) ->
     """
     if not 1e-6 < capture_fps < 1e6 or not len(intervals_s := intervals_s[intervals_s > 0]):
         return 1.0
+
+    # Slow motion is judged by the shortest intervals, so that dropped frames do not look like it, and time-lapse by the
+    # median.
     fastest_fps, fps = (1 / np.percentile(intervals_s, [10, 50])).tolist()
     ratio = max(capture_fps / fastest_fps, fps / capture_fps)
     # The tag holds the requested capture rate. Phones drop to half of it in dim light, and the tag survives some

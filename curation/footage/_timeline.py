@@ -70,6 +70,8 @@ class ClockJumpDetector:
         start, stop = self._previous_span or (packet.dts - 1, packet.dts)
         self._previous_span = packet.dts, packet.dts + (packet.duration or 0)
         jump = packet.dts - stop
+
+        # A smaller step also counts if a key frame does not advance the clock at all.
         return jump if abs(jump) > _MIN_JUMP_TICKS or (packet.is_keyframe and packet.dts <= start) else 0
 
 
@@ -151,6 +153,9 @@ def find_recordings(packets: Iterable["av.Packet[Any]"], video_index: int) -> di
         is_signal_loss = after.jump <= _MAX_GAP_TICKS and len(shifts) == 1
         # Frames can be reordered across a pause, but not across the boundary between two recordings.
         is_reordered = after.start <= before.stop
+
+        # A forward jump stays within the recording if it is a short loss of the signal, if frames are reordered across
+        # it, or if the audio plays on. A backward jump always begins a new recording.
         if after.jump > 0 and (
             is_signal_loss or is_reordered or any(track.fills_gap(before, after) for track in tracks.values())
         ):

@@ -179,6 +179,8 @@ def in_sdr(signal: NDArray[np.float64], curve: int, primaries: int) -> NDArray[n
         # Compress the highlights above the knee. Scaling all three channels by one factor preserves the hue.
         brightest = light.max(axis=1, keepdims=True)
         excess = np.maximum(brightest - _KNEE, 0)
+
+        # With this factor, the curve leaves the knee with slope 1, and reaches exactly 1 at the peak.
         bend = 1 / (1 - _KNEE) - 1 / (_PEAK_NITS / _WHITE_NITS - _KNEE)
         tone_mapped = np.minimum(brightest, _KNEE) + excess / (1 + excess * bend)
         light = light * tone_mapped / np.maximum(brightest, 1e-9)
@@ -191,6 +193,8 @@ def _from_adobe_rgb(pixels: np.ndarray) -> np.ndarray:
     light = cv2.transform(
         light, np.linalg.solve(_compute_rgb_to_xyz(ColorPrimaries.BT709), _compute_rgb_to_xyz(_ADOBE))
     )
+
+    # Apply the sRGB transfer curve through a table, which is indexed by the linear light in 16 bits.
     steps = np.linspace(0, 1, 0x10000)
     curve = np.where(steps <= 0.0031308, 12.92 * steps, 1.055 * steps ** (1 / 2.4) - 0.055)
     return np.asarray(np.rint(255 * curve).astype(np.uint8)[light.clip(0, 0xFFFF).astype(np.uint16)])

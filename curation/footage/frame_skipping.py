@@ -54,6 +54,7 @@ def _decode_chosen(
         skippable_keys: The keys of the frames that may be left out to save time.
         seek: Seek to the key frame before the first timestamp, instead of reading from the start.
     """
+    # In an MPEG program stream, timestamps may be wrong for a while after a seek, so frames cannot be identified.
     if seek and settling_s(container):
         return
     pending = deque(ticks.items())
@@ -70,9 +71,13 @@ def _decode_chosen(
             for frame in stream.decode(packet):
                 if frame.pts is None or frame.interlaced_frame:
                     return
+
+                # The decoder has passed a wanted frame. Give up, unless that frame was skipped on purpose.
                 while frame.pts > pending[0][1]:
                     if pending.popleft()[0] not in skipped_keys or not pending:
                         return
+
+                # After a seek, frames may have wrong pixels until a key frame has been decoded.
                 has_clean_start = has_clean_start or bool(frame.key_frame)
                 if has_clean_start and frame.pts == pending[0][1]:
                     yield pending.popleft()[0], frame
@@ -95,6 +100,8 @@ def _seek_packets(
         yield from packets_of(container, stream)
         return
     assert stream.time_base
+
+    # Seek ever further before the tick, by a lead in seconds, until a key frame lies between. The lead 0 is left out.
     for lead_s in filter(None, _SEEK_LEADS_S):
         container.seek(tick - round(lead_s / stream.time_base), stream=stream)
         packets = packets_of(container, stream)

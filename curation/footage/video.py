@@ -12,6 +12,7 @@ Terms used here:
 - To *watch* frames is to inspect every frame of a span, and not only the sampled ones.
 - The *manifest* is the list of clips to process, and a *piece* is a section of a long clip that is processed on its own.
 - The *ledger* is the table of per-clip results.
+- A *tick* is a timestamp in the stream's time base.
 """
 
 import stat
@@ -284,6 +285,9 @@ def _open_checked(path: str, *, decode: bool = True, salvage: bool = False) -> I
         ) from None
     if status.st_size == 0:
         raise EmptyFileError(f"{path} has zero bytes; download it again or remove it from the manifest")
+
+    # Recognise files that are no footage by their first bytes: an animated WebP or PNG, or a placeholder such as a Git
+    # LFS pointer or an error page.
     if (
         problem := ANIMATED_IMAGE_MESSAGE
         if is_animated(head) and head.startswith((b"RIFF", b"\x89PNG"))
@@ -339,6 +343,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
 
     # Read all packets, but decode only until the first frame appears.
     for recording, packet in _demux_with_recordings(container, stream):
+        # In recordings that were concatenated byte by byte, the timestamps of the later ones are shifted.
         is_joined = is_joined or recording.shift != 0
         # If a file is cut off inside a packet, that packet is still returned, but flagged as corrupt. It only counts
         # when salvaging, or if the container declares no frame count.
@@ -356,6 +361,8 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
                 first_frame = next(iter(decoder.decode(packet)), None)
             except av.FFmpegError as error:
                 reason = error.strerror or type(error).__name__
+
+    # Salvaging accepts a truncated file, unless not even one frame can be decoded.
     if not damage_scanner or first_frame is None:
         _check_complete(container, path, packets, num_declared_frames)
     if first_frame is None:
@@ -505,6 +512,8 @@ def _drop_second_fields(packets: list[_PacketTimes], stream: av.VideoStream) -> 
     )
     if not timed_packets or not rate or not stream.time_base:
         return packets
+
+    # Three quarters of a frame lies midway between the second field and the next frame.
     min_interval_ticks = 0.75 / float(rate * stream.time_base)
     frame_starts = [timed_packets[0]]
     for pts, packet_index in timed_packets:
@@ -649,6 +658,9 @@ class FrameReader:
         all_indices = [*range(int(indices[0]), int(indices[-1]) + 1)]
         width, height = size[::-1] if self._probe.rotation_deg % 180 else size
         optional_indices = {*all_indices} - repeats.keys()
+
+        # Use the frames that the search for damage decodes anyway, if the probe offers them and no interlacing is
+        # known.
         lend = self._probe._lend
         lent_frames = lend() if lend and not (self._probe._combing or self._probe.interlaced) else None
         for index, frame in (
@@ -720,6 +732,9 @@ class FrameReader:
         if decomb_plan is None:
             yield from self._decode_trusting_flags(wanted_indices, optional_indices, skippable_indices)
             return
+
+        # A repaired frame is built from neighbouring frames as they are stored. Such an input may be missing only if
+        # all frames that need it are optional. Outside the plan, the file's flags apply.
         for is_in_plan, group in groupby(wanted_indices, decomb_plan.span.__contains__):
             indices = [*group]
             if is_in_plan:
@@ -792,6 +807,8 @@ class FrameReader:
         """
         # Start one frame earlier in an interlaced video, because deinterlacing uses the neighbouring frames.
         start_index = indices[0] - self._probe.interlaced
+
+        # Seek if the file allows it. Otherwise, or if no key frame is found, decode from the start.
         if self._probe.timed and start_index > 0 and not self._probe.joined:
             with self._probe._open() as container:
                 stream = _find_video_stream(container)
@@ -827,10 +844,15 @@ class FrameReader:
         reason = ""
         try:
             for ordinal, frame in enumerate(decoded_frames):
+                # A frame without a timestamp is identified by counting, which assumes that decoding began at the file's
+                # start.
                 has_timestamp = self._probe.timed and frame.time is not None
                 frame_time_s = (
                     frame.time if has_timestamp else float(self._probe.pts_s[min(ordinal, len(self._probe.pts_s) - 1)])
                 )
+
+                # Settle each requested frame whose time has been reached. A required one that was missed stays pending,
+                # and raises the error below.
                 while next_position < len(indices) and frame_time_s > times_s[next_position] - SAME_INSTANT_S:
                     if frame_time_s <= times_s[next_position] + 2 * self._half_frame_s:
                         yield indices[next_position], frame
