@@ -3,6 +3,10 @@
 A *length table* is an array of :data:`CLIP_LENGTH_DTYPE`. A dataset stores one, so that later runs need not read the
 same files again. Files are opened in subprocesses, the *readers*, because a bad file can crash the demuxer or hang. A
 large manifest is read by Ray tasks on the cluster instead of by the *driver*, the process that runs the command.
+
+A *worker* is a process that later curates the clips. A video may be a *member* of an archive, as in
+``talks.zip!/a.mp4``, and ``is_remote`` counts it as remote even if the archive is local. Readers take the duration of a
+remote file from byte ranges, without downloading it, where the server allows that.
 """
 
 import io
@@ -139,11 +143,15 @@ class LengthReader:
             {member[0] for path in remote_paths if (member := split_member_path(path))}
         )
         remote_results, retry_paths = self._read_remote_files(remote_paths, member_cache)
+
+        # ``StorageUnreachable`` is a kind of ``NoRangeSupport``, so a file whose storage has still failed is downloaded
+        # too.
         for path, result in (remote_results | self._read_remote_files(retry_paths, member_cache)[0]).items():
             file_durations_s[path] = (
                 self._read_downloaded_copy(locations[path]) if isinstance(result, NoRangeSupport) else result
             )
 
+        # Limit each file's duration to the clip's span. A photo has no entry, and gets the default of 0.
         return [
             math.nan
             if (file_s := file_durations_s.get(clip.path, 0.0)) is None
@@ -170,7 +178,7 @@ class LengthReader:
         with ThreadPoolExecutor(self._processes) as threads:
             list(threads.map(index, archives))
         # A task on a cluster has a single reader and gets no cache. Its process, and with it the cache, would end
-        # before the workers begin.
+        # before the workers begin. ``kept_mib`` is the disk space for remote sources, and 0 turns the cache off.
         if self._processes > 1 and self._storage.kept_mib and any(map(_is_url, archives)):
             return get_member_cache(self._storage.scratch, self._storage.kept_mib)
         return None
@@ -195,6 +203,9 @@ class LengthReader:
         with closing(result_stream):
             for path, result in zip(paths, result_stream, strict=True):
                 results[path] = result
+
+                # None also stands for a reader that was killed at its deadline, which is possible only once that much
+                # time has passed. ``find_run`` is None outside a run, where outages are not waited for.
                 may_have_timed_out = result is None and time.monotonic() - start_s >= self._deadline_s
                 if (may_have_timed_out or isinstance(result, StorageUnreachable)) and find_run():
                     self._wait_for_storage(member[0] if (member := split_member_path(path)) else path)
@@ -260,6 +271,7 @@ def read_lengths(
     else:
         batches = map(reader.lengths, _batched(clips, _BATCH_CLIPS))
 
+    # Taking each batch's row indices from this iterator also advances the progress display.
     positions = iter_with_progress(range(len(ids)), len(ids), "length")
     last_save_s = time.monotonic()
     save_interval_s = _STORED_EVERY_S * max(1.0, len(ids) / _SAVE_INTERVAL_CLIPS)

@@ -7,6 +7,10 @@ sample. A *length table* holds the duration of each clip by id (see :mod:`facelo
 
 The pieces of a clip depend on that clip alone. Its last piece ends where the clip does, so no footage is lost if the
 duration was wrong.
+
+A *takedown* removes footage from a dataset, and its *receipt* is the record that keeps it out. *Face tokens* are
+features of the face that a sample may store, and a *shard* is a tar file with samples of one block. *Analysed frames*
+are those that are examined, at the rate ``video.fps``.
 """
 
 import math
@@ -82,6 +86,7 @@ def compute_piece_s(config: CurationConfig) -> float:
 
     A piece has the whole number of windows that is nearest to ``video.piece_s``, unless ``video.piece_frames`` is set.
     """
+    # The inner rounding keeps a floating-point error from adding a whole millisecond.
     return math.ceil(round(_count_piece_frames(config) / config.video.fps * 1000, 6)) / 1000
 
 
@@ -97,6 +102,9 @@ def get_matching_piece_settings(dataset: Path, config: CurationConfig) -> list[s
 
     The list is empty if it does so anyway, if no source is long enough to be split, or if ``config`` asks for another
     frame rate or piece length.
+
+    The times can differ because a piece is a whole number of windows, whose length may have changed. Pieces with other
+    times would have other ids, and count as new footage.
     """
     dataset_config = recorded_config(DatasetRecord.load(dataset).config)
     has_same_settings = (dataset_config.video.fps, dataset_config.video.piece_s) == (
@@ -150,12 +158,16 @@ def split_long_clips(
     # A revised clip has no stored duration under its new id, so it is read again.
     manifest = apply_revisions(manifest, revisions)
     table, is_missing, is_duplicate = _look_up_lengths(manifest, limit, known, _MIN_PIECES_TO_SPLIT * piece_s)
+
+    # Only clips that might be split are checked for takedowns. A duration of 0 keeps a clip whole.
     is_taken_down = find_taken_down(
         manifest, is_missing | (table["seconds"] >= _MIN_PIECES_TO_SPLIT * piece_s), taken_down
     )
     table["seconds"][is_taken_down] = 0.0
     is_missing &= ~is_taken_down
 
+    # Read the first ``reading.most`` missing durations. An MP4 header is trusted only if it says that the file is too
+    # short to split, and one file may take as long as a worker's basic deadline for a clip.
     should_read = is_missing & (is_missing.cumsum() <= reading.most)
     reader = LengthReader(config.storage, _MIN_PIECES_TO_SPLIT * piece_s, config.run.face.deadline_s)
     with closing(reader):
@@ -193,6 +205,8 @@ def _look_up_lengths(
         spans_s[row_slice] = np.asarray(pc.subtract(rows["t1_s"], rows["t0_s"]).fill_null(math.inf))
     has_length = spans_s < min_split_s
     table["seconds"][has_length] = np.maximum(0.0, spans_s[has_length])
+
+    # The stored table is sorted by id, so search it by bisection. A stored duration overrides the span.
     if len(stored_lengths):
         nearest_rows = stored_lengths.take(np.searchsorted(stored_lengths["clip"], table["clip"]), mode="clip")
         is_known = nearest_rows["clip"] == table["clip"]
@@ -210,11 +224,13 @@ def _split_manifest(
         seconds: The duration of each clip. If it is NaN or too long to be accepted, the clip stays whole and counts as
             0 s.
     """
+    # NaN fails both comparisons, and so becomes 0. The number of pieces is rounded to the nearest.
     seconds = np.where((seconds < _MIN_PIECES_TO_SPLIT * piece_s) | (seconds <= _MAX_CLIP_HOURS * 3600), seconds, 0.0)
     piece_counts = np.where(seconds < _MIN_PIECES_TO_SPLIT * piece_s, 1, (seconds / piece_s + 0.5).astype(np.int64))
     if (piece_counts == 1).all():
         return manifest, seconds
 
+    # The last piece of each clip, or the clip itself if it stays whole, takes the rest of its duration.
     piece_seconds = np.full(piece_counts.sum(), piece_s)
     piece_seconds[piece_counts.cumsum() - 1] = seconds - (piece_counts - 1) * piece_s
     file = current().scratch.file(".parquet")
@@ -250,7 +266,8 @@ def _split_rows(rows: pa.RecordBatch, piece_counts: NDArray[np.int64], piece_s: 
 
     pieces = rows.take(np.repeat(np.arange(len(rows)), piece_counts))
     # A piece may show only someone else, such as the host. So `person_id` moves to `may_show`, unless a box or a single
-    # shot identifies the person, or `may_show` is already set.
+    # shot identifies the person, or `may_show` is already set. `may_show` names somebody who is in the source, but need
+    # not be the one in the clip. A box is a rectangle that selects the person.
     is_person_certain = pc.or_(pieces["box"].is_valid(), pieces["single_shot"].fill_null(False))
     keeps_person = pc.or_(is_person_certain, pieces["may_show"].is_valid())
     changed_columns = {
@@ -312,6 +329,7 @@ def plan_block_sizes(
     ends_s = np.concatenate([[0.0], seconds.cumsum()])
     start = 0
     while start < len(seconds):
+        # Count the clips that fit into the block, which may exceed its target by half a piece.
         num_fitting = (
             int(np.searchsorted(ends_s, ends_s[start] + (pieces_per_block + 0.5) * step_s, "right")) - 1 - start
         )

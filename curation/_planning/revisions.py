@@ -9,6 +9,11 @@ with the new blocks.
 
 The *manifest* lists the input clips, and a *piece* is a part of a long one. A *source* is a video, identified by a hash
 of its dataset name and source key.
+
+A clip has one ledger row under its own id, and one for each additional sample, which names the clip in ``of_clip``. A
+``_Revision`` lists the ``sources`` and ``clips`` to process again, the ids of the ``replaced`` rows, and the ``parts``
+that hold those rows. It names a clip by the id that it has without any revision, which stays the same in later ones. A
+*takedown* removes footage from a dataset and keeps it out.
 """
 
 import hashlib
@@ -49,6 +54,7 @@ _UNREVISED_ID_COLUMNS = _IDENTITY_COLUMNS[:-1]
 
 def read_revisions(out: Path) -> tuple[_Revision, ...]:
     """Return the revisions of the dataset ``out``, including those of an unfinished run."""
+    # ``in_work`` gives the record of an unfinished run that adds clips, if there is one.
     if (out / RECORD_NAME).exists():
         return DatasetRecord.load(out).in_work(out).revisions
     return recover_revisions(out)
@@ -96,6 +102,8 @@ def iter_current_rows(out: Path, revisions: Sequence[_Revision], columns: Sequen
             [fragment[name] if name in stored_columns else pa.nulls(len(fragment)) for name in column_names],
             schema=schema,
         )
+
+        # ``find`` gives null for an id that is not in the index, which here is a row that was not replaced.
         if part in revised_parts:
             rows = rows.filter(replaced_ids.find(rows["clip_id"]).is_null())
         yield rows.append_column("part", [np.full(len(rows), part, np.int32)])
@@ -122,6 +130,8 @@ def _make_revision(
     replaced_ids = []
     parts = set()
     for rows in iter_current_rows(out, earlier_revisions, ["revision"]):
+        # When revisions are recovered, the ledger already has rows of this revision and later ones, which must not be
+        # replaced.
         older_rows = rows.filter(pc.less(rows["revision"].fill_null(0), number))
         sources_and_clips = zip(
             hash_sources(older_rows).tolist(), _get_parent_clip_ids(older_rows).to_pylist(), strict=True
@@ -165,6 +175,8 @@ def find_failed_clips(
     failed_by_source = defaultdict[int, set[Clip]](set)
     taken_down = kept_out(out)
     selected_ids = None if only is None else IdIndex(only)
+
+    # Collect the failed clips by source. If an additional sample has failed, its whole clip is processed again.
     for rows in iter_current_rows(out, read_revisions(out), [*_IDENTITY_COLUMNS, "path", "outcome"]):
         failed_rows = rows.filter(pc.equal(rows["outcome"], "failed"))
         failed_clip_ids = _get_parent_clip_ids(
@@ -176,9 +188,12 @@ def find_failed_clips(
             [*_IDENTITY_COLUMNS, "path"]
         )
         for source, row in zip(hash_sources(clip_rows).tolist(), clip_rows.to_pylist(), strict=True):
+            # Skip a file that may show somebody who was taken down.
             if not taken_down.may_show(row):
                 failed_by_source[source].add(Clip(**row))
 
+    # Keep the failed clips that the manifest still covers. The ledger may hold pieces where the manifest has the whole
+    # clip, so they are matched by span and not by id. A file's stamp gives its size without opening it.
     sources = hash_manifest_sources(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed_by_source, np.uint64))
     manifest_clips = list(manifest._iter_chosen_clips(has_failed))
@@ -198,6 +213,9 @@ def find_clips_hit_by_defects(out: Path, manifest: Manifest, limit: int | None) 
     """
     defect_tables = []
     has_kept_clip = False
+
+    # ``error`` is the name of the exception, which counts as a defect if it is of an unexpected kind. ``failed_with``
+    # identifies the versions of Faceloom, Python and the libraries under which the clip failed.
     for rows in iter_current_rows(out, read_revisions(out), ["outcome", "error", "failed_with"]):
         has_kept_clip = has_kept_clip or "kept" in rows["outcome"].unique().to_pylist()
         defect_tables.append(rows.filter(are_defects(rows["error"])))

@@ -1,6 +1,8 @@
 """Measure the composition of a crop.
 
-A good crop shows the whole head with some room above it, the face near the middle, and the body below.
+A good crop shows the whole head with some room above it, the face near the middle, and the body below. The box of the
+*face* reaches from forehead to chin, and that of the *head* also holds hair and ears. A ``Region`` is x, y, width and
+height. A crop may extend beyond the source's sides, where it gets black *bars*. Its ``shown`` columns exclude those.
 """
 
 import numpy as np
@@ -37,6 +39,10 @@ def balanced_crop_height_px(head: Box, region: Region, aspect: float) -> float:
     """
     x, y, width, height = region
     min_side_room = min(head.centre[0] - x, x + width - head.centre[0])
+
+    # The nearer side of the region limits the width, because the head's centre must be at least (0.5 - tolerance) crop
+    # widths from each side. The room below the top of the head limits the height, because only a small fraction of the
+    # crop may lie above it.
     return min(
         min_side_room / (0.5 - _OFF_CENTRE_TOLERANCE) / aspect, (y + height - head.y0) / (1 - _MAX_ABOVE_HEAD_FRACTION)
     )

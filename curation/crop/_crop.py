@@ -163,12 +163,16 @@ def _choose_crop_around(
         tallest: The crop's maximum height in px, or None. With a maximum, a narrow source gets bars where it would
             otherwise be enlarged too much.
     """
+    # This is the smallest height within the limit on enlargement. The epsilon keeps a rounding error from pushing an
+    # exact multiple of 4 up to the next. With ``tallest``, the height is a hard minimum, even if that needs bars.
     min_upscale_height = HEIGHT / config.max_upscale - 1e-6
     min_padded_height = 0.0 if tallest is None else 4 * ceil(min_upscale_height / 4)
     tallest = np.inf if tallest is None else tallest
     mode = config.mode
     left_edge, top_edge, width, height = content
     columns = (left_edge, left_edge + width)
+
+    # Resolve the mode to ``wide`` or ``portrait``, unless the release's crop is used.
     if mode == "release":
         if (release_crop := _make_release_crop(content)).h <= tallest:
             return release_crop
@@ -179,6 +183,9 @@ def _choose_crop_around(
     top = head.y0
     right = head.x1
     bottom = head.y1
+
+    # Choose the height. ``wide`` wants the largest crop without bars, and ``portrait`` one of which the face fills a
+    # random fraction.
     min_height = max(_min_crop_height_px(head, face_height_px), min_padded_height)
     max_unpadded_height = min(height, width / _ASPECT)
     min_face_fraction = config.portrait_min_share

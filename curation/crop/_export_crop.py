@@ -3,6 +3,10 @@
 The crop has one of the sizes of that trainer's model, has no bars or distortion, and leaves out other faces where it
 can. The *subject* is the tracked face that the crop must show. The *content* is the part of the frame that may be
 shown. A *usual box* encloses the boxes of all frames, except for 2 % of outliers on each side.
+
+A ``Region`` is x, y, width and height. A :class:`CropWindow` is a crop rectangle in source px with its output ``size``.
+Its ``upscale`` is the output px per source px, and ``part_inside(box)`` is the fraction of a box's area that it shows.
+In the settings, a *window* is a range of frames that can become a sample, and a *rule* is a filter that may reject it.
 """
 
 from collections.abc import Sequence
@@ -124,6 +128,9 @@ class CropSubject:
     def with_avoided_heads(self, avoid: Sequence[Box]) -> "CropSubject":
         """Return a copy in which ``avoid`` is replaced. It shares the cached :attr:`place`."""
         subject = replace(self, avoid=avoid)
+
+        # ``cached_property`` keeps its value in the instance's dictionary, which can be written although the class is
+        # frozen.
         vars(subject)["place"] = self.place
         return subject
 
@@ -161,9 +168,14 @@ def choose_export_crop(
     """
     face = subject.place.face
     head = subject.place.head
+
+    # Try each size in each free rectangle around the face. The whole content is tried too, in case none of those will
+    # do.
     candidates = []
     for region in dict.fromkeys([*find_free_regions(subject.content, subject.avoid, face), subject.content]):
         for size in config.sizes:
+            # The crop should stay within the limit on enlargement, and hold the head with a margin of 5 %. One px is
+            # added below, so that rounding down does not undercut this height.
             min_height = max(size[1] / max_upscale, 1.05 * head.height, 1.05 * head.width * size[1] / size[0])
             aspect = size[0] / size[1]
             is_auto = config.framing == "auto"
@@ -180,6 +192,9 @@ def choose_export_crop(
                 wanted_height, max_height, subject.face_px / min_face_share if min_face_share > 0 else max_height
             )
             crop = _place_crop(max(2, int(height)), size, region, face, head, config.framing)
+
+            # The merits are compared in order, and higher is better. All enlargements within the limit tie. The visible
+            # fraction of the head is rounded, so that small differences leave the decision to what follows.
             merits = (
                 crop.part_inside(face) >= _MIN_WHOLE_FRACTION,
                 -max(crop.upscale, max_upscale),
@@ -187,6 +202,8 @@ def choose_export_crop(
                 round(min(crop.part_inside(head), _MIN_WHOLE_FRACTION), 1),
                 -_measure_imbalance(crop, head) if is_auto else 0,
             )
+
+            # The usable area in source px breaks ties between merits, and so decides the orientation.
             usable_height = height if is_auto else max_height
             candidates.append((merits, usable_height * usable_height * size[0] / size[1], crop))
 
@@ -214,6 +231,9 @@ def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[
     ``avoid``.
     """
     regions = [content]
+
+    # Replace each rectangle that a box overlaps by its parts on those sides of the box on which ``keep`` lies. Then
+    # drop the rectangles that lie within another.
     for box in avoid:
         pieces = {
             piece
@@ -245,9 +265,12 @@ def _place_crop(height: int, size: tuple[int, int], region: Region, face: Box, h
 
     Args:
         size: The output width and height, which give the crop's aspect ratio.
+        mode: The framing, which is only recorded in the result.
     """
     width = max(1, min(round(height * size[0] / size[1]), region[2]))
     centre_y = face.centre[1]
+
+    # Put the face's centre at its usual height, or higher if that would leave too much room above a small head.
     y = centre_y - min(_FACE_Y_FRACTION * height, _HEADROOM_FRACTION * height + centre_y - head.y0)
     x = head.centre[0] - width / 2
     for box in (head, face):  # the face comes last, because it matters more

@@ -1,6 +1,8 @@
 """Bundle a crop with the face that it was chosen for, and compute the statistics that depend on the crop.
 
-Training samples and exported clips share this code, so the filters judge both in the same way.
+Training samples and exported clips share this code, so the filters judge both in the same way. A *statistic* is a named
+number that a filter compares with a threshold. A crop's *composition* is the room above the face, and the face's
+distance from the middle.
 """
 
 from dataclasses import dataclass
@@ -19,9 +21,10 @@ class SubjectCrop:
     Attributes:
         subject: The face that the crop must show.
         around: What the crop should leave out.
-        in_crop: Measure the face's size and position within the crop. If False, as for the default crop, the position
-            is measured within the source frame. That must stay so, because it decides which clips the datasets that are
-            already begun keep.
+        in_crop: Measure the face's size and position within the crop. It is False for a plain crop, which has no export
+            size and for which other people were not searched. The only such statistic is then ``outside_share``, the
+            fraction of frames in which the face is partly outside the usable part of the source frame. That must stay
+            so, because a change would alter which clips are kept in datasets that have already been begun.
         composed: Also measure the crop's composition, so that the filters judge it.
     """
 

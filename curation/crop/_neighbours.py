@@ -2,6 +2,12 @@
 
 The *subject* is the tracked face that the crop must show, and a *neighbour* is another person's face. Neighbours are
 known from the *census frames*, the sparse frames in which all faces are detected.
+
+A subject's ``content`` is the part of the frame that may be shown, and ``avoid`` lists the boxes to leave out. Its
+``place`` has boxes around the face and the head over all frames, of which only ``whole_head`` is not clipped to the
+content. A crop's ``part_inside(box)`` is the fraction of a box's area that it shows, ``upscale`` is its enlargement,
+and ``pad_share`` is the fraction of its width that black *bars* fill, where it is wider than the part of the frame it
+uses.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -55,6 +61,8 @@ class Neighbour:
             or census_times_s[min(frames[-1] + 2, len(census_times_s) - 1)] < start_s
         ):
             return None
+
+        # Use the detections between the two times, and the nearest one at or beyond each end.
         nearby = _find_enclosing_range(census_times_s[frames], start_s, stop_s)
         return enclose_boxes(heads[nearby.start : nearby.stop])
 
@@ -95,10 +103,15 @@ def crop_without_neighbours(
     face = subject.place.face
     head = subject.place.head
     half_planes = [_get_far_half_plane(face, other_head) for other_head in large_heads]
+
+    # Each goal is a group of boxes, with a flag for a body that holds none of the large heads.
     optional_groups = [
         (half_planes, False),
         *(([body], not any(body.holds(other_head.centre) for other_head in large_heads)) for body in bodies),
     ]
+
+    # Choose a new crop only if the best so far shows the group. A goal that is met stays in ``avoid`` for the later
+    # ones.
     for group, is_faceless in (*optional_groups, (small_heads, False)):
         if any(map(best_crop.part_inside, group)):
             crop = choose_crop(subject.with_avoided_heads([*avoid, *group]))
@@ -106,6 +119,10 @@ def crop_without_neighbours(
                 is_faceless
                 and measure_covered_fraction(best_crop, group) * best_crop.w * best_crop.h >= subject.face_px**2
             )
+
+            # Drop the goal if the new crop has wider bars (up to the limit is allowed if it is worth bars), loses more
+            # than 2 % of the head compared with the first crop, is enlarged too much, or still shows something to
+            # avoid.
             if (
                 crop.pad_share > max(best_crop.pad_share, limits.max_pad_share * is_worth_bars)
                 or crop.part_inside(head) < base_crop.part_inside(head) - 0.02
@@ -141,6 +158,8 @@ def choose_sample_crop(
     max_height = subject.face_px / min_face_share if min_face_share > 0 else np.inf
     min_height = max(HEIGHT / config.max_upscale, _min_crop_height_px(head, subject.face_px))
 
+    # Balancing must not shrink the crop below its minimum. The 4 px allow for the height being rounded down to a
+    # multiple of 4.
     def get_height_limit(region: Region) -> float:
         return (
             min(max_height, max(min_height + 4, balanced_crop_height_px(head, region, _ASPECT)))
@@ -148,6 +167,7 @@ def choose_sample_crop(
             else max_height
         )
 
+    # Choose one crop in each largest rectangle that holds the face and nothing to avoid, and one in the whole content.
     regions = find_free_regions(subject.content, subject.avoid, place.face)
     crops = [
         _choose_crop_around(head, place.face_y, subject.face_px, region, clip_id, config, get_height_limit(region))

@@ -1,7 +1,10 @@
 """Crop and scale decoded frames for a video encoder, directly on their YUV planes where possible instead of through RGB.
 
 A YUV result is always BT.601 in limited range, because some trainers' decoders assume that regardless of the file's
-metadata. A *window* is the crop rectangle.
+metadata. A *window* is the crop rectangle, in source px of the upright frame, with the output ``size``. Where it
+extends beyond the usable columns of the source, it gets black *bars*. Its ``_region`` is the source's x, y, width and
+height without the bars, and ``valid_x0x1`` is the range of output columns between them. A reader's ``_probe`` holds the
+video's metadata, such as its codec, rotation and displayed size.
 """
 
 from collections.abc import Iterator, Sequence
@@ -75,10 +78,14 @@ class FrameCropper:
         if not self._can_crop_planes(frame):
             return render_window(self._rgb.convert(frame, index), window, self._quick)
         luma, *chroma_planes = (self._reader._orient_upright(_as_array(plane)) for plane in frame.planes)
+
+        # Find where the chroma samples lie after the rotation. Planes of full width (4:4:4) have no offset.
         chroma_offset = _LEFT_CHROMA_OFFSETS[self._probed.rotation_deg]
         if self._probed.codec in _CENTRED_CHROMA_CODECS or frame.planes[1].width == frame.width:
             chroma_offset = 0.0, 0.0
         subsampling = luma.shape[1] // chroma_planes[0].shape[1], len(luma) // len(chroma_planes[0])
+
+        # Crop each plane, and then convert the colours. FFmpeg's ``yuvj`` formats imply full range.
         converted = _convert_to_bt601(
             render_window(luma, window, self._quick),
             [_render_chroma(plane, window, subsampling, chroma_offset) for plane in chroma_planes],
@@ -104,6 +111,10 @@ class FrameCropper:
         """
         probed = self._probed
         size = (frame.width, frame.height)
+
+        # ``probed.parts`` are the sections of a video whose frame size may change, and ``aspect`` is the shape of their
+        # pixels. A negative ``line_size`` means that the rows are stored bottom up, which :func:`_as_array` cannot
+        # read.
         return (
             frame.format.name in _PLANAR_FORMATS
             and _get_colour_matrix(frame) in _LUMA_WEIGHTS
@@ -132,19 +143,25 @@ def _render_chroma(
         subsampling: The number of px per chroma sample, in x and y.
         chroma_offset: The x and y offset in px of each sample from the middle of its pixels.
     """
+    # Take the chroma samples that the crop touches. ``-(-a // b)`` rounds up.
     x, y, w, h = window._region
     first_sample = x // subsampling[0], y // subsampling[1]
     samples = plane[
         first_sample[1] : -(-(y + h) // subsampling[1]), first_sample[0] : -(-(x + w) // subsampling[0])
     ].astype(np.float32)
+
+    # ``scale`` is in source px per output px. The result has one sample for every 2 output px, so ``stride`` is in
+    # source samples per output sample.
     scale = np.divide((window.w, window.h), window.size)
     stride = 2 * scale / subsampling
     # Locate the first sample of the result: first in source px from the frame's corner, and then as an index into
-    # `samples`.
+    # `samples`. It belongs to the left of its 2 × 2 output px, so it lies at (0.5, 1) output px from the crop's corner.
     start = (window.x, window.y) + scale * np.add(1, _LEFT_CHROMA_OFFSETS[0])
     start = (start - chroma_offset) / subsampling - 0.5 - first_sample
     if (kernel_size := np.maximum(1, (stride + 0.25).astype(int))).max() > 1:  # blur to prevent aliasing
         samples = cv2.blur(samples, kernel_size.tolist(), borderType=cv2.BORDER_REPLICATE)
+
+        # A box filter of even size shifts the image by half a sample.
         start += (1 - kernel_size % 2) / 2
     warp = np.column_stack([np.diag(stride), start])
     size = (window.size[0] // 2, window.size[1] // 2)
@@ -167,6 +184,8 @@ def _convert_to_bt601(
     def mix_chroma(row: list[float], depth: int) -> np.ndarray:
         return np.asarray(cv2.addWeighted(chroma[0], row[1], chroma[1], row[2], row[3], dtype=depth))
 
+    # Luma changes only if the range or the matrix does, and then also depends on chroma. U and V never depend on luma,
+    # so ``mix_chroma`` ignores the first entry of a row.
     if is_full_range or weights != _BT601:
         chroma_term = cv2.resize(mix_chroma(to_y, cv2.CV_32F), luma.shape[::-1], interpolation=cv2.INTER_LINEAR)
         luma = cv2.addWeighted(luma, to_y[0], chroma_term, 1, 0, dtype=cv2.CV_8U)

@@ -10,6 +10,12 @@ are avoided:
 - *Signs* are things that may be overlays, such as text or logos that could also belong to the scene.
 
 The unit of cost is that of showing the likeliest sign.
+
+A subject's ``content`` is the part of the frame that may be shown, as x, y, width and height, and ``avoid`` holds the
+faces on posters and in mirrors. Its ``place`` has boxes around the face and the head over all frames. Its ``_core_box``
+is tighter than the head's box, and holds what no crop should cut: face, hair, ears and chin. A *neighbour* is another
+person, whose head is ``large`` if crops must leave it out, and ``small`` if they may show it. A crop's
+``part_inside(box)`` is the fraction of a box's area that it shows.
 """
 
 from dataclasses import dataclass
@@ -92,6 +98,8 @@ def search_crop(
     ideal = choose_export_crop(
         subject.with_avoided_heads(()), export, limits.max_upscale * _IDEAL_UPSCALE_FRACTION, min_face_share
     )
+
+    # A kind of box that was not searched for is None.
     large_heads = surroundings.large or ()
     forbidden = [*subject.avoid, *large_heads, *(surroundings.overlays or ()), *(surroundings.passers or ())]
     people = [
@@ -99,6 +107,8 @@ def search_crop(
         *surroundings.small,
         *(box for head in large_heads for box in _guess_body_boxes(head, subject)),
     ]
+
+    # A sign that overlaps the core of the head cannot be left out, so it is ignored.
     signs = [sign for sign in surroundings.signs if not sign.iou(subject._core_box)]
     boxes = [*forbidden, *people, *signs]
     is_good = shows_head(ideal, subject, limits) and not count_composition_faults(ideal, subject.boxes, limits)
@@ -167,12 +177,18 @@ class _CropSearch:
         core = self.subject._core_box
         aspect = size[0] / size[1]
         _, _, width, height = self.subject.content
+
+        # Try heights in geometric steps, from the smallest that holds the head within the limit on enlargement to the
+        # largest that is allowed. ``h`` and ``w`` are ``[S, 1, 1]``.
         max_height = max(2, int(min(height, width / aspect, self.tallest)))
         min_height = min(max_height, np.ceil(max(size[1] / self.limits.max_upscale, core.height, core.width / aspect)))
         h = np.unique(
             np.clip([*np.geomspace(min_height, max_height, _NUM_SCALES).round(), self.ideal.h], min_height, max_height)
         )[:, None, None]
         w = np.clip((h * aspect).round(), 1, width)
+
+        # The preferred position centres the head horizontally. It has the face at its usual height, or higher if that
+        # would leave too much room above the head.
         x = self._list_positions(0, w, head.centre[0] - w / 2)
         y = self._list_positions(
             1, h, np.maximum(face.centre[1] - _FACE_Y_FRACTION * h, head.y0 - _HEADROOM_FRACTION * h)
@@ -200,12 +216,16 @@ class _CropSearch:
         Args:
             axis: 0 for x, or 1 for y.
             lengths: The crop's extent along this axis at each scale, ``[S, 1, 1]``.
+            preferred: The start that gives the best composition at each scale, ``[S, 1, 1]``.
         """
         core_start, core_stop = boxes_to_array([self.subject._core_box])[0, axis::2]
         content_start, content_length = self.subject.content[axis::2]
         starts = np.unique(np.floor(self.boxes[:, axis]))
         stops = np.unique(np.ceil(self.boxes[:, axis + 2]))
         edges = starts[starts >= core_stop], stops[stops <= core_start][::-1]  # the nearest to the head first
+
+        # Thin out the edges if there are too many. A crop ends where a box after the head starts, or starts where a box
+        # before the head stops. Adding ``0 * lengths`` only repeats the latter for each scale.
         edges_after, edges_before = (side_edges[:: 1 + len(side_edges) // _MAX_EDGES, None] for side_edges in edges)
         positions = np.hstack([preferred, edges_after - lengths, edges_before[::-1] + 0 * lengths])
         positions = np.clip(
@@ -241,6 +261,8 @@ class _CropSearch:
                 _measure_overlap(x, w, box.x0, box.x1) * _measure_overlap(y, h, box.y0, box.y1) / max(box.area, 1)
             )
 
+        # Repeat the two filters on composition, over the face's boxes in all frames: the 90th percentile of its
+        # distance from the middle in crop widths, and the median room above it in face heights.
         x0, y0, x1, y1 = subject.boxes.T
         is_off_centre = (
             np.percentile(np.abs((x0 + x1 - w) / 2 - x) / w, 90, axis=2)[..., None] > self.limits.max_off_centre
@@ -249,6 +271,9 @@ class _CropSearch:
         core_fraction = fraction_inside(subject._core_box)
         bust_fraction = fraction_inside(Box(head.x0, head.y0, head.x1, head.y1 + _SHOULDER_DEPTH * subject.face_px))
         ideal_fraction = fraction_inside(Box(ideal.x, ideal.y, ideal.x + ideal.w, ideal.y + ideal.h))
+
+        # The first three terms penalise a cut head and violated limits. The quadratic ones are for a head that is off
+        # centre or too low, and for lost headroom and shoulders. The last is one minus the IoU with the ideal crop.
         return np.asarray(
             _CUT_HEAD_COST * (core_fraction < _MIN_WHOLE_FRACTION) * (2 - core_fraction)
             + _AT_EDGE_COST * (is_off_centre | lacks_headroom)

@@ -2,7 +2,11 @@
 
 Training samples and exported clips share this code. The *subject* is the tracked face that the crop must show, and a
 *window* is the range of frames that is being cropped. An *overlay* is a caption or graphic that was laid over the
-footage, and a *sign* is something that may be one.
+footage, and a *sign* is something that may be one. A *neighbour* is another real person.
+
+A subject's ``content`` is the part of the frame that may be shown, and ``avoid`` lists the boxes to leave out, which
+need not be heads. A crop's ``part_inside(box)`` is the fraction of a box's area that it shows, ``upscale`` is its
+enlargement, and ``pad_share`` is the fraction of its width that black bars fill.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -73,14 +77,24 @@ class Surroundings:
         best_crop = base_crop = self._avoid_neighbours(subject, choose_for, limits)
         head = subject.place.head
         avoid = list(subject.avoid)
+
+        # Each group of boxes has a flag that says whether a filter judges it, so that leaving it out is required. Signs
+        # are tried one by one, starting with those nearest to a corner, where logos are.
         optional_groups = [(self.overlays or (), True), (self.passers or (), True)]
         signs = sorted(
             filter(best_crop.part_inside, self.signs), key=lambda sign: -_measure_corner_offset(sign, subject.content)
         )
         optional_groups += [([sign], False) for sign in signs[:_MAX_AVOIDED_SIGNS]]
+
+        # Choose a new crop only if the best so far shows the group. A group that is left out stays in ``avoid`` for the
+        # later ones.
         for group, is_required in optional_groups:
             if any(map(best_crop.part_inside, group)):
                 crop = self._avoid_neighbours(subject.with_avoided_heads([*avoid, *group]), choose_for, limits)
+
+                # Keep the previous crop if the new one costs too much, or still shows something to avoid. A required
+                # group is worth bars up to the limit and a part of the head's box. A sign is worth no wider bars, and
+                # only 2 % of that box.
                 if (
                     crop.pad_share > max(best_crop.pad_share, limits.max_pad_share * is_required)
                     or crop.part_inside(head) < base_crop.part_inside(head) - (_MAX_HEAD_LOSS if is_required else 0.02)
@@ -96,7 +110,11 @@ class Surroundings:
     def statistics(self, crop: CropWindow, subject: CropSubject) -> dict[str, float]:
         """Return the statistics of ``crop``: the face's relative size, the enlargement, the bars, and what else it shows."""
         heads_by_kind = {**self.aside} if self.large is None else {**self.aside, "other": self.large}
+
+        # The boxes for a search may overlap, so their union is measured. Otherwise their areas are simply added.
         measure_cover = _measure_union_fraction if self.searched else measure_covered_fraction
+
+        # What was not searched for gets no statistic, so that its filter is skipped.
         return {
             "face_crop_share": subject.face_px / crop.h,
             **{

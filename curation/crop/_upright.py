@@ -1,5 +1,10 @@
 """Tighten a sample's 3:2 crop of a close-up in a vertical video, where showing the whole head would leave mostly black
 bars.
+
+A crop that is wider than the source has bars at its sides. Its ``pad_share`` is their fraction of its width, and
+``shown`` is the range of source columns between them. The mode ``release`` copies SkyReels-A1's published crop. The
+*subject* is the tracked face. Its ``content`` is the usable part of the frame, as x, y, width and height, and its
+``place`` has boxes around the face and the head over all frames.
 """
 
 from dataclasses import replace
@@ -28,12 +33,17 @@ def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> C
     left, _, width, _ = subject.content
     if crop.pad_share <= _MAX_BAR_FRACTION or crop.mode == "release" or crop.shown != (left, left + width):
         return crop
+
+    # Find the largest crop whose bars are narrow enough. Its height is a multiple of 4, so that 3:2 is exact.
     height = int(width / (1 - _MAX_BAR_FRACTION) / _ASPECT) // 4 * 4
     room = _FACE_MARGIN * subject.face_px
     top = subject.place.face.y0 - room
     bottom = subject.place.face.y1 + room
     if height < max(bottom - top, HEIGHT / config.max_upscale):
         return crop
+
+    # Centre the crop on the box around face, hair and chin, but keep the face and its margin inside. The result also
+    # stays within the rows of the original crop.
     y = _clamp(subject._core_box.centre[1] - height / 2, bottom - height, top)
     crop_width = height * WIDTH // HEIGHT
     x = _shift_span_inside(subject.place.whole_head.centre[0] - crop_width / 2, crop_width, left, width)

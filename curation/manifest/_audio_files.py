@@ -179,6 +179,7 @@ def pair_audio_files(videos: Sequence[str], audio_files: Iterable[str]) -> Audio
         name = _ParsedName.from_path(path)
         audio_by_base[name.base].append((path, name))
 
+    # Without any audio file, skip the loop, because parsing every video's name is slow.
     pairs = AudioFilePairs()
     for video in videos if audio_by_base else ():
         name = _ParsedName.from_path(video)

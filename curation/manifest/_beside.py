@@ -1,6 +1,7 @@
 """Settings for sidecar files, such as captions, that lie beside a video.
 
-``faceloom build`` reads such files, and a dataset records which kinds it reads.
+``faceloom build`` reads such files, and a dataset records which kinds it reads. The fields with ``exclude_if``
+are omitted from a saved configuration while they are False.
 """
 
 from pydantic import Field

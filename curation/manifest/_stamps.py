@@ -1,7 +1,8 @@
 """Read the stamps of sources, to detect changes without reading the videos.
 
 A *stamp* is a pair of size and version that comes from the storage's metadata. A *composite* source consists of several
-files: it is an HLS playlist or a sequence of numbered frames.
+files: it is an HLS playlist or a sequence of numbered frames. The metadata is looked up through the *listing cache*,
+which holds the folder and archive listings of one command.
 """
 
 from collections.abc import Iterable, Iterator

@@ -5,6 +5,10 @@ it. Members are handled like remote files: their metadata comes from a listing i
 
 A file's *stamp* is its size and a version hash, which together show whether it has changed. A *scout* fetches the
 headers in one byte range of a long remote tar, so that several scouts can speed up listing it.
+
+The cache also carries options to the *adapters*, the functions that turn a folder or a table into clips, and carries
+their findings back to the command. This file only declares those attributes. A *cluster* is a Ray cluster, and
+``_is_url`` is true for archive members as well as for remote files.
 """
 
 import hashlib
@@ -174,6 +178,9 @@ class ListingCache:
             self.open_archives([archive_and_member[0]])
         elif self._walked_roots.isdisjoint(_iter_path_and_parents(root)):
             self._add_tree(root, _list_tree(root, self._join))
+
+        # Descend through the cached listings. A zip member that is cached under two names is yielded under only one of
+        # them: the correct one with ``listing.as_shown``, and otherwise the garbled one.
         pending_paths = [root]
         while pending_paths:
             if folder := self._folders.get(path := pending_paths.pop()):
@@ -213,6 +220,7 @@ class ListingCache:
 
     def open_archives(self, archives: Iterable[str]) -> None:
         """List and cache the members of the archives that have not been opened yet. Read errors go to :attr:`problems`."""
+        # Every opened archive has an entry in ``problems``, even if that is empty.
         new_versions = {
             archive: self._get_archive_version(archive) for archive in archives if archive not in self.problems
         }
@@ -244,6 +252,9 @@ class ListingCache:
                 self._folders[path] = folder = _list_folder(path, self._join)
                 if path.startswith(_S3_PREFIXES):
                     self._maybe_list_parent_tree(path, len(folder.names) if folder else 0)
+
+        # A path that is still unknown lies in an archive or a folder that was listed recursively, and no file was found
+        # below it.
         return self._folders[path] if path in self._folders else FolderListing()
 
     def stamp(self, path: str) -> Stamp:
@@ -297,6 +308,7 @@ class ListingCache:
                 or sum(sizes[archive] for archive in unread_archives) >= _CLUSTER_BYTES
             )
 
+        # An archive may be split into several files, whose sizes are added up.
         sizes = {
             archive: (get_part_size(archive) or 0) + sum(iter_later_parts(archive, get_part_size))
             for archive in versions
@@ -334,6 +346,9 @@ class ListingCache:
         parents = list(_iter_path_and_parents(listed_folder))[1:]
         self._num_listed_below.update(parents)
         self._num_files_below.update(dict.fromkeys(parents, num_files))
+
+        # Try the nearest parent whose count has just reached a key of the table, so that each parent is tried at most
+        # once per key.
         if root := next((parent for parent in parents if self._num_listed_below[parent] in _TREE_LISTING_LIMITS), None):
             max_files = max(
                 _TREE_LISTING_LIMITS[self._num_listed_below[root]],

@@ -35,13 +35,16 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
     if not (tables := list(fragments)):
         return []
 
-    # The column "span" holds the id that each clip would have without its box.
+    # The column "span" holds the id that each clip would have without its box: the hash of its dataset, source key,
+    # start and end. Rows with a ``revision`` ask for footage to be curated again under a new id, and are skipped.
     manifest_ids = pa.concat_tables(
         pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY_COLUMNS[:4])}).filter(
             rows["revision"].is_null()
         )
         for _, rows in manifest._iter_row_batches(None, ["clip_id", *_IDENTITY_COLUMNS])
     )
+
+    # Keep the spans that the ledger knows. The outcome "kept" means that the clip became a sample.
     ledger = pa.concat_tables(tables, promote_options="default")
     ledger = ledger.filter(pc.is_in(ledger["clip_id"], manifest_ids["span"]))
     is_kept = dict(zip(ledger["clip_id"].to_pylist(), pc.equal(ledger["outcome"], "kept").to_pylist(), strict=True))
@@ -62,6 +65,9 @@ def is_clip_taken_down(clip: Clip, taken_down: KeptOut) -> bool:
     """Return whether a takedown covers a manifest's clip, either with its box or without it."""
     if not taken_down:
         return False
+
+    # ``has`` looks up both ``clip_id`` and ``of_clip`` among the ids that were taken down, so the id without the box is
+    # passed as the latter. The clip's other fields let it match by source, person or licence too.
     unboxed_id = None if clip.box is None else replace(clip, box=None).clip_id
     return taken_down.has({"clip_id": clip.clip_id, "of_clip": unboxed_id, **vars(clip)})
 

@@ -2,6 +2,9 @@
 
 A *clip* is a source video and a time span in it. Users may edit a manifest with other programs, so opening one
 normalises its columns and recomputes the clip ids.
+
+The results of curating go into a *ledger*, a table that is stored with the samples. A *revision* curates footage again
+and replaces its earlier results. Its number is part of a clip's id, so that the new results have ids of their own.
 """
 
 import hashlib
@@ -323,6 +326,8 @@ def _open_local(path: Path) -> Manifest:
 
     with path.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
+
+    # pandas stores its row index as ``__index_level_0__``, which is not worth reporting as an unused column.
     unused_columns = tuple(
         name for name in column_names if name not in SCHEMA.names and not name.startswith("__index_level_")
     )

@@ -47,8 +47,14 @@ def file_size(path: str) -> int:
     """
     if is_composite(path):
         return 0
+
+    # This holds for remote files and for archive members, such as ``talks.zip!/a.mp4``. Only the members of local
+    # archives lack "://". Their size is the first item of the stamp in the cached listing, and is negative if they are
+    # missing or unreadable.
     if _is_url(path):
         return 0 if "://" in path else max(get_listing_cache().stamp(path)[0], 0)
+
+    # Skip creating a path object unless the path has a protocol, or an ending that the object might normalise.
     is_plain = "://" not in path and not path.endswith(("/", "."))
     try:
         status = os.stat(path if is_plain else location(path))  # noqa: PTH116 - a Path is slow

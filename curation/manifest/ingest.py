@@ -5,6 +5,10 @@ everything that it finds: a clip, an item that is left out, a count of ignored f
 
 Clips are spooled to disk while they are listed, so that they need not be held in memory. Duplicates are marked in a
 second pass, because only then is it known which files have equal sizes and must be compared.
+
+The *listing cache* is shared with the adapter. It holds the folder listings, and the settings that say which *shapes*
+of footage are read besides plain video files, such as archives and playlists. During the listing, its flag
+``may_hold_more`` is set if reading all shapes might have found more footage.
 """
 
 import csv
@@ -174,6 +178,8 @@ def _ingest(
     # Check the output paths before the slow listing starts.
     if exclusions is not None and not is_remote(out) and exclusions.resolve() == out.resolve():
         raise UserError(f"{out} cannot be both the manifest and the list of exclusions; choose another --exclusions")
+
+    # An existing output is overwritten only if it is empty, or looks like a file that this command writes.
     is_exclusions_file = begins_with(b"name,reason\r\n")
     for path, option, is_own_file in ((out, "out", is_manifest), (exclusions, "exclusions", is_exclusions_file)):
         if path is None:
@@ -194,6 +200,8 @@ def _ingest(
             if exclusions is not None:
                 _run_write(exclusions, "--exclusions", lambda: _copy_to_file(exclusions_stream, exclusions))
 
+        # Nothing was listed, so gather advice: from the notices that recommend an option, or else the expected layout.
+        # The keys of ``tally.ignored`` are suffixes, which show whether the folder holds photos.
         if not spool.rows:
             problem = f"no clip in {root}" if root.is_file() else f"no video below {root}"
             remedies = [text for text in tally.notices if text.endswith((ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE))]

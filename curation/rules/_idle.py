@@ -1,6 +1,15 @@
 """Warn about settings that the user has changed but that have no effect, because another setting turns their step off.
 
-The constants hold prefixes of dotted setting names. A *measure* is an optional plug-in that scores ranges of frames.
+The constants hold prefixes of dotted setting names. A *measure* is an optional plug-in that scores ranges of frames,
+and a *window* is a range of frames that can become a sample.
+
+Two modes explain most of the causes:
+
+- With ``window.tile`` or ``character.each``, as in a build, each shot is filled with windows (``_fills_shots``).
+  Otherwise only the best windows of a clip's main person are taken. A clip with a *box*, a rectangle that selects its
+  person, uses the settings of the first mode in either case.
+- The section ``export`` describes clips for another trainer, and ``build --for`` fills it in. With ``export.sizes``,
+  crops have those sizes, and ``crop.mode`` does not choose them.
 """
 
 from collections.abc import Iterator
@@ -40,6 +49,9 @@ def describe_ineffective_settings(
         for key, value in current_values.items()
         if baseline_values.get(key, value) != value and _is_explicitly_set(config, key)
     ]
+
+    # A setting that the cause's text names is not reported under it. For example, ``flow.model=none`` turns off the
+    # rest of ``flow``, but does have an effect itself.
     for cause, (applies, prefixes) in _list_causes(config, builds=builds).items():
         if applies and (
             ineffective_keys := [key for key in changed_keys if key.startswith(prefixes) and key not in cause]

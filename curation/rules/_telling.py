@@ -68,6 +68,8 @@ class RuleDisplay:
             unit: The unit of the limited statistic.
             prefix: The prefix of the measure's column names, including the underscore. It may be empty.
         """
+        # ``limit.rule`` and ``limit.statistic`` are names within the measure. A limit that was read from a dataset may
+        # lack its label, so look that up in the code before making one up from the names.
         label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
         return cls(label, limit.says or f"{prefix}{limit.statistic} is {{}}", _DISPLAY_UNITS.get(unit, unit))
 
@@ -78,6 +80,7 @@ def find_label(rule: str) -> str:
 
     These labels must be looked up in the code, because datasets do not record them.
     """
+    # Such a rule is named ``MEASURE_RULE``. Create that measure with its default settings, only to read its limits.
     measure, _, name = rule.partition("_")
     limits = configure_measure(measure, {}).limits if measure in BUILTIN_MEASURES else ()
     return next((limit.label for limit in limits if limit.rule == name), "")

@@ -6,7 +6,11 @@ The statistics that depend on such a setting become *stale*, and count as not me
 
 A statistic's *scope* is the step that produces it: probing the file, the *census* (sparse face detection), tracking the
 face, judging a window, or optical flow. A *measure* is a plug-in that adds statistics of windows, and its *limits* are
-thresholds on them.
+thresholds on them. A *built-in* measure has a configuration section of its own, whereas an *added* one, from Faceloom
+or from the user, is configured under ``measures.NAME``.
+
+``statistic(...)`` and ``setting(...)`` build symbolic expressions, which are evaluated later for each row of the
+ledger. A statistic that was not measured is NaN there, and a comparison with NaN does not hold.
 """
 
 from collections.abc import Iterator
@@ -89,6 +93,8 @@ _THRESHOLD_EXPLANATION = "is a limit for a measured value"
 def _iter_built_in_effects(section: str, measure: Measure) -> Iterator[Effect]:
     """Yield the effects of the settings of a built-in measure, which are in the configuration section ``section``."""
     yield Effect(tuple(f"{section}.{limit.setting}" for limit in measure.limits), "threshold", _THRESHOLD_EXPLANATION)
+
+    # Besides its limits, a measure declares what its other settings do, and which statistics each makes stale.
     for name, (why, stale) in measure._effects.items():
         yield Effect((f"{section}.{name}",), "measurement" if stale else "sample", why, frozenset(stale))
 
@@ -98,11 +104,16 @@ def _iter_added_measure_effects(config: CurationConfig | None) -> Iterator[Effec
 
     A setting that a limit reads is a threshold. Any other makes all statistics of its measure stale.
     """
+    # A declaration is what a dataset records about a measure. Its thresholds are yielded first, because the first
+    # effect that covers a setting applies.
     for declared in declarations(config):
         yield Effect(tuple(map(declared.setting_key, declared.thresholds)), "threshold", _THRESHOLD_EXPLANATION)
         why = f"changes what the measure {declared.name} computes"
         stale = frozenset([*map(declared.column_name, declared.statistics), *declared.text_column_meanings])
         yield Effect((f"measures.{declared.name}",), "measurement", why, stale)
+
+        # Only a user's measure has ``code``. Faceloom's own load models that the section ``weights`` names. If the
+        # built-in sound measure loads the same weights, its statistics become stale too.
         for name in () if declared.code else list_measure_weights(declared.name):
             sound_statistics = SoundConfig.statistics if name in list_measure_weights(SoundConfig.name) else ()
             yield Effect((f"weights.{name}",), "measurement", why, stale.union(sound_statistics))
@@ -369,7 +380,9 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "is a limit, and decides how far the crop zooms in; clips at the old limit or beyond the new one may change",
         stale=_CROP_STATISTICS,
-        # The crop's height is a multiple of 4 px. If the limit has set it, it is less than 4 px above the limit.
+        # The crop's height, HEIGHT / upscale, is a multiple of 4 px. If the limit has set it, it is less than 4 px
+        # above the smallest height that the limit allows. The minimum acts as "or": the comparison also holds if there
+        # are faces to leave out, because the limit decides whether a crop can do so.
         only=minimum(HEIGHT / statistic("upscale") - HEIGHT / setting("crop.max_upscale") - 4, -1 * _NUM_AVOIDED_FACES)
         < 0,
     ),

@@ -155,6 +155,8 @@ class Where(Expression):
         """Evaluate the comparison and both branches, and select between them element by element."""
         low, high, then, otherwise = (part._value(statistics, settings) for part in _get_children(self))
         selected = np.where(low < high, then, otherwise)
+
+        # Indexing with ``()`` turns an array without dimensions into a scalar, and leaves any other array as it is.
         return np.where(np.isnan(low) | np.isnan(high), np.nan, selected)[()]
 
 

@@ -25,6 +25,9 @@ def in_words(rule: str, value: float, threshold: float, config: CurationConfig |
     """
     if (definition := find_rule(rule, config)) is None:
         raise KeyError(rule)
+
+    # ``says`` is the rule's message, with ``{}`` for the value unless it needs no number. ``at_zero``, if set, replaces
+    # it where a message such as "lasts 0 s" would read badly.
     display = definition.told
     if value == 0 and display.at_zero:
         return display.at_zero

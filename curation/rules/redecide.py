@@ -3,6 +3,11 @@
 The *ledger* is the table of per-clip results, including the statistics that the rules (filters) read. Only changed
 thresholds can be applied this way. The ledger does not say what would be measured under other settings, or which
 windows of frames a clip would then have.
+
+A rule has two symbolic expressions, ``value`` and ``threshold``. The threshold is a maximum if ``at_most`` is set, and
+otherwise a minimum. A statistic that was not measured is NaN, which fails no rule. Measuring may stop at a clip's first
+failure, so passing a looser threshold does not show that a rejected clip would be kept. A *measure* is a plug-in that
+adds statistics and rules.
 """
 
 from collections.abc import Iterator, Mapping

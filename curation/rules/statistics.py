@@ -5,7 +5,9 @@ results. Further statistics come from *measures*, plug-ins that score a *window*
 sample).
 
 The descriptions use the project's terms: a *share* is a fraction, a *character* is a person whose face is large enough
-to count, and the *census* is the sparse face detection that precedes tracking.
+to count, and the *census* is the sparse face detection that precedes tracking. The *main* face is the one that is
+being judged, and a *shot* is footage without a cut. "With video.vet" means that a statistic is measured only if that
+setting is on, and "p95" is the 95th percentile. In the statistics of a window, "it" is the window.
 """
 
 from dataclasses import dataclass
@@ -147,6 +149,7 @@ _TABLE = (
     Statistic(
         "audio_gain_db", "dB", "window", "with voice.find: by how much the quiet speech of the shot is turned up"
     ),
+    # The built-in measures declare their own statistics.
     *(
         Statistic(name, unit, "window", meaning)
         for measure in (Hands, SoundConfig, TextConfig)

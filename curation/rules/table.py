@@ -11,6 +11,12 @@ Other terms:
 - The *census* is the sparse face detection that precedes tracking. A census frame is *contested* if it shows a second
   person whose face is large enough to count.
 - A *short take* is a clip that as a whole is too short for the 49 frames of a sample.
+- A *run* is a span of consecutive frames. N frames last N - 1 frame intervals.
+- A *built-in* measure has a configuration section of its own. An *added* one is configured under ``measures.NAME``, and
+  its *declaration* is what a dataset records about it.
+
+``statistic(...)``, ``setting(...)`` and the arithmetic on them build symbolic expressions, which are evaluated later
+for one clip or for a whole ledger. A setting that is None evaluates to NaN, which turns its rule off.
 """
 
 from collections.abc import Mapping
@@ -109,9 +115,14 @@ def _make_limit_rule(limit: Limit, unit: str, section: str, prefix: str = "", *,
     """
     value: Expression = Measured(prefix + limit.statistic)
     threshold: Expression = setting(f"{section}.{limit.setting}")
+
+    # This limit rejects footage that was enlarged before it reached Faceloom.
     if (section, limit.rule, limit.setting) == ("measures.picture", "enlarged", "max_upscale"):
         # If a low-resolution original would pass, an enlarged copy of it should pass too.
         threshold = maximum(threshold, setting("crop.max_upscale"))
+
+    # Both statistics are in seconds: how long the person listens to another voice, and how long they speak. A value of
+    # 0 always passes.
     if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
         value = where(Measured(SPEAKING_COLUMN) < MAX_LISTENER_SPEECH_S, 0, value)
     value = abs(value) if limit.absolute else value
@@ -313,6 +324,7 @@ RULES: tuple[Rule, ...] = (
     Rule(
         "face_too_small_in_window",
         "census",
+        # The divisor is the height in source px of the tightest crop that the limit on enlargement allows.
         statistic("face_height_px") / (HEIGHT / setting("crop.max_upscale")),
         setting("character.min_face_window_share"),
         told=RuleDisplay(
@@ -683,10 +695,14 @@ _RULES_WITH_SHORT_TAKES = tuple(
 def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
     """Return the built-in rules as they apply under ``config``, followed by the rules of its added measures."""
     # A degraded image may mislead the other measures, so the rules of Faceloom's `picture` measure come first.
+    # A declaration with ``code`` is a user's measure, even if it has that name.
     ordered_measures = sorted(
         declarations(config), key=lambda declaration: declaration.name != "picture" or bool(declaration.code)
     )
     allow_silent = config is not None and config.sound.allow_silent
+
+    # ``_min_take_frames`` is None unless the setting applies and lowers the minimum. ``statistics`` maps each name to
+    # its unit and meaning, and ``column_name("")`` gives the measure's prefix.
     return (_RULES_WITH_SHORT_TAKES if config is not None and config._min_take_frames else RULES) + tuple(
         _make_limit_rule(
             limit,

@@ -58,6 +58,8 @@ def csv_rows(path: AnyPath, name: str, needed: Collection[str]) -> Iterator[tupl
     path = location(path)
     required_by_plain_name = {plain(column): column for column in needed}
     try:
+        # The reader takes the best-scoring of the first lines as the header. A line that lacks a required column scores
+        # 0, and cannot be the header. ``strict=False`` tolerates quotes that break the CSV rules.
         table = Delimited(
             path,
             lambda headings: (
@@ -67,6 +69,8 @@ def csv_rows(path: AnyPath, name: str, needed: Collection[str]) -> Iterator[tupl
             ),
             strict=False,
         )
+
+        # No line qualified, so compare the first non-blank line with the required columns to name the missing ones.
         if not table.headings:
             header_names = {plain(heading) for heading in table.first.split(",")}
             missing_text = ", ".join(

@@ -1,7 +1,21 @@
 """The adapter for a user's own list of clips: a table with a video in each row, and optionally a time span and a person.
 
 Other columns become *labels*, which are passed on as a clip's metadata. The adapter yields *entries*: the clips, the
-rows that are left out, and notices that tell the user how the table was understood.
+rows that are left out, and notices that tell the user how the table was understood. A clip's *source key* names its
+video within the dataset, and its *box* is a rectangle in the frame that selects the person.
+
+The *layout*, a :class:`ColumnLayout`, has worked out what each column means from a *preview* of some rows:
+
+- ``named`` maps standard names, such as ``path``, ``person`` and ``fps``, to the table's headings.
+- ``times`` maps ``start``, ``end``, ``duration`` and ``span`` (whole ranges in one cell) to their columns.
+- ``boxes.columns`` holds the columns of the box, if there are any.
+- ``videos`` finds a row's file. Its ``elsewhere`` searches for files that are not where the table says.
+- ``lists`` splits a row that names several videos. Its ``parallel`` columns hold one item for each video.
+- ``sample`` is the preview after this split.
+
+A row may also have several time spans, each of which becomes a clip. The *listing cache* is the state that one command
+shares while it lists footage. It supplies the options for captions, and collects what a build must know about unusable
+rows.
 """
 
 import json
@@ -54,6 +68,9 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     """
     path = location(path)
     explicit_meanings = parse_column_options(columns)
+
+    # Work out what the columns mean. Stop at a heading that seems misspelt, or at an unused column that clearly holds
+    # times.
     headings, raw_preview, rows = _open_table(path, explicit_meanings)
     layout = ColumnLayout(path, headings, raw_preview, explicit_meanings)
     layout.refuse_misspelt()
@@ -72,6 +89,8 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield Notice(f"{path.name}: {', '.join(column_descriptions)}; labels: {', '.join(label_headings) or 'none'}")
     if layout.boxes.note:
         yield Notice(f"{path.name}: {layout.boxes.note}")
+
+    # If one cell lists several spans, other columns may list one item for each of them, such as a caption.
     span_reader = RowSpanReader(layout)
     per_span_headings = list[str]()
     if span := layout.times.get("span"):
@@ -83,6 +102,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             )
     yield from (Notice(warning) for warning in (time_warning, span_reader.check_against_videos(preview)) if warning)
 
+    # Convert the rows. Only afterwards is it known how their files were found or missed.
     converter = _ClipRowConverter(layout, folder, span_reader, label_headings, per_span_headings, audio_heading)
     yield from converter.convert_rows(rows, path.name)
     yield from layout.videos.elsewhere.report()
@@ -156,6 +176,9 @@ class _ClipRowConverter:
         """
         videos = self._layout.videos
         footage = [videos.resolve_clip(row, *span) for span in self._span_reader.read_spans(row)]
+
+        # A file that CelebV-HQ's download script has cut is already cropped to the row's box, so the box no longer
+        # applies to it.
         is_cropped = bool(self._layout.boxes.columns) and videos.is_cropped(row, Path(videos.locate(footage[0][0])))
         clips = self._make_clips(row, footage, is_cropped=is_cropped)
         if self._audio_heading is None:
@@ -170,9 +193,14 @@ class _ClipRowConverter:
         layout = self._layout
         box_columns = layout.boxes.columns
         clips = []
+
+        # A manifest that was saved as CSV has its labels as JSON in one column. The row's other label columns override
+        # them.
         stored_labels = _parse_stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
         for span_index, span_row in enumerate(split_row(row, len(footage), self._per_span_headings)):
             cells = stored_labels | {heading: _read_label(span_row, heading) for heading in self._label_headings}
+
+            # ``relabel`` puts the span's caption, from whichever column holds it, under the label ``caption``.
             clip = _make_clip(
                 span_row,
                 footage[span_index],
@@ -189,6 +217,9 @@ class _ClipRowConverter:
 
         Users delete footage to free space. Its rows still apply to the samples that were made from it. If the listing
         cache does not want such clips, every failed row sets the flag.
+
+        A build removes the clips that their table no longer lists. With the flag, it spares those whose files are
+        missing, because an unread row may have named them.
         """
         listing_cache = self._listing_cache
         with suppress(BadCell):
@@ -234,6 +265,9 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
     if not path.exists():
         raise UserError(f"{path} does not exist; give --table a list of clips")
     local_path = _download_if_remote(path)
+
+    # The known names only serve to find the header row, and ``path`` is the one required column. With ``by_heading``,
+    # the cells keep their headings, and ``table.others`` lists all of them except those of columns of row numbers.
     try:
         table = Table(local_path, header_names(explicit_meanings), ["path"], "--table", by_heading=True)
     except NoHeader as error:
@@ -262,6 +296,8 @@ def _describe_used_columns(layout: ColumnLayout) -> dict[str, str]:
     named_descriptions = {
         heading: f"{name} from {heading!r}" for name, heading in layout.named.items() if name != "fps" or counts_frames
     }
+
+    # The empty text only reserves the first position. ``named_descriptions`` overwrites it.
     return {layout.named["path"]: "", **time_descriptions, **named_descriptions}
 
 

@@ -85,6 +85,8 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         annotation=lambda name: name.endswith((".csv", ".xlsx")),
         skip=lambda name: name.startswith(_SMALL_CLIPS_PREFIX),
     )
+
+    # These entries report the files that the walk of the folder left out or ignored.
     yield from tree.passed_over
     original_keys = {key for key in tree.videos if key.startswith("Clip/original/")}
     if not original_keys and any((tree.root / "Clip").glob(f"{_SMALL_CLIPS_PREFIX}*")):
@@ -226,6 +228,8 @@ def _find_workbook_columns(header: list[str]) -> dict[str, int] | None:
         for label, emotion in enumerate(_EMOTIONS, 1)
         if f"{label}{emotion}" in header
     }
+
+    # The clip's number is in the column with one of its known names, or else in the only column that is left.
     other_indices = [i for i, name in enumerate(header) if name and name != "label" and i not in columns.values()]
     clip_indices = [i for i in other_indices if header[i] in _CLIP_COLUMNS] or other_indices
     if len(columns) != len(_EMOTIONS) or "label" not in header or len(clip_indices) != 1:

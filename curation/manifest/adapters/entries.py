@@ -1,7 +1,8 @@
 """The entries that a dataset adapter yields.
 
 An adapter turns a dataset's folder into clips. It also accounts for everything else that it finds, so that nothing is
-skipped silently.
+skipped silently. A *clip* is a video and a time span in it, and becomes one row of the *manifest*, the list of what a
+run has to curate. The other entries go into the report that the user sees.
 """
 
 from dataclasses import dataclass

@@ -104,6 +104,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     yield from _read_tables(tree, subsets)
     footage = _index_footage(subsets)
 
+    # Find out which video or clip each file on disk holds.
     key_by_role: dict[_FileRole, str] = {}
     for key in tree.videos:
         role = _identify_file(key, subsets, footage.videos)
@@ -114,6 +115,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         else:
             key_by_role[role] = key
 
+    # List the clips in the order of the tables.
     for subset in subsets.values():
         for video, (where, spans) in subset.rows[_TIMES_TABLE].items():
             yield from _iter_video_entries(tree, key_by_role, footage, subset, video, where, spans)
@@ -249,6 +251,7 @@ def _identify_file(
         subset_folders = [part for part in path.parts[:-1] if part in subsets]
         stem_by_subset = dict.fromkeys(subset_folders[-1:] or subsets, path.stem)
 
+    # The stem may name a whole video, or a video and a clip's index. Collect every reading that the tables allow.
     roles: list[_FileRole] = []
     reason = "no video with time spans has its name or YouTube id"
     for subset_name, stem in stem_by_subset.items():
@@ -261,6 +264,9 @@ def _identify_file(
                 roles.append(_FileRole(subset_name, cut_match[1], int(cut_match[2])))
             else:
                 reason = "its video has fewer clips in annotion_time"
+
+    # Failing that, the stem may end with a YouTube id. All videos with that id are the same, so the first stands for
+    # them.
     youtube_match = YOUTUBE_NAME.fullmatch(path.stem)
     if not roles and youtube_match:
         roles.extend(videos_by_youtube_id.get(youtube_match[1], ())[:1])

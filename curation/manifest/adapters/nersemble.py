@@ -176,6 +176,8 @@ def _choose_cameras(
         angles: Each calibrated camera's ``(yaw, pitch)`` in degrees.
     """
     off_axis_by_serial = {serial: off_axis_deg(*angles[serial]) for serial in key_by_serial if serial in angles}
+
+    # Rounding makes symmetric cameras tie, so that the serial number decides and not a rounding error.
     ranked_serials = sorted(off_axis_by_serial, key=lambda serial: (round(off_axis_by_serial[serial], 6), serial))
     for rank, serial in enumerate(ranked_serials):
         key = key_by_serial[serial]
@@ -185,6 +187,8 @@ def _choose_cameras(
             yield LeftOut(key, _NOT_CHOSEN_REASON)
         else:
             yaw, pitch = angles[serial]
+
+            # Adding 0.0 turns a rounded angle of -0.0 into 0.0.
             yield Clip(
                 NERSEMBLE.name,
                 f"{participant}/{sequence}/cam_{serial}",
@@ -240,6 +244,9 @@ def _iter_available_sequences(path: Path) -> Iterator[tuple[tuple[str, str], str
             yield LeftOut(f"{_SEQUENCES_FILE}:{line} {id_text[:80]}", reason)
             continue
         seen_participants.add(participant)
+
+        # The table has one column per sequence, and both "x" and "m" count as downloadable. The two excluded columns
+        # use marks too, but are not performances.
         for sequence, mark in cells.items():
             if mark in ("x", "m") and sequence not in ("BACKGROUND", "wears_glasses"):
                 yield (participant, sequence), f"{_SEQUENCES_FILE}:{line} {participant} {sequence}"

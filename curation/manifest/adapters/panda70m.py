@@ -201,6 +201,9 @@ def _iter_row_entries(video: _DownloadedVideo, cells: Mapping[str, str], row_des
         if clip_index >= len(row.spans):
             yield LeftOut(relative_path, "its row of the CSV file has fewer clips")
             continue
+
+        # The dataset's filter says "desirable", or else gives its objection as a digit and a few words. ``shots`` has
+        # one item for each shot of the clip. A clip passes a filter whose column is absent.
         desirable = row.desirable[clip_index] if row.desirable else "desirable"
         shots = row.shots[clip_index] if row.shots else None
         if desirable != "desirable":
@@ -374,7 +377,8 @@ def _read_download_url(sidecar: Path) -> object:
 def _height_px(path: Path) -> int | None:
     """Return a video's height in pixels, or None if the file is not a video, which curation will report.
 
-    The file is opened in a separate process, like all footage.
+    The file is opened in a separate process, like all footage, so that a decoder that crashes or hangs cannot take the
+    command with it.
     """
     return next(apart(_read_height_px, [str(path)], workers=1, deadline_s=_PROBE_DEADLINE_S))
 

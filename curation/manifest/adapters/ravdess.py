@@ -102,6 +102,8 @@ def _find_exclusion_reason(
         return "its name is not MM-VV-EE-II-SS-RR-AA.mp4 with numbers from RAVDESS"
     name = match.group()
     modality, channel, emotion, intensity, *_, actor = match.groups()
+
+    # Channel 02 is song, emotion 01 is neutral, and intensity 02 is strong.
     if (channel == "02" and emotion not in _SUNG_EMOTIONS) or (emotion == "01" and intensity == "02"):
         return "RAVDESS has no such take (no strong neutral; no sung disgust or surprise): the file is misnamed"
     folder_actors = [

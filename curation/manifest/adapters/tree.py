@@ -1,6 +1,9 @@
 """Walk a dataset's folder once for an adapter, and sort its files into videos, annotation files and everything else.
 
-Files are identified by their *key*, a normalised relative path that :class:`Tree` describes.
+Files are identified by their *key*, a normalised relative path that :class:`Tree` describes. An *adapter* is the
+function that turns the files of one kind of dataset into clips. An archive is read like a folder: ``talks.zip!`` is its
+root, and ``talks.zip!/a.mp4`` is one of its *members*. The *listing cache* holds the folder listings and the listing
+settings that one command shares.
 """
 
 import os
@@ -69,6 +72,9 @@ class Tree:
     def _locate(self, key: str) -> str:
         """Return the real location of the file with this key, as a string."""
         relative_path = self.renamed.get(key, key)
+
+        # Join strings where that gives the same result as joining paths, which is far slower. The path of an archive's
+        # member is always joined as a string.
         is_plain = self._root_prefix.startswith(("/", "s3://")) and not _NEEDS_PATH_JOIN_PATTERN.search(
             f"/{relative_path}/"
         )
@@ -138,10 +144,15 @@ def read_tree(
     audio_files: list[tuple[str, str]] = []
     ignored_counts: Counter[str] = Counter()
     left_out = [*contents.left_out]
+
+    # ``places`` maps the full path of each folder to its files. A file's key begins with its folder's ``prefix``, which
+    # can differ from the real relative path, as in an archive. ``list_videos`` also yields the sources without a
+    # video's suffix, such as playlists.
     for folder, folder_files in contents.places.items():
         relative_folder = f"{folder}/"[len(contents.root) + 1 :]
         videos += (_pair_key_with_path(key, relative_folder + name) for name, key in folder_files.list_videos())
         for name in folder_files.names:
+            # Videos were collected above, except for the ``._NAME`` companions of macOS, which are reported here.
             if is_video(name):
                 left_out += [LeftOut(escape_non_utf8(relative_folder + name), COMPANION)] if is_companion(name) else []
                 continue
