@@ -49,6 +49,7 @@ class _BarSide:
         self._flat_fractions = np.ones(num_lines)
         self._differences = np.zeros(num_lines)
         """For each line, its mean difference from the edge's colour, summed over the frames."""
+        # The lines reach only to the middle of the frame, so the frame has about twice as many.
         self._min_lines = max(1, int(np.ceil(_MIN_BAR_FRACTION * 2 * (num_lines - 1))))
 
     def add(self, lines: np.ndarray) -> None:
@@ -72,7 +73,8 @@ class _BarSide:
         if not len(sharp_lines):
             return 0
 
-        # Also count the lines at the edge that are blended with the bar.
+        # Also count the lines at the edge that are blended with the bar. The sum of a cumulative product is the number
+        # of leading True values.
         edge = int(content_lines[0] + sharp_lines[0])
         edge_differences, inner_differences = np.split(
             self._differences[edge : edge + 2 * _MAX_BLENDED_LINES], [_MAX_BLENDED_LINES]

@@ -142,9 +142,14 @@ def _group_by_view(corners: np.ndarray) -> np.ndarray:
     centred = (corners - corners.mean(axis=(1, 2), keepdims=True)).reshape(len(corners), -1)
     covariances = centred @ centred.T / centred.shape[1]
     variances = covariances.diagonal() + 1e-3
+
+    # The distance of two images is the larger of their variances times ``1 - correlation²``. That is the mean squared
+    # error that remains after fitting the brightness and contrast of one image to the other.
     unexplained_variances = np.maximum.outer(variances, variances) * (
         1 - covariances**2 / np.outer(variances, variances)
     )
+
+    # Each image joins the nearest known view, or starts a new one if all are too far. The first image starts view 0.
     view_ids = np.zeros(len(corners), int)
     for index, distances in enumerate(unexplained_variances):
         known_views = np.unique(view_ids)
@@ -177,10 +182,14 @@ def _find_static_shapes(
     is_unchanged = (strengths >= _MIN_EDGE_STRENGTH) & (
         (gradients * median_gradient).sum(axis=1) >= _MIN_EDGE_COSINE * strengths * median_strength
     )
+
+    # An edge must also be unchanged in at least three frames, or in all of them if there are fewer.
     is_static = is_unchanged[frame_indices].sum(axis=0) >= max(
         _MIN_FRAME_FRACTION * len(frame_indices), min(len(frame_indices), 3)
     )
     is_static[:2] = is_static[:, :2] = False  # Many videos have a dark line at the frame's edge.
+
+    # A frame shows a shape if at least half of the shape's edges are unchanged in it.
     for min_strength in min_strengths:
         for box, edges in _split_into_logos(is_static & (median_strength >= min_strength), short_side):
             yield box, is_unchanged[:, edges].mean(axis=1) >= 0.5
@@ -195,6 +204,9 @@ def _split_into_logos(static_edges: np.ndarray, short_side: int) -> Iterator[tup
         x, y, width, height = rects[label, :4].tolist()
         edges = static_edges & (labels == label)
         sides = np.ptp(np.nonzero(edges), axis=1) + 1
+
+        # The shape must start near the corner, and end before the searched area does. Otherwise it may be part of
+        # something larger.
         is_within_corner = (
             max(x, y) <= _MAX_CORNER_DISTANCE * short_side
             and x + width < edges.shape[1]

@@ -5,6 +5,9 @@ without it at another time. Otherwise, a crisp shape that stands alone may be a 
 
 The search works on the small grey copies of frames that are about half a second apart (:class:`OverlaySearchFrames`).
 Gradients are complex numbers, in grey levels per px. The *room* is the part of a frame away from people.
+
+A detection's ``chance`` is its probability of being an overlay, here one of three levels. A *sure* one can reject a
+training sample, whereas *likely* and *possible* ones only move its crop.
 """
 
 from collections.abc import Iterator
@@ -128,6 +131,8 @@ class _StaticEdges:
         )
         self._strength = np.abs(self._mean_gradient)
         self._first_strength = np.abs(gradients[frame_range.start])
+
+        # This is each pixel's mean deviation from its mean gradient, relative to the strength of that gradient.
         self._change = np.abs(gradients[frame_range] - self._mean_gradient).mean(axis=0) / np.maximum(
             self._strength, _MIN_EDGE_STRENGTH
         )
@@ -143,6 +148,7 @@ class _StaticEdges:
 
     def find_floating(self) -> Iterator[OverlayDetection]:
         """Yield the shapes that stay in place while the background moves."""
+        # These are the background's offsets ``(x, y)`` from its position in the batch's first frame.
         background_shifts = self._frames.background_shift[self._frame_range]
         if np.median(np.linalg.norm(background_shifts - np.median(background_shifts, axis=0), axis=1)) < _MOVED_PX:
             return
@@ -168,6 +174,7 @@ class _StaticEdges:
         frames = self._frames
         start = self._frame_range.start
         for other_index in sorted({0, len(frames.small) - 1} - {start, self._frame_range.stop - 1}):
+            # Ignore the edges of the room that a person covers in the other frame.
             is_visible = self._is_static & ~(self._is_room & frames.near_people[other_index])
             is_lost = np.abs(self._gradients[other_index] - self._mean_gradient) > _MIN_LOST_CHANGE * self._strength
             for shape in self._split_into_shapes(is_visible & is_lost):
@@ -211,6 +218,8 @@ class _StaticEdges:
                 is_alone = padded_edges.sum() - box_edges.sum() <= _MAX_MARGIN_EDGE_FRACTION * (
                     padded_edges.size - box_edges.size
                 )
+
+                # A drawn shape is clearly stronger than the present threshold, and hardly changes at all.
                 is_drawn = (
                     shape.strength >= 1.5 * min_strength and np.median(self._change[shape.edges]) <= _MAX_DRAWN_CHANGE
                 )
@@ -233,6 +242,9 @@ class _StaticEdges:
             box = Box(x, y, x + width, y + height)
             gradients = self._mean_gradient[shape_edges]
             strengths = np.abs(gradients)
+
+            # Squaring a complex gradient doubles its angle, so opposite gradients add up and perpendicular ones cancel.
+            # The sum of the squares is therefore small if the edges have varied directions.
             if (
                 strengths.mean() >= _CLEAR_EDGE_STRENGTH
                 and len(gradients)

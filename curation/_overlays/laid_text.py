@@ -3,6 +3,10 @@
 The detected text lines of a batch of frames, which are about half a second apart, are grouped by position. A logistic
 model then scores each group from features of how the text looks and moves. The *room* is the background, away from
 people.
+
+A *sure* overlay can reject a training sample. One whose probability is only *likely* or *possible* just moves the crop.
+Boxes are in px of ``frames.pictures``. ``frames.small`` holds grey copies that are downscaled by ``frames.scale``, and
+``frames.people`` is the mask of the people in them.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -80,7 +84,8 @@ def find_overlaid_text(
     """
     weights = [model_weights[name] for name in TextOverlayFeatures._fields]
     for group in _group_by_place(lines):
-        # Take the median score of several frames, because print on a shirt may keep its position for a moment.
+        # Take the median score of several frames, because print on a shirt may keep its position for a moment. The step
+        # is a division that rounds up.
         sampled_lines = group[:: -(-len(group) // _MAX_SCORED_LINES)]
         features = np.array(
             [measure_text_features(frames, index, sampled_line) for index, sampled_line in sampled_lines]
@@ -91,6 +96,9 @@ def find_overlaid_text(
 
         middle_index, line = group[len(group) // 2]
         median_features = TextOverlayFeatures(*np.median(features, axis=0))
+
+        # The text cannot be sure if nothing sets it apart from a sign: it does not float, vanish or lie on a person, is
+        # not near the frame's edge, and has no flat background. The 1 is the scale of the image.
         is_flat, banner = _find_text_background(frames.pictures[middle_index], bound_line(line), 1)
         if (
             max(median_features.floating, median_features.gone, median_features.on_person) < 1 - _MIN_MATCH_CORRELATION
@@ -137,11 +145,15 @@ def measure_text_features(frames: OverlaySearchFrames, frame_index: int, line: L
         | (frame_changes > _ZOOM_CHANGE_RATIO * (frame_changes.min() + 1))
     ] = 1
 
+    # This says, from 0 to 1, how much has moved behind the text. A shift of the room by 2 px of the small frames counts
+    # in full. A person behind the text is assumed to move, so ``on_person`` is the lower limit.
     background_motion = np.clip(
         np.linalg.norm(frames.background_shift[other_indices] - frames.background_shift[frame_index], axis=1) / 2,
         on_person,
         1,
     )
+
+    # ``centred`` falls to 0 at 6 % of the frame's width from the middle.
     off_centre = np.abs(np.divide(box.centre, shape[::-1]) - 0.5)
     return TextOverlayFeatures(
         long=np.clip(np.log(box.width / box.height) / np.log(6), 0, 1),
@@ -198,12 +210,17 @@ def _compare_with_frames(
     is_strong = strength >= np.quantile(strength, 0.8)
     for other_index in other_indices:
         other_patch = frames.greys[other_index][box_slices]
+
+        # Of the strongest fifth of the edges, count those whose gradient changes by less than a quarter.
         unchanged_fraction = np.mean((np.abs(compute_gradient(other_patch) - gradients) < 0.25 * strength)[is_strong])
         correlations = correlate(frames.small[other_index][nearby_slices], frames.small[frame_index][small_slices])
         best_correlation = float(correlations.max())
         in_place_correlation = correlations[
             small_slices[0].start - nearby_slices[0].start, small_slices[1].start - nearby_slices[1].start
         ]
+
+        # The content has moved if it is still found nearby but many of its edges have changed, and either another
+        # position matches better or it has shifted by a fraction of a pixel.
         has_moved = (
             best_correlation >= _MIN_MATCH_CORRELATION
             and unchanged_fraction < 0.6

@@ -161,6 +161,7 @@ def _track_line_into(line: TrackedTextLine, grey: np.ndarray, other_grey: np.nda
         return False
     line.pinned.append(_estimate_shift_px(patch, other_patch) <= _PINNED_PX)
 
+    # Look for change in two strips, each as high as the line, above and below its banner.
     is_changed = cv2.absdiff(grey, other_grey) > _CHANGE_LEVELS
     padded_slices = _box_to_slices(line.ground, scale, grey.shape, len(patch))
     background_slices = _box_to_slices(line.ground, scale, grey.shape)
@@ -197,11 +198,15 @@ def _find_text_background(image: np.ndarray, box: Box, scale: float) -> tuple[bo
         Whether the background is flat, and the banner's box in source px. If there is no banner, the box is the text's
         own.
     """
+    # The background is flat if 70 % of the pixels just above and below the text have about the same colour.
     rows, columns = _box_to_slices(box, scale, image.shape, 1)
     border_pixels = np.concatenate([image[rows.start, columns], image[rows.stop - 1, columns]]).astype(np.int16)
     colour = np.median(border_pixels, axis=0)
     if np.quantile(np.abs(border_pixels - colour).max(axis=1), 0.7) > _FLAT_LEVELS:
         return False, box
+
+    # Flood-fill that colour outwards from the text. The filled area is a banner if it is not too large, and fills
+    # enough of its bounding box to be roughly rectangular.
     colour_mask = np.asarray(
         cv2.inRange(image, np.maximum(colour - 4 * _FLAT_LEVELS, 0), np.minimum(colour + 4 * _FLAT_LEVELS, 255))
     )

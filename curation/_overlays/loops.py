@@ -59,12 +59,17 @@ def find_loops(frames: Iterable[np.ndarray], face: Box) -> list[Box]:
     if len(widths_and_greys) < _MIN_FRAMES:
         return []
     greys = np.stack([grey for _, grey in widths_and_greys])
+
+    # The result is ``[lags, rows, columns]``. Lags end at two thirds of the frames, so that each has enough pairs of
+    # frames.
     changes = np.stack([_measure_change(greys, lag) for lag in range(1, 2 * len(greys) // 3)])
     # A swaying head returns too, but not as suddenly.
     neighbour_changes = np.minimum(changes[: -2 * _DIP_OFFSET_FRAMES], changes[2 * _DIP_OFFSET_FRAMES :])
     is_dip = (neighbour_changes >= _MIN_CHANGE_LEVELS) & (
         changes[_DIP_OFFSET_FRAMES:-_DIP_OFFSET_FRAMES] <= _MAX_DIP_RATIO * neighbour_changes
     )
+
+    # Join the cells that dip at any lag into regions, and keep those in which enough cells dip at one and the same lag.
     _, labels, rects, _ = cv2.connectedComponentsWithStats(
         cv2.dilate(is_dip.any(axis=0).view(np.uint8), _JOINING_KERNEL)
     )

@@ -33,6 +33,7 @@ def find_new_colours(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
 
     None is reported as sure, because an object that somebody holds up looks the same.
     """
+    # Give each sampled pixel the index of its colour's bin, ``[N, h, w]``, and count the pixels per bin in each frame.
     quantised = np.stack([image[::_STEP_PX, ::_STEP_PX] for image in frames.pictures]) // (256 // _BINS[0])
     colour_bins = np.asarray(np.ravel_multi_index(tuple(np.moveaxis(quantised, 3, 0)), _BINS))
     counts = np.stack(
@@ -41,6 +42,7 @@ def find_new_colours(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
     # Count the neighbouring colours too, because the light changes.
     counts = scipy.ndimage.uniform_filter(counts, (1, 3, 3, 3), float, "constant").reshape(len(colour_bins), -1)
     for frame_index, frame_bins in enumerate(colour_bins):
+        # Find the vivid bins that are nearly empty in some nearby frame, and look them up to get a mask of the pixels.
         is_new = (
             _IS_VIVID
             & (

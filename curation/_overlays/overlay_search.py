@@ -94,7 +94,8 @@ class OverlaySearch:
             The overlays in source px. Among the doubtful ones, the more likely kinds come first.
         """
         # An overlay may appear just after the frame before its first detection, and stay until the frame after its
-        # last.
+        # last. The times are padded at both ends, so ``bounds_s[i]`` belongs to the frame before frame i, and
+        # ``bounds_s[i + 2]`` to the frame after it.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
         sure, likely, halos, possible = (list[TimedBox]() for _ in range(4))
         for start, scale, batch in self.iter_frame_batches(frames, faces):
@@ -109,6 +110,9 @@ class OverlaySearch:
             for detection in _merge_detections([*text_detections, *graphics, *colours]):
                 t0_s = bounds_s[start + detection.first]
                 t1_s = bounds_s[start + detection.last + 2]
+
+                # The zone adds a margin for the overlay's shadow. The wider halo is for what may accompany it, and is
+                # only doubtful.
                 box, zone, halo = (
                     scale_box(_grow_box(detection.box, fraction * short_side), scale)
                     for fraction in (0, _OUTLINE_MARGIN, _HALO_MARGIN)
@@ -145,6 +149,8 @@ class OverlaySearch:
             The index of a batch's first frame, the number of source px per px of the batch, and the batch.
         """
         downscaled = ((frame.shape[1], shrink_to(frame, _TEXT_SEARCH_PIXELS)) for frame in frames)
+
+        # There is one more boundary than batches. The double negation makes the division round up.
         for start, stop in pairwise(
             np.linspace(0, len(faces), 1 - (-len(faces) // _MAX_BATCH_FRAMES), dtype=int).tolist()
         ):

@@ -9,6 +9,17 @@ Print on clothes moves with the person, and a sign moves with the room. An overl
 Text is detected only in a few *sampled frames* (``lettering.py``). Between them, the evidence is :class:`FrameChanges`,
 which holds two values for each cell of a coarse grid in every frame: the *change* from the previous frame, and the
 *surprise*, the part of that change which smooth motion does not explain.
+
+A tracked line of text is shown in the sampled frames ``first`` to ``last``, and has these further properties:
+
+- ``certain``: The detector was confident that it is text, and not a pattern.
+- ``level`` and ``flat``: It is horizontal; its background has one colour.
+- ``ground``: The box of the banner behind it. This equals its own ``box`` if there is no banner.
+- ``moved``: It was found at a nearby position in an adjacent sampled frame.
+- ``pinned`` and ``behind``: For each pair of consecutive sampled frames, whether it kept its exact position, and
+  whether the image above and below it changed.
+
+A *sure* overlay can reject a training sample. A *doubtful* one may be a thing in the room, and only moves the crop.
 """
 
 from collections.abc import Iterator, Sequence
@@ -115,7 +126,12 @@ def choose_text_search_frames(times_s: np.ndarray, changes: FrameChanges, faces:
     is_flying = (to_grey_levels(changes.change[:, is_background]) >= _MIN_PICTURE_LEVELS).sum(
         axis=1
     ) >= _MIN_PICTURE_CELLS
+
+    # Something has landed in the first frame in which the background no longer changes strongly, if the camera is
+    # still.
     has_landed = np.append(False, is_flying[:-1] & ~is_flying[1:]) & _find_still_frames(changes)
+
+    # A pop counts only if two cells side by side have it. Each event is sampled after it has had time to settle.
     event_times_s = (
         changes.times_s[(has_popped[:, :, 1:] & has_popped[:, :, :-1]).any(axis=(1, 2)) | has_landed] + _SETTLING_S
     )
@@ -123,6 +139,8 @@ def choose_text_search_frames(times_s: np.ndarray, changes: FrameChanges, faces:
     first, last = np.minimum(
         times_s.searchsorted([times_s[0] + _SETTLING_S, times_s[-1] - _SETTLING_S]), len(times_s) - 1
     )
+
+    # Step to the next event, but by no less than the shortest interval and no more than the longest.
     frame_indices = [int(first)]
     while True:
         previous_s = times_s[frame_indices[-1]]
@@ -148,6 +166,8 @@ def classify_overlays(
         faces: The faces in each sampled frame.
     """
     events = _OverlayEvents(changes, sample_times_s, faces)
+
+    # Each span is a start time, an end time, and whether the line pops.
     spans = {line: events.span(line) for line in lines}
     flying_lines = {line for line in lines if events.is_flying(line)}
     # A title that was still slowing down in one sampled frame is tracked as a new line in the next.
@@ -185,6 +205,8 @@ def classify_overlays(
             # It may also be a sign on a dark stage, where nothing else shows that the camera moves.
             overlays.doubtful.append(TimedBox(_add_margin(line.ground, line), t0_s, t1_s))
         elif _is_pinned(line):
+            # A sign filmed from a tripod is pinned too. The line is sure only if it is styled or placed like a graphic,
+            # or if it stays while the image around it changes.
             looks_drawn = line.level and (
                 line.flat or _is_centred(line.box, changes.size) or _is_in_corner(line.box, changes.size)
             )
@@ -251,6 +273,9 @@ class _OverlayEvents:
             not line.certain or any(_offset_face_box(face, _CLOTHES_OFFSETS).holds(line.box.centre) for face in faces)
         ):
             return False
+
+        # Check the interval before the line's first sampled frame, and the one after its last. In either, 80 % of the
+        # line's columns must change at some point, while the camera stands still in 90 % of the frames.
         for sample_pair in ([previous_index, line.first], [line.last, next_index]):
             frame_range = slice(*self._changes.times_s.searchsorted(self._sample_times_s[sample_pair], "right"))
             line_changes = to_grey_levels(self._changes.change[(frame_range, *self._changes.box_to_cells(line.box))])

@@ -6,6 +6,10 @@ content if there is no split.
 
 The search uses the static edges that :class:`InsetFinder` has collected in downscaled frames. Rectangles and face boxes
 in that image are ordered left, right, top, bottom.
+
+The finder has seen ``_looks`` frames of the shot, downscaled by ``_scale``. For each pixel, ``_across`` counts the
+frames with a vertical edge there, and ``_along`` those with a horizontal edge. ``_first`` and ``_grey`` are the first
+and the last frame in grey. These arrays are None if it has seen no frame.
 """
 
 import itertools
@@ -162,14 +166,19 @@ def _find_inset(
     """
     left, right, top, bottom = search_bounds
     margin_x, margin_y = (max(2 * _SMEAR_PX + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
+
+    # The candidates for each side are the search area's own edge, and the clearest lines that run past the face.
     lefts = [left, *_find_candidate_lines(columns, range(left + margin_x, min(face[0], right)), face[2], face[3])]
     rights = [right, *_find_candidate_lines(columns, range(max(face[1], left), right - margin_x), face[2], face[3])]
     tops = [top, *_find_candidate_lines(rows, range(top + margin_y, min(face[2], bottom)), face[0], face[1])]
     bottoms = [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - margin_y), face[0], face[1])]
+
+    # Cumulative sums give the visible length of any side by one subtraction.
     column_sums, row_sums = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))
 
     insets = [search_bounds]
     for x0, x1, y0, y1 in itertools.product(lefts, rights, tops, bottoms):
+        # Only the sides that are not edges of the search area must be visible. An inset needs one in each direction.
         vertical_sides = [x for x in (x0, x1) if x not in (left, right)]
         horizontal_sides = [y for y in (y0, y1) if y not in (top, bottom)]
         if not (vertical_sides and horizontal_sides):
@@ -201,6 +210,9 @@ def _trim_black_bars(grey: np.ndarray, bounds: Bounds, face: np.ndarray) -> Boun
     left, right, top, bottom = bounds
     is_black = grey[top:bottom, left:right] <= 4 * _FLAT_LEVELS
     black_lines = [np.asarray(is_black.all(axis=axis)) for axis in (0, 1)]
+
+    # Count the consecutive black lines from each side: the sum of a cumulative product is the number of leading True
+    # values.
     bar_widths = [int(np.cumprod(is_black_line[::step]).sum()) for is_black_line in black_lines for step in (1, -1)]
     face_distances = face[0] - left, right - face[1], face[2] - top, bottom - face[3]
     trim_left, trim_right, trim_top, trim_bottom = (

@@ -2,6 +2,10 @@
 
 Panels are separated by *seams*: straight edges that stay in place over a shot, which :class:`InsetFinder` collects in
 downscaled frames. In this module, axis 0 is x (vertical seams) and axis 1 is y (horizontal seams).
+
+The finder has seen ``_looks`` frames, downscaled by ``_scale``. For each pixel, ``_across`` counts the frames with a
+vertical edge there, and ``_along`` those with a horizontal edge. ``_grey`` is the last frame in grey. These arrays are
+None if it has seen no frame.
 """
 
 from collections.abc import Sequence
@@ -56,6 +60,9 @@ def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], conten
 
     while seam := _find_clearest_seam(lines, bounds, first_cuts, face_bounds, other_centres):
         axis, position = seam
+
+        # Side 0 is the panel's left or top, and side 1 its right or bottom. Only the first cut on each side is
+        # remembered.
         side = int(position > face_bounds[axis].mean())
         first_cuts[axis, side] = np.nan_to_num(first_cuts[axis, side], nan=position)
         # Beside a dark panel, only the far edge of a black border is visible. Also cut off the flat lines on the face's
@@ -65,9 +72,12 @@ def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], conten
         border_width = int(
             np.cumprod(inner_lines[: int(_MAX_GUTTER_FRACTION * len(lines[0]))].std(axis=1) < _MAX_GUTTER_STD).sum()
         )
+
+        # Never cut into the face.
         border_width = min(border_width, int(np.abs(face_bounds[axis] - position).min()) - _SMEAR_PX - 1)
         bounds[axis, side] = position - _SMEAR_PX - 1 - border_width if side else position + _SMEAR_PX + border_width
 
+    # Convert back to source px. Sides that have not moved keep their exact coordinates.
     (x0, x1), (y0, y1) = (
         np.where(bounds == initial_bounds, source_bounds, np.round(bounds / scale)).astype(int).tolist()
     )
@@ -100,6 +110,8 @@ def _find_clearest_seam(
         ]
         if not len(positions):
             continue
+
+        # A line's support is the fraction of its length, within the bounds, along which it is visible.
         support = lines[axis][positions, slice(*bounds[1 - axis])].mean(axis=1)
 
         # A seam is likely between the face and another face, and next to an earlier cut, where it may be the other edge

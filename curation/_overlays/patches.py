@@ -105,10 +105,13 @@ class PatchProbe:
         overlays = ShotOverlays([], [])
         third_bounds_s = np.linspace(times_s[0], times_s[-1], 4).tolist()
         for thirds in ([0, 2], [1]) if is_edited else ([1], [0, 2]):
+            # The middle of third k lies at ``(2k + 1) / 6`` of the frames.
             for third, frame in zip(thirds, show((2 * np.array(thirds) + 1) * len(times_s) // 6), strict=True):
                 for is_sure, corners in _locate_detections(
                     compute_patch_logits(self._describe(frame), self._head_weights), is_strict
                 ):
+                    # The crop is ``(x, y, w, h)``. Multiplying a tuple by 2 repeats it, which gives a scale and an
+                    # offset for all four coordinates.
                     box = Box(*(np.divide(corners, PATCH_GRID_SIZE) * (crop[2:] * 2) + crop[:2] * 2).tolist())
                     (overlays.sure if is_sure else overlays.doubtful).append(
                         TimedBox(box, *third_bounds_s[third : third + 2])
@@ -137,6 +140,7 @@ def _locate_detections(logits: np.ndarray, is_strict: bool) -> Iterator[tuple[bo
 
     With ``is_strict``, a surround is sure from the score at which it is otherwise doubtful.
     """
+    # Head 0 detects overlays, and head 1 surrounds.
     for head, score in enumerate(score_patches(logits)):
         sure_score = _DOUBTFUL_SCORES[head] if head and is_strict else _SURE_SCORE
         # A sure detection may reject a sample, so it covers only the core. The doubtful area around it only moves the

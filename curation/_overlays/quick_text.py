@@ -123,6 +123,8 @@ class _ModelWriter:
         bias = layer.bias + shift * layer.weight.sum(axis=(1, 2, 3))
         shape = 1, height // stride, width // stride, num_outputs
         options = {"padding": Padding.VALID if stride > 1 else Padding.SAME, "strideW": stride, "strideH": stride}
+
+        # A depthwise kernel has only one input channel.
         if num_inputs == channels:
             x = self._graph.apply("CONV_2D", [x, weight, bias], shape, **options)
         else:
@@ -151,6 +153,8 @@ class _ModelWriter:
         *weights, finest_weight = np.split(layer.weight, len(pyramid), axis=3)
         contributions = [self._convolve(pyramid[-1], replace(layer, weight=finest_weight))]
         for x, weight, factor in zip(pyramid[:-1], weights, (8, 4, 2), strict=True):
+            # After upsampling, one input pixel is a block of ``factor`` pixels per side. Along one axis, row k marks
+            # the ``factor + 2`` output positions at which tap k of the kernel falls on that block.
             tap_coverage = np.array([np.convolve(tap, np.ones(factor)) for tap in np.eye(3)[::-1]])
             summed_weight = np.einsum("oyxi,yv,xu->ovui", weight, tap_coverage, tap_coverage)
             contributions.append(self._convolve_transposed(x, _ConvLayer(summed_weight, 0 * layer.bias, factor)))
@@ -168,6 +172,9 @@ class _ModelWriter:
         x = self._convolve(
             self._apply_elementwise("RELU", x), _ConvLayer(pointwise_weight, np.tile(first_layer.bias, 4), 1)
         )
+
+        # The last layer acts on each of the 2 × 2 subpixels separately, hence the identity matrices. Its 16 output
+        # channels are the 4 × 4 pixels in row-major order, as ``DEPTH_TO_SPACE`` expects.
         pointwise_weight = np.einsum("yv,xu,abi->yaxbvui", np.eye(2), np.eye(2), last_layer.weight[0]).reshape(
             16, 1, 1, -1
         )
@@ -197,6 +204,8 @@ class _ModelWriter:
             x = self._apply_elementwise("ADD", self._apply_elementwise("MUL", x, pending[0]), pending[1])
         means = self._graph.apply("MEAN", [x, [1, 2]], (1, 1, 1, x.shape[3]), keepDims=True)
         excited = self._convolve(self._apply_elementwise("RELU", self._convolve(means)))
+
+        # The hard sigmoid ``clip(slope * x + 0.5, 0, 1)`` is computed as ``0.5 * clip(2 * slope * x, -1, 1) + 0.5``.
         clipped = self._apply_elementwise("RELU_N1_TO_1", self._apply_elementwise("MUL", excited, 2 * slope))
         return self._apply_elementwise(
             "MUL", x, self._apply_elementwise("ADD", self._apply_elementwise("MUL", clipped, 0.5), min_factor + 0.5)
@@ -224,6 +233,7 @@ def _read_layers(file: Path) -> list[_ConvLayer]:
     # Field 7 of the model is its graph, whose field 1 holds the nodes. A node has inputs (1), outputs (2), a type (4)
     # and attributes (5).
     for node in map(_parse_message, _parse_message(_parse_message(file.read_bytes())[7][0])[1]):
+        # An attribute has a name (1), and a tensor (5) or integers (8). A tensor has dimensions (1) and raw data (9).
         op_type = node[4][0]
         attributes = {attribute[1][0]: attribute for attribute in map(_parse_message, node[5])}
         match op_type, [constants[name] for name in node[1] if name in constants]:

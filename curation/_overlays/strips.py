@@ -37,6 +37,8 @@ def _find_horizontal_strips(
     first_grey: np.ndarray, last_grey: np.ndarray, face_spans: Sequence[tuple[float, float]]
 ) -> Iterator[Box]:
     """Yield the strips above or below all faces. ``face_spans`` holds the top and the bottom of each face."""
+    # Find the edges that both images have. The opening then keeps only the long horizontal runs of them. Row y of these
+    # masks is centred on row y + 1 of the image.
     edges = np.minimum(*(cv2.absdiff(grey[2:], grey[:-2]) for grey in (first_grey, last_grey))) >= _MIN_EDGE_LEVELS
     kernel = np.ones((1, round(_MIN_EDGE_LENGTH * min(first_grey.shape)) | 1), np.uint8)
     long_edges = cv2.morphologyEx(edges.view(np.uint8), cv2.MORPH_OPEN, kernel, borderValue=(0,))
@@ -49,6 +51,8 @@ def _find_horizontal_strips(
             box = Box(x, y + 1, x + width, len(first_grey))
         else:
             continue
+
+        # Check in one row beyond the edge, on the side away from the faces, that the strip has a flat colour.
         strip_row = first_grey[row, x : x + width]
         tolerance = _THIN_STRIP_LEVELS if box.height <= 4 * _SMEAR_PX else _FLAT_LEVELS
         if np.mean(np.abs(strip_row - np.median(strip_row)) <= tolerance) >= _MIN_FLAT_FRACTION:

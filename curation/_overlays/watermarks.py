@@ -193,6 +193,8 @@ def _plan_crops(frame_indices: range, faces: Sequence[Sequence[Box]]) -> Iterato
     boxes = [face for index in frame_indices for face in faces[index]]
     min_height_px = _MIN_FACE_FRACTION * max((face.height for face in boxes), default=0)
     boxes = [face for face in boxes if face.height >= min_height_px]
+
+    # Repeatedly take the largest cluster of boxes whose centres lie within one of them.
     while len(boxes) >= _MIN_FACE_BOXES:
         cluster = max(([other for other in boxes if face.holds(other.centre)] for face in boxes), key=len)
         if len(cluster) < _MIN_FACE_BOXES:
@@ -255,6 +257,9 @@ def _crosses_face(line: Line, faces: Sequence[Box]) -> bool:
     """
     top_left, top_right, bottom_right, bottom_left = line.corners
     length = np.linalg.norm(top_right - top_left)
+
+    # Sample points along the middle of the line. Those inside the face's oval give the length on the face, in face
+    # heights.
     centre_line = np.linspace(top_left + bottom_left, top_right + bottom_right) / 2
     lengths_on_face = []
     for face in faces:
@@ -308,6 +313,9 @@ def _find_in_neighbours(
         neighbours: The crops of the groups before and after.
     """
     is_inside = _make_line_mask(line)
+
+    # Undo the amplification, and take the strongest fifth of the watermark's edges. Gradients are complex numbers, so
+    # the real part of a quotient below says how much of the watermark's gradient a frame has in the same direction.
     gradients = compute_gradient(cv2.cvtColor(steady_image, cv2.COLOR_RGB2GRAY)) / _GAIN
     is_strong = is_inside & (np.abs(gradients) > np.quantile(np.abs(gradients[is_inside]), 0.8))
     for neighbour in neighbours:

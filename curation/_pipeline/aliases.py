@@ -27,11 +27,15 @@ def find_aliases(files: pa.Table, taken_down: KeptOut, checksum_reader: SourceCh
         files: A table with the columns ``dataset``, ``source_key``, ``path`` and ``size``.
         taken_down: What the receipts keep out.
     """
+    # Sizes that are not positive stand for empty, missing or unmeasured files. A file whose size is ``UNKNOWN``, such
+    # as a playlist, is a suspect whenever any receipt records a size.
     sizes = np.asarray(files["size"])
     is_alias = taken_down.among("size", files["size"].cast(pa.string())) & (sizes > 0)
     is_alias |= (sizes == UNKNOWN) & taken_down.knows("size")
 
-    # So far, the mask marks mere suspects. Keep those that their checksum confirms.
+    # So far, the mask marks mere suspects. Keep those that their checksum confirms. `taken_down.is_alias` tells whether
+    # something was taken down from a video with these bytes, and the present name would let it back in. It takes the
+    # checksum of the video alone, so no audio file is passed.
     suspects = files.select(_FILE_COLUMNS).filter(is_alias)
     checksums = checksum_reader.read(with_columns(suspects, audio_path=pa.nulls(len(suspects)))).to_pylist()
     is_alias[is_alias.copy()] = [

@@ -1,4 +1,8 @@
-"""Compute the checksums of source files, for cases in which a directory listing says too little to identify them."""
+"""Compute the checksums of source files, for cases in which a directory listing says too little to identify them.
+
+A checksum is the text ``size:crc32c``. If the source has a separate audio file, that file's checksum follows after a
+``+``.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -31,6 +35,8 @@ class SourceChecksumReader:
 
     def __init__(self, join: Callable[[], object] = lambda: None) -> None:
         self._join = join
+
+        # Within a ``use_listing_cache`` block, all readers share this dictionary. Outside one, each gets its own.
         self._checksum_cache = get_listing_cache().checksums
 
     def read(self, sources: pa.Table) -> pa.Array:
@@ -43,6 +49,9 @@ class SourceChecksumReader:
         unread = [files for files in dict.fromkeys(requested) if files not in self._checksum_cache]
         if len(unread) >= _MIN_FILES_FOR_CLUSTER:
             self._join()
+
+        # ``map_tasks`` keeps the order, and can spread the batches over a connected cluster. None turns its progress
+        # display off, because the files are counted below.
         batches = [unread[start : start + _FILES_PER_TASK] for start in range(0, len(unread), _FILES_PER_TASK)]
         checksums = (checksum for batch in map_tasks(_read_batch, batches, None) for checksum in batch)
         # A node of the cluster may lack a file, so retry each failure in this process.
@@ -66,6 +75,8 @@ def _read_batch(batch: Sequence[_SourcePaths]) -> list[str | None]:
 
 def _try_read_checksum(video: str, audio: str | None) -> str | None:
     """Return the checksum of a video and its audio file, or None if they cannot be read or fetched."""
+    # Only the clip's paths are read, so its dataset and key can be empty. ``current()`` has the storage settings in
+    # effect.
     with suppress(VideoError, FetchError):
         return read_checksum(Clip("", "", video, audio_path=audio), current().config)
     return None

@@ -4,6 +4,8 @@ A local file is used in place. Remote files and members of archives are copied, 
 of numbered frames are joined into one copy. A copy is kept only while it is needed.
 
 A file's *checksum* is the text ``size:crc32c``. Its *probe* holds its properties, such as frame sizes and timestamps.
+A *clip* names a source video, a time span in it, and optionally a separate audio file. *Workers* are the processes of a
+Ray cluster that curate clips, and a *node* is one of its machines.
 """
 
 import hashlib
@@ -80,6 +82,8 @@ class LocalSource:
 
     def __init__(self, clip: Clip, config: StorageConfig) -> None:
         self.clip = clip
+
+        # This object retries transfers, and owns the temporary folder that holds the copy.
         self._attempts = Attempts(config)
         self._copy: Path | None = None
         self._error: Exception | None = None
@@ -115,6 +119,9 @@ class LocalSource:
             except Exception as error:
                 self._error = error
                 raise
+
+            # On a cluster, offer the copy to this node's cache of sources, if it has one, so that it need not be
+            # downloaded again.
             if is_connected():
                 from faceloom.runtime._keepers import offer_to_node_cache
 
@@ -138,6 +145,9 @@ class LocalSource:
             return
         old_version, checksum = self._version_and_checksum
         new_version = _stat_version(old_version.path)
+
+        # The file is unchanged if it has the same modification time and checksum. Checksums are cached by version, so
+        # the file is normally read again only if its metadata differs.
         with suppress(FileNotFoundError, PermissionError):
             if (
                 new_version is not None
@@ -235,12 +245,18 @@ class _LastSourceCache:
         self._probe_with_audio: tuple[Probe, object, Probe] | None = None
         """The last input probe of :meth:`with_audio`, the version of the audio file, and the result."""
         self.judged_audio: str | None = None
-        """The checksum that the audio file of the open clip must have, if that is known."""
+        """The checksum that the audio file of the open clip had when it was curated, which the caller sets after
+        :meth:`open`.
+
+        It is empty if there was no such file then, and None if it is unknown, in which case any file is accepted.
+        """
 
     def open(self, clip: Clip) -> LocalSource:
         """Return the source of ``clip``, reusing the last copy if possible. It is valid until the next call."""
         last_source = self._last
         self.judged_audio = None
+
+        # Only a fetched copy is worth keeping. Its count of retries starts again, because it is reported per clip.
         if (
             last_source is not None
             and last_source.clip.path == clip.path
@@ -267,6 +283,8 @@ class _LastSourceCache:
         if version is None:
             return probe(path)  # This raises an error that names the cause.
         if self._probed is None or self._probed[0] != (version, salvage):
+            # The suffix may be wrong. A file that begins like a video, or that is only a placeholder for the real file,
+            # is probed as a video.
             as_photo = (
                 photos
                 and is_photo(path)
@@ -300,6 +318,8 @@ class _LastSourceCache:
             or self._probe_with_audio[0] is not probed
             or self._probe_with_audio[1] != version
         ):
+            # A file beside the video with the same name may be just an extract of the video's audio. If its sample rate
+            # is lower, ``is_beside`` lets the video's own audio be used instead.
             has_same_stem = clip.path.rpartition(".")[0].casefold() == clip.audio_path.rpartition(".")[0].casefold()
             try:
                 self._probe_with_audio = probed, version, with_audio_file(probed, path, is_beside=has_same_stem)

@@ -4,6 +4,9 @@ The *ledger* is a dataset's table of per-clip results. It is written in *blocks*
 the number of a block. A source is normally verified by the checksum in its ledger row. Older datasets lack that, so the
 checksum is then taken from the block's stored analysis. If that has none either, the source's frames are compared with
 a sample that was cut from it.
+
+A source's *probe* holds its properties, such as frame sizes and timestamps. A :class:`_LastSourceCache` fetches a
+source if it is remote, and keeps the latest copy and probe.
 """
 
 from collections import defaultdict
@@ -107,6 +110,8 @@ class CuratedSource:
             curated_checksum = self.find_checksum()
             current_checksum = source.read_checksum(clock)
             refusal = f"{self.clip.path} is not the file that was curated"
+
+            # The audio file is verified later, by ``sources.with_audio``, against ``judged_audio``.
             if curated_checksum:
                 video_checksum, _, sources.judged_audio = curated_checksum.partition("+")
                 if current_checksum != video_checksum:
@@ -158,6 +163,8 @@ class SourceFinder:
         clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
         traces = None
         if not row["file_checksum"] and part is not None:
+            # Only a kept row has a sample. The row of a further sample names its input clip in ``of_clip``, which is
+            # null in the clip's own row.
             sample = row["clip_id"] if row["outcome"] == "kept" else None
             traces = _SourceEvidence(
                 self._root, part, row["of_clip"] or row["clip_id"], sample, self._config.sample_video.crf
@@ -221,6 +228,9 @@ class SourceOpener:
             SourceChangedError: If the file is not the curated one, or changes during the ``with`` block.
         """
         path = judged.clip.path
+
+        # Move this source to the end, as the most recently used. Closing an older cache releases its copy, but keeps
+        # its probe.
         sources = self._caches[path] = (
             self._caches.pop(path) if path in self._caches else _LastSourceCache(self._storage)
         )

@@ -1,4 +1,7 @@
-"""Read frames from the source of a curated clip, whether that is a photo or a video."""
+"""Read frames from the source of a curated clip, whether that is a photo or a video.
+
+The source is fetched if it is remote, and is verified to be the file from which the dataset was made.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -25,6 +28,7 @@ def read_source_frames(
         FetchError: If the storage does not deliver it.
     """
     with opener.open(curated) as (probed, _):
+        # Take the first frame at or after each time, with a tolerance for rounding, or else the last frame.
         indices = np.searchsorted(probed.pts_s - probed.pts_s[0], np.asarray(times_s) - SAME_INSTANT_S)
         indices = indices.clip(max=len(probed.pts_s) - 1)
         yield from FrameReader(detect_interlacing_around(probed, indices) if decomb else probed).frames(indices)

@@ -6,6 +6,8 @@ This module uses the following terms:
 - The *ledger* is the table of per-clip results. It has one file, or *fragment*, per block.
 - A *revision* is a clip that was processed again, and has a new id.
 - A *fingerprint* is a hash of the settings and models behind one group of a sample's fields.
+- A block's samples are stored in a tar file, whose *index* says where each field of each sample lies.
+- A clip's *analysis* is a set of tables with its shots, faces, landmarks and measurements.
 """
 
 import hashlib
@@ -82,10 +84,15 @@ class ReusableAnalysis:
         Raises:
             UserError: If a ledger fragment cannot be read.
         """
+        # Use the blocks that have both a stored analysis and a ledger fragment, which marks a block as finished.
         parts = sorted(set(list_analysed_parts(dataset)).intersection(list_committed_parts(dataset)))
         record = DatasetRecord.load(dataset)
         ids_by_part = []
         revised = {}
+
+        # A clip's further samples have rows too, which name the clip in ``of_clip``, and which ``manifest_rows`` drops.
+        # The identity columns are those from which an id is computed. They are needed to find a revised clip's original
+        # id.
         columns = ["clip_id", "of_clip", *(_IDENTITY_COLUMNS if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
             ids_by_part.append(_clip_ids_to_uint64(rows["clip_id"].to_pylist()))
@@ -99,6 +106,8 @@ class ReusableAnalysis:
         ids = np.concatenate([np.empty(0, np.uint64), *ids_by_part])
         order = np.argsort(ids)
         part_numbers = np.repeat(np.array(parts, np.int32), [*map(len, ids_by_part)])
+
+        # Groups of fields may have tar files of their own, called layers. Reusable fields are read from the base layer.
         indexes = {file.part: file.index_sha256 for file in record.shards if file.layer == BASE_LAYER}
         return cls(
             str(dataset.absolute()),
@@ -154,6 +163,9 @@ class ReusableAnalysis:
             tables = {} if part is None else _open_block_analysis(self, part).read_clip_tables(clip_id)
         except AnalysisError as error:
             return {}, ClipReuse(damage=str(error))
+
+        # This table has a row for each run of the clip's frames (not for each block), with the checksum that the source
+        # had then.
         if PARTS.name in tables and set(tables[PARTS.name]["source"].to_pylist()) != {source}:
             return {}, ClipReuse(changed=True)
         renamed_tables = {
@@ -190,6 +202,7 @@ def _load_block_index(earlier: ReusableAnalysis, part: int) -> LayerIndex | None
     """
     path = index_path(location(earlier.root), part)
     try:
+        # An unfinished dataset has recorded no hashes yet, so its index is accepted as it is.
         is_expected_index = earlier.indexes.get(part) in (None, hashlib.sha256(read_bytes(path)).hexdigest())
         return read_index(path) if is_expected_index else None
     except (DamageError, OSError, UserError):

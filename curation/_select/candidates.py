@@ -3,6 +3,10 @@
 A *window* is a half-open range of analysed frames. A *measure* is a plug-in that scores windows; it runs later, and
 adds its results to the :class:`Candidate`. The *census* is the sparse face detection that precedes tracking, and the
 *ledger* is the table of per-clip results.
+
+A :class:`FollowedClip` is one tracked face. Its ``track.record.found`` marks the frames that have landmarks, and its
+``clear`` is False near a second person whose frames must be left out. Its ``shots`` are the runs of frames that meet
+both conditions and contain no cut, in which the face may be lost for up to ``character.max_gap`` frames.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -81,6 +85,8 @@ def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationCon
     The latest start is tried first. If the shot has room, that is the start of the sample itself.
     """
     is_usable = clip.track.record.found & clip.clear
+
+    # The duration counts from the first frame to the last, which takes one frame more.
     length = round(config.window.longer_s * clip.sampling.fps) + 1
     for shot_start, shot_stop in clip.shots(config.character.max_gap):
         if shot_start <= sample.start and sample.stop <= shot_stop:
@@ -111,6 +117,9 @@ def _build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], confi
 def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConfig) -> Candidate:
     """Turn a trial into a candidate, which computes all its statistics and interpolates short gaps in its landmarks."""
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
+
+    # These are the things that the crop should leave out. ``large`` holds the heads of the neighbours that it must not
+    # show. A field is None if that kind of thing was not searched for.
     surroundings = trial.around
     return Candidate(
         *trial.window,
@@ -128,6 +137,9 @@ def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationCon
 def _is_alone_in_window(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
     """Return whether at most ``character.max_contested_run`` census frames within the window show a second person."""
     times_s = clip.sampling.times_s
+
+    # These are the times of the census frames with a second person. There are none if crops avoid other people instead,
+    # as with ``character.each``.
     contested_s = clip.census.contested_s
     is_in_window = (contested_s >= times_s[window[0]]) & (contested_s <= times_s[window[1] - 1])
     return bool(np.count_nonzero(is_in_window) <= config.character.max_contested_run)

@@ -36,6 +36,7 @@ def count_analysed_frames(frames: int, fps: int, analysed_fps: float) -> int:
         fps: The frame rate of the exported clip.
         analysed_fps: The frame rate of the analysis.
     """
+    # The tiny addend keeps a whole number from being rounded down because of floating-point error.
     return int((frames - 1) / fps * analysed_fps + 1e-6) + 1
 
 
@@ -47,6 +48,9 @@ def map_window_frames_to_seconds(config: CurationConfig) -> dict[int, float]:
     export = config.export
     window = config.window
     clip_frames_by_length = {}
+
+    # ``export.frames`` is in ascending order. The longest clip gets the full ``window.frames``. Each shorter one gets
+    # the frames that it needs, kept between ``window.min_frames`` and ``window.frames``.
     for frames in export.frames:
         min_length = max(count_window_frames(frames, export.fps, config.video.fps), window.min_frames)
         clip_frames_by_length[window.frames if frames == export.frames[-1] else min(min_length, window.frames)] = frames

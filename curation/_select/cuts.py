@@ -4,6 +4,11 @@ Here a *cut* is not a shot change, but a reviewer's decision that some time span
 *place* names that time span and face. A *lane* is one face tracked through one shot, and a *window* is a range of a
 lane's analysed frames that becomes a sample. The automatically chosen windows are kept, unless a cut overlaps or
 replaces them.
+
+The analysis of a lane stops as soon as a rule (filter) fails. ``lane.ended`` is then that rule, ``lane.cause`` holds
+its statistics, and ``lane.followed``, the tracked face, may be None. A cut there must therefore have the face tracked
+first. A lane whose ``number`` is None is a time span in which no person is known. ``lane.face`` and ``cut.crop`` are
+boxes ``(x0, y0, x1, y1)`` in fractions of the frame.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -150,6 +155,8 @@ def _make_window(
     record = lane.followed.track.record
     bounds = CutBounds.from_span(lane.frame_time_s(0), lane.frame_time_s(len(record)), config)
     start, stop = _find_frames(lane, bounds, cut.places[0], config)
+
+    # A window may be longer than a sample, which shows only its first ``FRAMES`` (49) frames.
     if record.found[start:stop][:FRAMES].sum() < _MIN_FRAMES_WITH_FACE:
         raise UserError(FACE_NOT_FOUND_MESSAGE)
 
@@ -159,8 +166,11 @@ def _make_window(
         clip = _SingleShotClip(**{field.name: getattr(clip, field.name) for field in fields(clip)})
         shot = (0, len(record))
 
+    # If the reviewer drew no box, the crop is chosen automatically.
     crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), bounds.sizes)
     window = _build_candidate(clip, WindowTrial(clip, shot, (start, stop), config, crop), config)
+
+    # Interpolate the landmarks across gaps of any length, because the rules do not limit them here.
     window = replace(window, record=interpolate_missing(window.record, stop - start))
     window = create_judge(replace(lane, followed=clip), others).measure_and_reframe(window)
     return replace(window, texts={**window.texts, CUT_COLUMN: cut.id})
@@ -175,6 +185,8 @@ def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config:
     Raises:
         UserError: If no span is long enough, and the clip already has the shortest allowed length.
     """
+    # ``frames`` counts frames at ``bounds.fps``. That is the export's rate if ``export.frames`` is set, in which case
+    # durations are compared below. Otherwise it is the rate of the analysis, and frames can be counted directly.
     t0_s, frames = bounds.fit(place)
     sampling = lane.sampling
     num_lane_frames = len(sampling.indices)
@@ -185,6 +197,7 @@ def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config:
             return stop - start >= frames
         return sampling._span_s(start, stop, lane.statistics["source_fps"]) >= min_span_s
 
+    # ``times_s`` is on the file's clock, whereas ``t0_s`` counts from the source's first frame, ``pts_s[0]``.
     nearest_frame = int(np.abs(sampling.times_s - lane.part.probed.pts_s[0] - t0_s).argmin())
     spans = ((start, stop) for start in range(nearest_frame, -1, -1) for stop in range(start + 2, num_lane_frames + 1))
     if (
@@ -202,7 +215,8 @@ def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) ->
     """
     lane = tiled.lane
     assert lane.followed is not None
-    # A window is a little longer than its clip. That margin must not displace a neighbouring window.
+    # A window is a little longer than its clip. That margin must not displace a neighbouring window, so end the span
+    # where the clip ends, but discount no more than the window's last two frames.
     start_s = lane.frame_time_s(window.start)
     (t0_s, t1_s) = cut.places[0].span_s
     clip_span_s = (
@@ -221,6 +235,8 @@ def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) ->
             overlap_s > OVERLAP_TOLERANCE_S or max(replaced_overlaps_s, default=0.0) > (other_end_s - other_start_s) / 2
         )
 
+    # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A lane that had no
+    # window has no signature (its fingerprint for finding duplicate footage) yet.
     track = lane.followed.track
     return replace(
         tiled,

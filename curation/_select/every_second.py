@@ -7,6 +7,11 @@ Terms:
   not overlap.
 - A *stretch* is a time span of one lane with one outcome: kept, rejected or unused.
 - A *measure* is a plug-in that scores windows, and a *signature* is a fingerprint for finding duplicate footage.
+- A *clip* is a row of the *manifest*, the list of inputs: a source video, a time span, and optionally a ``box`` that
+  singles out one face. Its id is computed from these, so each further sample needs a span or a box of its own.
+- A *loss* is the reason why one frame was rejected, and a *cut* is a window that a reviewer has chosen by hand.
+- A measure's result is *guessed* when selection is repeated from the stored analysis, without the footage, and the
+  result is not stored.
 """
 
 import itertools
@@ -63,7 +68,9 @@ def tile_shot(
             and stretches.
     """
     for lane in shot.lanes:
-        # If a rule has already ended the lane's analysis, all its frames are rejected.
+        # If a rule has already ended the lane's analysis, all its frames are rejected. ``faults`` has a reason for each
+        # frame if the lane was predicted to fail before tracking. Otherwise all frames get the rule ``ended``, with its
+        # statistics ``cause``.
         if lane.ended is not None:
             losses: list[FrameRejection | None] = [FrameRejection(*failure) for failure in lane.faults]
             yield TiledLane(
@@ -102,6 +109,7 @@ def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: Curation
         )
 
     # If the clip shows several people, the person whom the manifest names need not be the one in a given sample.
+    # ``is_person`` is False for lanes without a real person, such as those of posters and mirror images.
     has_several_people = sum(tiled.lane.is_person for tiled in lanes) > 1 and clip.box is None
     if has_several_people and clip.person_id is not None and clip.may_show is None:
         clip = replace(clip, person_id=None, may_show=clip.person_id)
@@ -120,6 +128,8 @@ def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: Curation
         )
 
     stretches = _build_stretches(lanes, {(sample.lane, sample.window.start): sample.clip.clip_id for sample in chosen})
+
+    # The clip's own result row is that of its first sample, and has no failed rule.
     first = chosen[0]
     return WindowSelection(
         first.window.statistics,
@@ -135,6 +145,7 @@ def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: Curation
 
 def _make_sample_clip(clip: Clip, lane: AnalysedLane, window: Candidate) -> Clip:
     """Return the clip of a further sample: the original, narrowed to the window's time span and, if needed, to its face."""
+    # People are numbered from 0 within a shot, so a number above 0 also shows that there are several.
     if clip.box is None and (lane.number or lane.statistics["people"] > 1):
         clip = replace(clip, box=lane.face)  # The windows of two people may have the same time span.
     return narrow_clip_to_window(clip, window, lane.sampling, lane.part.probed.pts_s[0])
@@ -211,6 +222,9 @@ def _iter_lane_stretches(tiled: TiledLane, samples: Mapping[tuple[AnalysedLane, 
     """
     lane = tiled.lane
     run_start = 0
+
+    # Group rejections by the name of their rule, whatever its value. Group all other causes by identity, so that
+    # adjacent windows stay separate.
     for _, run in itertools.groupby(
         _list_frame_causes(tiled, samples),
         lambda frame_cause: frame_cause.rule.rule if isinstance(frame_cause, FrameRejection) else id(frame_cause),

@@ -3,6 +3,13 @@
 The crop must show the head, and should leave out its *surroundings*: other people, faces on posters and in mirrors, and
 overlays such as captions. Other faces are known from the *census*, the sparse face detection that precedes tracking.
 With ``export.framing=auto`` and several export sizes, one size is chosen for all windows of a shot.
+
+The export sizes are the ``(width, height)`` pairs in ``export.sizes``, in which clips may be written for other
+trainers. ``export.small_size`` is a fallback for when none of them passes the rules (filters). ``export.with_sizes``
+returns settings that allow only the given sizes, and no fallback.
+
+``clip.neighbours`` holds the other people's faces. It is None if only the main person's best windows are selected, in
+which case a crop avoids only posters and mirrors.
 """
 
 from collections.abc import Sequence
@@ -41,6 +48,9 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
         if shot not in clip._crop_size_by_shot:
             clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, shot, config)
         export = export.with_sizes(clip._crop_size_by_shot[shot])
+
+    # If a searched crop fails, but one that is enlarged beyond ``crop.max_upscale`` would be good, that one is
+    # returned. The rejection then names the limit that the user could raise.
     return blame_enlargement(_frame_with_sizes(clip, window, export, config), config.export, config)
 
 
@@ -53,6 +63,8 @@ def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfi
     """
     start, stop = shot
     length = min(config.window.min_frames, stop - start)
+
+    # Spread windows of the minimum length evenly over the shot, about two per window length.
     window_starts = (
         np.linspace(start, stop - length, min(_MAX_TRIAL_WINDOWS, 2 * (stop - start) // length)).round().astype(int)
     )
@@ -73,9 +85,13 @@ def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfi
         single_size_export = export.with_sizes(size)
         crops = [_frame_with_sizes(clip, window, single_size_export, config) for window in windows]
         passing_crops = [framed for framed in crops if first_failure(framed.statistics, config) is None]
+
+        # Blemishes are flaws that no rule forbids, such as a possible logo or a part of somebody else's body.
         num_blemishes = sum(framed.around.count_blemishes(framed.crop, clip.census.content) for framed in passing_crops)
         if not config.crop.search:
             return len(passing_crops), -num_blemishes, preferred_sizes.count(size)
+
+        # With ``crop.search``, showing the whole head matters most: first among the passing crops, and then among all.
         whole_head_counts = (
             sum(shows_head(framed.crop, framed.subject, config.crop) for framed in group)
             for group in (passing_crops, crops)
@@ -88,6 +104,7 @@ def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfi
             preferred_sizes.count(size),
         )
 
+    # The first entry of a score is the number of good crops. The fallback wins only if it has more of them.
     best_size = max(export.sizes, key=score_size)
     return (
         small_size
@@ -106,6 +123,9 @@ def _frame_with_sizes(clip: FollowedClip, window: Span, export: ExportConfig, co
         clip, (float(clip.sampling.times_s[frames][0]), float(clip.sampling.times_s[frames][-1])), config
     )
     face_found = clip.track.record.found[frames]
+
+    # The subject is the face's boxes, its median height, and the area that may be shown. That area, ``content``, is the
+    # frame without its bars, or the face's panel of a split screen.
     subject = surroundings.make_subject(
         per_frame.boxes[frames][face_found], median(per_frame.heights_px[frames][face_found]), clip.census.content
     )
@@ -129,6 +149,8 @@ def find_people_around(
     bystander_heads: dict[str, list[Box]] = {kind: census.aside_heads(kind, *span_s) for kind in ASIDE}
     if neighbours is None:
         return Surroundings(bystander_heads)
+
+    # A crop must leave out a ``large`` neighbour, but may show a small one if it cannot be avoided.
     census_times_s = census.cast.times_s
     heads = [
         (neighbour.large, head) for neighbour in neighbours if (head := neighbour.get_head_box(census_times_s, *span_s))
@@ -136,10 +158,14 @@ def find_people_around(
     large_heads, small_heads = (
         [head for is_large, head in heads if is_large is wants_large] for wants_large in (True, False)
     )
+
+    # With this setting, faces on posters count as small heads, so showing one does not reject the window.
     if config.bystanders.allow_large:
         small_heads = small_heads + bystander_heads["poster"]
         bystander_heads["poster"] = []
     bodies = None if silhouettes is None else merge_silhouettes_between(silhouettes, census_times_s, *span_s)
+
+    # ``crop.search`` tries all scales and positions for the best crop. It needs automatic framing and export sizes.
     is_searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
     return Surroundings(bystander_heads, large_heads, small_heads, bodies, searched=is_searched)
 
@@ -149,7 +175,13 @@ def _find_surroundings(clip: FollowedClip, span_s: tuple[float, float], config: 
     surroundings = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
     if clip.neighbours is None:
         return surroundings
+
+    # The crop search can handle overlapping boxes, whereas the other methods get them merged.
     get_boxes = _list_boxes_during if surroundings.searched else merge_boxes_during
+
+    # ``clip.overlays`` comes from the analysis, and is None if overlays were not searched for. ``_probed_overlays``
+    # holds those that were found later, in the crops of the windows tried so far. Doubtful ones, the *signs*, may be
+    # things in the room, so they can move a crop but do not reject it.
     overlays = None if clip.overlays is None else get_boxes(clip._probed_overlays.sure + clip.overlays.sure, *span_s)
     signs = [] if clip.overlays is None else get_boxes(clip._probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
     passers = None if config.character.max_passer_share is None else merge_boxes_during(clip._passers, *span_s)

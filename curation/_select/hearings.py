@@ -33,6 +33,8 @@ def resolve_voice_source(
     """
     if not (config.find and probed.has_audio):
         return VoiceSource()
+
+    # These inputs are the cache key. ``SPEECH_FILE`` is the model that detects speech.
     inputs = [start_s, duration_s, config.quiet_db, sha256_of(SPEECH_FILE)]
     try:
         return store.get(

@@ -53,9 +53,12 @@ def predict_rule_failures(
     Even the shortest window contains a certain number of consecutive census frames. Each such run of census frames is
     therefore judged in place of the windows that contain it. If the runs are too short to judge, the result is None.
     """
+    # ``cast.times_s`` has the time of each census frame, and ``cast.main`` this person's face in it, or None.
     cast = person.census.cast
     sampling = lane.sampling
     seen_indices = np.flatnonzero(is_seen := np.array([face is not None for face in cast.main]))
+
+    # The divisor is the number of analysed frames per census frame.
     run_length = min(config.window.min_frames // max(1, round(sampling.fps / config.census.fps)), len(seen_indices))
     if run_length < _MIN_CENSUS_FRAMES:
         return None
@@ -103,6 +106,8 @@ def _predict_run_failure(
         }
         if first_failure(optimistic, config) is None:
             return None
+
+        # Report the failure of the first crop, which is the preferred one, with the estimates before their adjustment.
         if failure is None:
             failing_statistics = {
                 key: statistics[key] for key in optimistic if first_failure({key: statistics[key]}, config)
@@ -129,7 +134,10 @@ def _estimate_crop_statistics(
     subject = surroundings.make_subject(boxes_to_array([face.box for face in faces]), face_px, census.content)
 
     def measure_crop(crop: CropWindow) -> dict[str, float]:
-        # Estimate the head pose for a camera that looks at the centre of the crop.
+        # Estimate the head pose for a camera that looks at the centre of the crop. The points are fractions of the
+        # frame's size, with z in units of its width. Convert them to pixels, move the crop's centre to the middle, and
+        # divide by the size of the content (the frame without its bars, or the person's panel of a split screen). Only
+        # the pose is needed, so ``only`` asks for a single landmark.
         width, height = census.size
         _, _, w, h = census.content
         centred = (points * [width, height, width] - [crop.x + crop.w / 2, crop.y + crop.h / 2, 0]) / [w, h, w]
@@ -137,8 +145,13 @@ def _estimate_crop_statistics(
         num_outliers = math.ceil(len(census_indices) / 20)  # This many frames may lie above the 95th percentile.
         yaw_deg = np.sort(np.abs(head_pose_deg(pose)[:, 0])).tolist()
         yaw_statistics = {"yaw_p95_deg": yaw_deg[-1 - num_outliers], "yaw_p10_deg": yaw_deg[0]}
+
+        # The two flags ask for the face to be measured within the crop and, with automatic framing, for the crop's
+        # composition to be measured too.
         return SubjectCrop(crop, subject, surroundings, True, export.framing == "auto").statistics | yaw_statistics
 
+    # If the best crop fails, ``blame_enlargement`` may replace it with one that fails only because it is enlarged too
+    # much. That one comes first, so that the reported rule is the one that selection would report.
     best = frame_subject(crop_seed, subject, surroundings, export, config)
     yield measure_crop((blamed := blame_enlargement(best, export, config)).crop)
     if blamed is not best:

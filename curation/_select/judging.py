@@ -92,6 +92,9 @@ class WindowJudge:
         self.clock = clock
         self._prober = prober
 
+        # With ``analysis.defer_others``, other people are tracked only when the measure ``speaker`` needs their lips,
+        # which makes that measure costly too. These names apply only to Faceloom's own measures, and not to a user's
+        # measure of the same name.
         defers_others = config.analysis.defer_others
         costly_names = {*_COSTLY_MEASURES, SPEAKER_MEASURE} if defers_others else _COSTLY_MEASURES
         first_names, self._costly = (
@@ -100,7 +103,9 @@ class WindowJudge:
         self._measures = sorted(measures, key=lambda measure: measure.name not in first_names)
         self._all_statistics = all_statistics
 
-        # Listing the other people may track their faces, so it is put off until they are needed.
+        # Listing the other people may track their faces, so it is put off until a window is measured. With
+        # ``defer_others``, a lazy sequence is passed on as it is, and only a measure that reads its items pays for
+        # them.
         self._others = cache(lambda: others if defers_others and isinstance(others, Sequence) else list(others))
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
         """The text boxes and text results of each measured window, keyed by its ``(start, stop)``."""
@@ -117,6 +122,8 @@ class WindowJudge:
 
     def export_duration_s(self, window: Candidate) -> float:
         """Return the duration of the clip that is exported from ``window``, or 0 if it is not known."""
+        # ``export.frames`` lists the allowed clip lengths. Unless there are several, every clip lasts
+        # ``export.seconds``.
         if len(self.config.export.frames) < 2:
             return self.config.export.seconds
         span_s = self.clip.sampling._span_s(window.start, window.stop, self.statistics["source_fps"])
@@ -129,6 +136,9 @@ class WindowJudge:
         the judge was created with ``all_statistics``. Results that are not numbers are kept for
         :meth:`attach_annotations`.
         """
+        # The view is the object through which measures read the window. With ``voice.find``, creating the first view of
+        # a shot also searches for the audio file, track and channel that carry the voice, and for the gain that it
+        # needs. The result is the shot's ``_hearing``.
         with self.clock.step("sound") if self.config.voice.find else nullcontext():
             config = self.config
             view = self._shots.get_source_window(window, self._reader)
@@ -137,6 +147,8 @@ class WindowJudge:
         view.others = self._others()
 
         statistics: dict[str, float] = {}
+
+        # The voice may come from a separate audio file, so with ``voice.find`` the presence of audio is checked here.
         if config.voice.find and config.sound.required:
             statistics["no_audio"] = float(not view.shot.probed.has_audio)
         if gain_db := view.shot._hearing.gain_db:
@@ -148,6 +160,9 @@ class WindowJudge:
                 continue
             with self.clock.step(measure.name):
                 statistics |= measure(view)
+
+            # Once the lip sync has been measured, later measures must know by how much the sample's audio will be
+            # shifted.
             view.audio_moved_s = get_audio_delay_ms(replace(window, statistics=statistics), config) / 1000
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
         return statistics

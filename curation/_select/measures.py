@@ -209,6 +209,8 @@ class StoredMeasure:
                 self.unseen.append(UnmeasuredSpan(self.name, t0_s, t1_s))
             result = self._guess_result(t0_s, t1_s, nose)
 
+        # A measure that really runs records these on the window, where later measures and the caller read them. Do the
+        # same for a stored or guessed result.
         window.texts.update(result.texts)
         window._statistics.update(result.numbers)
         if result.text_boxes is not None:
@@ -225,6 +227,9 @@ class StoredMeasure:
         inputs = [self.kind.identity, shot.times_s, shot.fps, *_get_voice_source_key(shot)]
         if self._cached_transcriber is not None:
             return self.store.record_result(SPEECH, inputs, self._cached_transcriber.find_word_spans(shot))
+
+        # The measure is not loaded. A store without footage raises if the result is missing, instead of calling the
+        # lambda.
         try:
             return self.store.get(SPEECH, inputs, lambda: None)
         except NotAnalysed:
@@ -248,6 +253,8 @@ class StoredMeasure:
         def transcribe(audio: np.ndarray, language: str | None) -> WhisperResult:
             return self.store.get(WORDS, [self.kind.identity, audio, language], lambda: tools.whisper(audio, language))
 
+        # ``using`` gives a copy of the measure that works with other loaded tools, here with the caching
+        # ``transcribe``.
         return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=transcribe)))
 
     def _get_window_key(self, window: SourceWindow) -> list[object]:
@@ -256,18 +263,30 @@ class StoredMeasure:
         The crop is left out for measures that ignore it, so that their results can be reused for every size and framing.
         """
         frames_key = [_hash_shot(window.shot), window.start, window.length]
+
+        # These measures depend on neither the crop nor the audio. ``picture`` also depends on the face's panel, its
+        # rectangle in a split screen.
         if self.kind.is_ours and self.name in ("hands", "backlight", "cover", "picture"):
             return [*frames_key, window.shot._panel] if self.name == "picture" and window.shot._panel else frames_key
+
+        # ``company`` looks for people in the crop's background, and depends on whether the shot has other people. They
+        # do not count if the face has a panel to itself (``_is_alone``).
         if self.kind.is_ours and self.name == "company" and window.shot._is_alone:
             return [*frames_key, False, window.crop]
         if self.kind.is_ours and self.name == "company" and isinstance(window.others, OtherPeople):
             # This avoids tracking the other people just for the key.
             return [*frames_key, bool(window.others), window.crop]
+
+        # The remaining measures may read the other people's landmarks. All but ``text`` and ``words`` also depend on
+        # where the voice is read from.
         audio_key = [*frames_key, [*map(_hash_shot, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):
             audio_key += _get_voice_source_key(window.shot)
         if self.kind.is_ours and self.name in ("sound", "speaker", "acoustics"):
             return audio_key
+
+        # Any other measure, such as a user's, may also read the crop, the durations of the exported clip and of a
+        # longer window around this one, and the delay that corrects the lip sync.
         return [*audio_key, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
 
     @cached_property
@@ -311,6 +330,9 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
 
     Thresholds are left out of the identity, so that stored results stay valid when only a limit changes.
     """
+    # ``wanted_by`` is the config key that enables a measure, or None if it is off. ``_effects`` gives, for each
+    # setting, the statistics that become stale when it changes, so a setting without any does not affect the results.
+    # ``hash_refits`` hashes those of Faceloom's fitted weights that are not at their first version.
     for measure in built_in(config).values():
         if measure.wanted_by:
             settings = values(measure)
@@ -327,6 +349,8 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
             can_reject = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
             yield _MeasureSpec(measure.name, identity, has_limits=True, decides=can_reject, is_ours=True)
 
+    # Added measures are plug-ins, from the user or from Faceloom. ``declared.code`` holds the hashes of a user's code,
+    # and is empty for Faceloom's own.
     for declared in declarations(config):
         measure_settings: dict[str, Any] = leaves(config.measures.get(declared.name, {}))
         result_settings = {name: value for name, value in measure_settings.items() if name not in declared.thresholds}

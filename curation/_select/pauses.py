@@ -52,6 +52,9 @@ def shift_windows_to_pauses(
         get_duration_s: Returns the duration of the clip that is exported from a window.
     """
     shifted_windows = list(windows)
+
+    # A frame is usable if the face was found in it, and no second person is near. ``followed`` checks that a window has
+    # enough such frames.
     is_usable = clip.track.record.found & clip.clear
     shots = clip.shots(config.character.max_gap)
     max_shift = round(_MAX_SHIFT_S * clip.sampling.fps)

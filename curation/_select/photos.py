@@ -21,6 +21,8 @@ def select_photo(clip: Clip, faces: Sequence[tuple[float, ...]], config: Curatio
     Args:
         faces: The face boxes, as fractions of the photo's size.
     """
+    # Each of these statistics is certain to fail its rule. The reason is that the file has the same bytes as an earlier
+    # one, or else that it is a photo or, without a face, that it shows nobody.
     statistics = {"duplicate": 1.0} if clip.duplicate_of else {PHOTO_RULE: 1.0} if faces else {"face_run_s": 0.0}
     rejected = first_failure(statistics, config)
     assert rejected is not None

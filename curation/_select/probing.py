@@ -3,6 +3,10 @@
 A *window* is a range of analysed frames of one tracked face. The *patch probe* is a linear classifier on DINOv2 patch
 features, which finds overlays such as logos in cropped frames. Its detections are added to the face's known overlays,
 so later windows avoid them too. They are cached in the *store*, the stored analysis of the clip.
+
+A detection is *sure* (confident), in which case it can reject a window, or *doubtful*, in which case it can only move
+the crop. Both kinds are collected in ``clip._probed_overlays``, which :class:`WindowTrial` reads when it chooses a
+crop. If several export sizes are possible, ``clip._crop_size_by_shot`` holds the one that a shot's windows share.
 """
 
 from collections.abc import Iterable
@@ -61,6 +65,7 @@ class CropProber:
             if shot_span[0] <= window.start < shot_span[1]
         )
         for num_moves in range(_MAX_CROP_MOVES + 1):
+            # The result is a pair of lists, the sure and the doubtful detections.
             if not any(overlays := self._find_overlays(window)):
                 break
             clip._probed_overlays.sure.extend(overlays.sure)
@@ -90,9 +95,14 @@ class CropProber:
         crop = window.crop
         times_s = sampling.times_s[frames]
         indices = sampling.indices[frames]
+
+        # If the window has known overlays, the probe starts near its two ends instead of its middle. Once it has had a
+        # sure detection for this face, it is stricter about the border around an inset image, whose remains are less
+        # obvious.
         options = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed_overlays.sure)}
 
         # Remove the crop's black padding, which the probe could mistake for the border around an inset image.
+        # ``_region`` is the ``(x, y, w, h)`` of the source that the crop really shows.
         crop_without_bars = replace(crop, x=crop._region[0], w=crop._region[2])
 
         def render_frames(positions: np.ndarray) -> Iterable[np.ndarray]:

@@ -3,6 +3,13 @@
 The *subject* is the head that a crop must show during a window of frames, and its *surroundings* are what the crop
 should leave out, such as other people and overlays. If no regular size passes the rules, ``export.small_size`` is the
 fallback.
+
+A crop is either for clips that are exported to other trainers, in one of ``export.sizes``, or for a 3:2 training sample
+if no sizes are set. Two fields of the surroundings decide how it is chosen:
+
+- ``searched`` is True with ``crop.search``, automatic framing and export sizes, provided that the neighbours are known.
+- ``large`` lists the heads of the neighbours that the crop must leave out. It is None if the neighbours are not known,
+  which is the case when only the main person's best windows are selected.
 """
 
 import math
@@ -35,12 +42,18 @@ def choose_subject_crop(
         export: Used in place of ``config.export``, so that the caller can restrict the sizes.
     """
     min_face_fraction = config.character.min_face_window_share
+
+    # The search compares all scales and positions, and weighs the surroundings itself.
     if surroundings.searched:
         return search_crop(subject, surroundings, export, config.crop, min_face_fraction)
 
     def choose(subject: CropSubject) -> CropWindow:
         if export.sizes:
             return choose_export_crop(subject, export, config.crop.max_upscale, min_face_fraction)
+
+        # This is a training sample. With known neighbours, its crop also respects the minimum size of the face and,
+        # with automatic framing, may shrink to centre the head. Otherwise it is the default crop, moved away from the
+        # boxes to avoid.
         if surroundings.large is not None:
             crop = choose_sample_crop(
                 subject, crop_seed, config.crop, min_face_fraction, balanced=export.framing == "auto"
@@ -49,8 +62,12 @@ def choose_subject_crop(
             crop = choose_window_without(
                 subject.boxes, subject.face_px, subject.content, subject.avoid, crop_seed, config.crop
             )
+
+        # ``narrow_bars`` tightens a crop of which more than half would be black side bars. A build that was begun by a
+        # release without this fix has ``history.fixes`` 0, and must continue without it.
         return narrow_bars(crop, subject, config.crop) if config.history.fixes else crop
 
+    # This may call ``choose`` several times, with further neighbours or overlays added to ``subject.avoid``.
     return surroundings.choose_crop(subject, choose, config.crop)
 
 
@@ -66,6 +83,8 @@ def frame_subject(
         crop_seed: Seeds the random choices in the crop of a training sample.
         export: Used in place of ``config.export``, so that the caller can restrict the sizes.
     """
+    # The rules measure the face's position within the crop, except for the default crop, where they measure it within
+    # the source frame. With automatic framing, they also judge the composition (the last argument of ``SubjectCrop``).
     in_crop = surroundings.large is not None or bool(export.sizes)
     crop = choose_subject_crop(crop_seed, subject, surroundings, export, config)
     framed = SubjectCrop(crop, subject, surroundings, in_crop, in_crop and export.framing == "auto")
@@ -89,7 +108,8 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
         return framed
     subject = framed.subject
     max_upscale = config.crop.max_upscale
-    # Skip the sizes in which the head is so large that no crop around it could exceed the limit.
+    # Skip the sizes in which the head is so large that no crop around it could exceed the limit. ``_core_box`` is the
+    # part of the head that no crop should cut, in source pixels.
     sizes = [
         (w, h)
         for w, h in export.all_sizes
@@ -106,12 +126,17 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
         )
         trial = replace(framed, crop=crop)
         shows_whole_head = shows_head(crop, subject, limits.model_copy(update={"max_upscale": math.inf}))
+
+        # A rule whose statistic is NaN is skipped, so this checks all rules but the one on enlargement.
         return (
             trial if shows_whole_head and not first_failure(trial.statistics | {"upscale": math.nan}, config) else None
         )
 
+    # Try the loosest limit first, to give up early. Then take the strictest one that gives a good crop.
     if not sizes or not search_with_factor(_UPSCALE_LIMIT_FACTORS[-1]):
         return framed
     clean_framed = next(filter(None, map(search_with_factor, _UPSCALE_LIMIT_FACTORS)))
+
+    # If the original crop exceeds the limit too, replace it only with one that is enlarged less.
     is_better = framed.crop.upscale <= max_upscale or clean_framed.crop.upscale < framed.crop.upscale
     return clean_framed if clean_framed.crop.upscale > max_upscale and is_better else framed

@@ -63,9 +63,18 @@ class CutBounds:
             UserError: If even the shortest clip does not fit.
         """
         export = config.export
+
+        # Footage that is too short for a full sample may be allowed a lower ``window.min_frames``.
         window = config._fit_to_take(t1_s - t0_s).window
+
+        # With ``export.frames``, the cut becomes a clip for another trainer, with one of those lengths at the export's
+        # frame rate. Otherwise it becomes a training sample, with any allowed window length at the rate of the
+        # analysis.
         fps = export.fps if export.frames else config.video.fps
         lengths = export.frames or range(window.min_frames, window.frames + 1)
+
+        # This is the time that the span must still have after the clip's last frame begins. It is half a frame, or a
+        # whole analysed frame (less the rounding error of timestamps) if the clip must end by the last analysed frame.
         last_frame_s = 1 / config.video.fps - _TIMESTAMP_ERROR_S if export.frames and not whole else 0.5 / fps
         if not (
             fitting_lengths := tuple(length for length in lengths if (length - 1) / fps + last_frame_s <= t1_s - t0_s)
@@ -82,6 +91,8 @@ class CutBounds:
         within the bounds.
         """
         t0_s, t1_s = place.span_s
+
+        # A place may be up to half a frame too short.
         fitting_lengths = (length for length in self.lengths if (length - 0.5) / self.fps <= t1_s - t0_s)
         frames = max(fitting_lengths, default=self.lengths[0])
         return max(self.t0_s, min(t0_s, self.t1_s - frames / self.fps)), frames
@@ -97,6 +108,7 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: i
     Raises:
         UserError: If nothing can be cut there. The message gives the reason.
     """
+    # Find the piece's ledger row, and the index of the stretch that shows this face at the midpoint.
     row, index = SourcePieceIndex(root, [place], None if part is None else [part]).find(place)
     stretches = row["stretches"]
     middle_stretch = row["stretches"][index]
@@ -108,6 +120,7 @@ def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: i
     def is_same_lane(stretch: Row) -> bool:
         return (stretch["lane"], stretch["face"]) == (middle_stretch["lane"], middle_stretch["face"])
 
+    # Walk backwards and forwards from that stretch to the two ends of its lane.
     first, last = ([*takewhile(is_same_lane, side)][-1] for side in (stretches[index::-1], stretches[index:]))
     is_whole_piece = all(first["t0_s"] <= stretch["t0_s"] and stretch["t1_s"] <= last["t1_s"] for stretch in stretches)
     return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=is_whole_piece)
@@ -145,4 +158,6 @@ def fit_crop(box: Sequence[float], frame_size: Size, sizes: Sequence[Size]) -> C
         max(0, min(round((a + b - n) / 2), frame_side - n))
         for a, b, n, frame_side in ((x0, x1, w, frame_size[0]), (y0, y1, h, frame_size[1]))
     )
+
+    # ``review`` records who chose the crop. All its columns ``(x, x + w)`` may be shown, so it has no black bars.
     return CropWindow(x, y, w, h, "review", (x, x + w), size)

@@ -22,6 +22,7 @@ def get_audio_delay_ms(window: Candidate, config: CurationConfig) -> float:
     A negative delay moves the audio earlier. With ``sound.fix_sync``, an offset is corrected if it is both trusted and
     noticeable, or if it exceeds ``sound.max_unfixed_ms``.
     """
+    # The measures report these statistics. If they have not run or found no offset, nothing is shifted.
     offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
     is_confident = gain >= _MIN_SYNC_GAIN and abs(offset_ms) >= _MIN_CORRECTED_OFFSET_MS
     is_large = config.sound.max_unfixed_ms is not None and abs(offset_ms) > config.sound.max_unfixed_ms

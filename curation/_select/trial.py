@@ -2,7 +2,11 @@
 
 A *window* is a range of analysed frames of one tracked face that could become a sample. Many windows are tried and
 rejected, so stopping at the first failed rule saves time. The statistics here need no pixels, only the results of the
-analysis.
+analysis. Those are in a :class:`FollowedClip`, whose ``track`` and ``_per_frame`` hold arrays over its T frames.
+
+The rules (filters) *judge the crop* if ``export.sizes`` is set, or if the other people in the shot are known, as they
+are when every shot is filled with windows. The face's position and pose are then measured as the crop shows them.
+Otherwise they are measured in the whole image.
 """
 
 from collections.abc import Iterator, Mapping
@@ -112,6 +116,9 @@ class WindowTrial:
         """
         track = self._clip.track
         frames = self._frames
+
+        # ``_face_change`` covers only the area around the face, so a frozen face counts as frozen even if the rest
+        # moves.
         if self._judged_in_crop and track._face_change is not None:
             return np.asarray(np.minimum(track.change[frames], track._face_change[frames]))
         return track.change[frames]
@@ -124,6 +131,7 @@ class WindowTrial:
     @cached_property
     def _quality(self) -> dict[str, float]:
         """The fraction of frozen frames, and the median sharpness of the face."""
+        # The first frame's change is skipped, because it refers to a frame before the window.
         return {
             "frozen_share": float(np.mean(self.change[1:] <= self._config.quality.still_change)),
             "sharpness": median(self._clip.track.sharpness[self._frames]),
@@ -137,6 +145,9 @@ class WindowTrial:
         statistics = {}
         if self._config.quality.max_held_s is not None and clip._freeze_durations_s is not None:
             statistics["held_s"] = float(clip._freeze_durations_s[frames].max())
+
+        # ``_shown_before_s`` says when each frame's footage was last shown, as in a loop. A frame counts as replayed if
+        # that was within this window, or if it plays backwards, for which the value is infinite.
         if self._config.edits.replays and clip._shown_before_s is not None:
             statistics["replayed_share"] = float(
                 np.mean(clip._shown_before_s[frames] >= clip.sampling.times_s[frames.start])
@@ -150,6 +161,9 @@ class WindowTrial:
         frames = self._frames
         if {limits.max_clipped_share, limits.min_contrast, limits.max_colour_jump} == {None}:
             return {}
+
+        # These are, per frame, the overexposed fraction of the skin, the contrast, and the change of colour over the
+        # next ``COLOUR_JUMP_FRAMES`` frames. Only jumps that end inside the window count.
         clipped, contrast, jumps = self._clip._per_frame.light
         return {
             "clipped_share": percentile(clipped[frames], 75),
@@ -160,6 +174,8 @@ class WindowTrial:
     @cached_property
     def effective_fps(self) -> float:
         """The number of distinct frames per second in the source around the window, or infinity if it is not known."""
+        # ``changes`` holds the differences between all consecutive source frames, and not only between the analysed
+        # ones.
         if (changes := self._clip.changes) is None:
             return inf
         times_s = self._clip.sampling.times_s
@@ -202,14 +218,21 @@ class WindowTrial:
         aspects = clip._per_frame.mouth_aspects[frames]
         blendshapes = clip.track.record.blendshapes[frames]
         statistics = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+
+        # This statistic tells whether the head stays turned away for nearly the whole window.
         if self._config.motion.max_held_yaw_deg is not None:
             statistics["yaw_p10_deg"] = measure_held_yaw_deg(pose)
+
+        # A dataset that was begun without this statistic must continue without it.
         if self._config._has_expression_strength:
             statistics["expression_strength"] = measure_expression_strength(blendshapes)
 
         # With `motion.own`, camera motion and landmark noise do not count as motion of the person.
         if not self._config.motion.own:
             return statistics
+
+        # Either measure the noise from the jitter of ``rigid``, the landmarks that no expression moves, or guess it
+        # from the face's height and the colours of its skin.
         if self._config.motion.measure_noise:
             return keep_own_motion(statistics, pose, measure_jitter_cm(clip.track.rigid[frames]))
         return own_motion(statistics, pose, self._framed.subject.face_px, clip.track.skin[frames])
@@ -220,6 +243,8 @@ class WindowTrial:
         track = self._clip.track
         frames = self._frames
         (pose, _) = self._head
+
+        # ``skin`` and ``forehead`` hold the colours at fixed points of the face in each frame.
         is_occluded = occluded(track.skin[frames], track.forehead[frames], self._config.occlusion, pose)
         return {"occluded_share": float(is_occluded.mean())}
 

@@ -50,6 +50,9 @@ class ShotViews:
             # Callers that only measure audio provide no census (the sparse face detection that finds split-screen
             # panels).
             panel = clip.census._panel if clip.census else None
+
+            # `_panel` is the face's rectangle in a split screen, and `_is_alone` tells the measures that it shows no
+            # other face. `_skin` holds the colours at fixed points of the face in each frame.
             self._shots_by_start[shot_start] = Shot(
                 self._probed,
                 times_s,

@@ -126,6 +126,7 @@ def followed(found: np.ndarray, character: CharacterConfig) -> bool:
     Args:
         found: Whether the face was found in each frame of the window, ``[T]``.
     """
+    # This is a shortcut for the usual case. Only a required fraction above 1 could reject such a window.
     if found.all():
         return character.min_found_share <= 1
     gap_lengths = [stop - start for start, stop in runs_of(~found)]
