@@ -7,4 +7,5 @@ Each clip is filtered and ends up kept, rejected or failed. :mod:`faceloom.curat
 if __name__ == "curation":  # The package was imported by its former, top-level name.
     from faceloom._compat.names import answer
 
+    # Make the modules of this package importable under that name too.
     __path__ = answer(__name__, __file__)

@@ -15,8 +15,11 @@ from faceloom.weights.models import user_path
 def describe_missing_curation_models(config: CurationConfig) -> tuple[str, ...]:
     """Return one message per missing model, which names the model and says how to get it.
 
-    This checks the user-supplied models that are needed to compute a run's fingerprints. It loads none of them.
+    This checks the user-supplied models that are needed to compute a run's *fingerprints*, the hashes of the settings
+    and weights that determine its samples. It loads none of them.
     """
+    # Each lookup raises a UserError with the message if its model is missing. The `*_KEY` constants are the settings
+    # that the message names. `NETWORKS` has only those face recognition models that the user must supply.
     lookups: list[Callable[[], object]] = []
     if config.landmarks.backend == "smirk":
         lookups.append(partial(smirk_fingerprint, "landmarks.backend"))
@@ -24,8 +27,12 @@ def describe_missing_curation_models(config: CurationConfig) -> tuple[str, ...]:
         lookups.append(partial(user_path, network.file, MODEL_KEY))
     if config.people.find and (network := NETWORKS.get(config.people.model)):
         lookups.append(partial(user_path, network.file, PEOPLE_KEY))
+
+    # `wanted_by` is the setting that switches the audio checks on, or None if they are off.
     if config.sound.syncnet and config.sound.wanted_by:
         lookups.append(partial(user_path, SYNCNET_FILE, SYNCNET_KEY))
+
+    # The SigLIP model of the SkyReels-A1 paper is downloaded when it is needed. Any other must be there already.
     if config.face.encoder == "siglip" and not _is_paper_model(config.face.siglip_model):
         lookups.append(partial(_find_model_folder, config.face.siglip_model))
     messages = []

@@ -31,9 +31,12 @@ def estimate_worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, f
     Args:
         on_gpus: Whether the flow workers run on GPUs.
     """
+    # SMIRK (landmarks), MTCNN (the face detector besides BlazeFace) and SyncNet (lip sync) run in PyTorch.
     face_needs_torch = (
         config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet
     )
+
+    # `company` and `cover` are measures that come with Faceloom.
     has_small_models = config.overlays.thorough or not {"company", "cover"}.isdisjoint(config.measures)
     has_raft = config.flow.model != "none"
     has_siglip = config.face.encoder == "siglip"
@@ -45,6 +48,8 @@ def estimate_worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, f
         else _RAFT_GIB * has_raft + _SIGLIP_GIB * has_siglip
     )
     models_gib += _TORCH_GIB * (has_raft or has_siglip) + _CUDA_GIB * on_gpus
+
+    # The rest concerns the face worker. The result counts a bare flow worker as half of a bare face worker.
     measures_gib = _estimate_extra_face_gib(config) + _CUDA_GIB * bool(config.run.face.gpus)
     return _WORKER_GIB + max(
         _TORCH_GIB * face_needs_torch, _SMALL_MODELS_GIB * has_small_models
@@ -95,12 +100,18 @@ def size_face_pool(config: CurationConfig) -> FacePoolConfig:
     """
     pool = config.run.face
     extra_mib = round(_estimate_extra_face_gib(config) * 1024)
+
+    # Beyond `memory_mib` a worker abandons its clip, and beyond `recycle_mib` it is replaced after the clip.
     unset_limits = {"memory_mib", "recycle_mib"} - pool.model_fields_set
     return pool.model_copy(update={name: getattr(pool, name) + extra_mib for name in unset_limits})
 
 
 def _estimate_extra_face_gib(config: CurationConfig) -> float:
-    """Return the GiB that a face worker needs for the added measures it runs, and for a frame cache above the default."""
+    """Return the GiB that a face worker needs for the added measures it runs, and for a frame cache above the default.
+
+    *Added* measures (``own_measures``) are those from ``--measure`` or the section ``measures``. Each declares its
+    memory.
+    """
     frame_cache_gib = max(0, config.run.face.kept_mib - KEPT_MIB) / 1024
     return frame_cache_gib + sum(
         measure.memory_gib for measure in own_measures(config) if measure not in _list_pool_measures(config)

@@ -2,7 +2,15 @@
 
 The *manifest* lists the input clips. They are processed in *blocks* of consecutive clips. A block is *committed* by
 writing its *fragment* of the *ledger*, the table of per-clip results. Committed blocks stay as they are, and new clips
-go into new blocks after them. Clips that a *takedown* has removed are not added again.
+go into new blocks after them. Clips that a *takedown* (the permanent removal of footage or of a person)
+has removed are not added again.
+
+A *source* is a video file, identified by ``(dataset, source key)``, where ``dataset`` names the collection of footage
+that it comes from. A clip's ``duplicate_of`` is the key of another source with the same bytes, and gets it rejected.
+
+The dataset's *record*, ``dataset.json``, summarises its latest manifest: ``sha256`` identifies that manifest,
+``earlier`` has the number of clips in each block of the manifests before it, and ``clips`` and ``blocks`` are the
+totals over all manifests.
 """
 
 from collections.abc import Iterator, Mapping
@@ -113,11 +121,16 @@ def additions(
             leaves fewer clips than it has.
     """
     out = location(out)
+
+    # A `KeptOut` is false if nothing was taken down.
     taken_down = taken_down or kept_out(out)
     find_additions = partial(_find_additions, manifest, limit, out, taken_down=taken_down, continues=_continues)
+
+    # Without a record, any committed blocks in the folder count as those of earlier manifests.
     if before is None:
         return find_additions(_count_blocks(out)) if taken_down or _continues else None
 
+    # The dataset has only ever had this manifest, and `limit` adds no clips to it.
     is_same_manifest = manifest.sha256 == before.sha256
     if is_same_manifest and not before.earlier and not taken_down and manifest.count(limit) <= before.clips:
         return None
@@ -162,6 +175,8 @@ def _find_additions(
         UserError: If these blocks have clips and the manifest lists none of them, unless it lists a clip that was taken
             down or ``continues`` is set.
     """
+    # Collect the clips of each block, and the original of each clip that is a duplicate. `manifest_rows` drops the rows
+    # of a clip's further samples.
     committed_blocks = sorted(committed(out, num_blocks))
     block_sizes = [0] * num_blocks
     block_ids = []
@@ -175,7 +190,8 @@ def _find_additions(
             duplicate_rows = fragment.filter(fragment["duplicate_of"].is_valid()).to_pylist()
             original_by_clip_id |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in duplicate_rows}
 
-    # A clip with a box is also known if the ledger has it under the id of its time span alone.
+    # A clip with a bounding box around its person is also known if the ledger has it under the id of its time span
+    # alone, because earlier releases left the box out of the id.
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
     ledger_ids = _parse_ids(pa.chunked_array(block_ids, pa.string()))
     known_ids = np.sort(
@@ -197,6 +213,7 @@ def _find_additions(
             "(`faceloom build` also takes several manifests)"
         )
 
+    # Find the originals of the known duplicates that the manifest still lists, see `Additions._originals`.
     manifest_ids = (
         clip_id
         for _, batch in manifest._iter_row_batches(None, ["clip_id"])
@@ -231,6 +248,8 @@ def _classify_clips(
     for row_slice, rows in manifest._iter_row_batches(limit, ["clip_id"]) if len(known_ids) else ():
         ids = _parse_ids(rows["clip_id"])
         is_known[row_slice] = known_ids.take(np.searchsorted(known_ids, ids), mode="clip") == ids
+
+    # Exclude the clips that a takedown covers, and then those whose file is such footage under another name.
     is_new = ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)
     return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
 

@@ -8,6 +8,9 @@ Most sections are defined next to the code that they configure. This module comb
 - A measure's *declaration* is what a dataset records about it, such as its statistics and limits, without its code.
 - A dataset's *record* (``dataset.json``) stores its configuration as a nested mapping, called ``tree`` here. A resumed
   run must use the same settings, even if a newer release has other defaults.
+- A *build* (``faceloom build``) is a run that starts from the packaged config ``build``, called the *recipe* here.
+- A field with ``exclude_if`` is left out of the record while it has its default, so that adding a setting does not
+  change the record of a dataset that does not use it.
 - A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
 """
 
@@ -203,6 +206,7 @@ class CurationConfig(Section):
     @property
     def _fills_shots(self) -> bool:
         """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
+        # `character.each` follows every person in the picture, and then chooses windows as `window.tile` does.
         return self.window.tile or self.character.each
 
     @property
@@ -211,11 +215,13 @@ class CurationConfig(Section):
 
         A dataset that was begun without it continues without it, so that it gets the same bytes as before.
         """
+        # `history.fixes` is 0 for the behaviour of version 0.5.0, and higher for that of later releases.
         return bool(self.history.fixes) or self.motion.min_expression_strength is not None
 
     @property
     def _min_take_frames(self) -> int | None:
         """The setting ``window.min_take_frames``, or None if it is unset or has no effect."""
+        # `export.seconds` asks for clips of a fixed duration for another trainer. These do not get the lower minimum.
         frames = None if self.export.seconds else self.window.min_take_frames
         return frames if frames and frames < self.window.min_frames else None
 
@@ -261,7 +267,10 @@ def declarations(config: CurationConfig | None) -> list[MeasureDeclaration]:
 
 
 def _list_packaged_measures(config: CurationConfig) -> set[str]:
-    """Return the names of the added measures that come with Faceloom, excluding a user's measure with such a name."""
+    """Return the names of the added measures that come with Faceloom, excluding a user's measure with such a name.
+
+    A declaration's ``code`` holds the hashes of the user's code, so it is empty for a packaged measure.
+    """
     return config.measures.keys() - {declaration.name for declaration in declarations(config) if declaration.code}
 
 
@@ -304,6 +313,8 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
     Raises:
         UserError: If a measure cannot be used.
     """
+    # Keep the attached measures that have their code. One that was read from a dataset's record has only its
+    # declaration, and is created again below.
     measures = {declared.declaration.name: declared for declared in config._own if declared.code is not None}
     settings = {name: config.measures[name] for name in measures}
     for name, measure in added_measures(
@@ -352,6 +363,8 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
             else "to measure a dataset afterwards, see: faceloom measure"
         )
         raise UserError(f"{key}: the dataset was curated with no such setting; {hint}")
+
+    # Without a measure's code, its settings have not been validated. The declaration has the bounds of each threshold.
     for declaration in declarations(was):
         if declaration.name not in config.measures:
             raise UserError(f"measures.{declaration.name}: only a new run can leave it out; here, loosen its limits")
@@ -439,6 +452,8 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
         tree: The configuration in the dataset's record.
     """
     sections: dict[str, Section] = {}
+
+    # `model_fields_set` holds the settings that the user has set. A record that lacks a setting has the former default.
     for path, former_default in RELEASED_DEFAULTS.items():
         section_name, _, key = path.partition(".")
         section = sections.get(section_name, getattr(config, section_name))

@@ -131,6 +131,9 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
 
     landmarks_path = folder / DEMO[0].name
     retargeted_path = folder / f"{portrait.stem}.mp4"
+
+    # `DEMO[0]` is the woman's clip. The dataset's record is rewritten by each run, so its date stands for the
+    # dataset's.
     if _is_outdated(landmarks_path, dataset / RECORD_NAME):
         clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
         render_clip(

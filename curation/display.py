@@ -3,6 +3,9 @@
 The *manifest* lists the input clips. Long clips may be split into *pieces*, and clips are written in *blocks*. The
 *ledger* is the table of results. A clip's row describes its first *window* (a range of frames that can become a
 sample), and each *further window* has a row of its own. A *rule* is a filter with a threshold.
+
+*Face workers* analyse clips, *flow workers* add optical flow and face tokens (an embedding of the face), and *measure
+workers* run scoring plug-ins on GPUs.
 """
 
 from collections.abc import Mapping
@@ -39,10 +42,17 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         sizes: The number of workers in each pool.
     """
     manifest = plan.record.manifest
+
+    # If the run adds to a dataset, `additions.clips` counts the new clips, and `earlier` has the sizes of the existing
+    # blocks.
     additions_text = f"; {plan.additions.clips} new, {sum(manifest.earlier)} decided before" if plan.additions else ""
+
+    # `sizes` lists the clips per block if blocks are sized by duration, and is empty if they all have `block_clips`.
     block_size = f"up to {max(manifest.sizes)}" if manifest.sizes else manifest.block_clips
     flow_workers_text = f", {sizes.flow} {_name_flow_pool(plan.config.flow)}" if sizes.flow else ""
     measure_workers_text = f", {sizes.measure} measure" if sizes.measure else ""
+
+    # `_lacking` describes the models that the user must still supply. Without them, the run's fingerprint is not known.
     model_notes = ["some are missing; see below"] if plan._lacking else []
     model_notes += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
@@ -70,6 +80,8 @@ def _describe_footage(plan: CurationPlan) -> dict[str, str]:
     """Return the plan's row on the duration of the footage, or an empty dict if the run does not split clips into pieces."""
     if (pieces := plan._pieces) is None:
         return {}
+
+    # `unread` counts the clips that were left whole because their files were not read. `seconds` has 0 for them.
     unread_text = f"; not counted or cut yet: {pluralize(pieces.unread, 'clip')}" if pieces.unread else ""
     return {
         "footage": f"{pieces.seconds.sum() / 60:,.1f} min; "
@@ -105,7 +117,8 @@ def outcome_counts(ledger: pa.Table) -> list[tuple[str, str, int]]:
 
     Returns:
         Tuples ``(outcome, rule or error, count)``, ordered by outcome (kept, rejected, failed, unknown) and then by
-        descending count. The reason is empty if there is none.
+        descending count. The reason is empty if there is none. ``unknown`` is a clip without a sample that no rule
+        rejects under settings that were applied later.
     """
     reasons = pc.fill_null(pc.coalesce(ledger["rule"], ledger["error"]), "")
     table = pa.table({"outcome": ledger["outcome"], "because": reasons})
@@ -136,7 +149,8 @@ def outcome_table(ledger: pa.Table) -> Table:
 def _build_time_table(breakdown: TimeBreakdown) -> Table:
     """Return a table of the footage's duration by outcome and reason.
 
-    If counting each person separately gives more time, that total gets a column of its own.
+    Each of ``breakdown.costs`` is one outcome and reason. Its ``seconds`` is its part of the footage's duration, and
+    its ``full_seconds`` counts each person on screen separately. If that gives more time, it gets a column of its own.
     """
     total_s = breakdown.seconds
     notes = []
@@ -181,6 +195,7 @@ def print_clips(ledger: pa.Table, console: Console) -> None:
         table.add_column(column, justify="right")
     rows = ledger.to_pylist()
     for row in rows:
+        # A good photo gives no sample, so the ledger lists it as rejected by this rule. Do not show it as a rejection.
         if row["rule"] == PHOTO_RULE:
             table.add_row(Text(_format_source(row)), PHOTO_OUTCOME_LABEL)
             continue

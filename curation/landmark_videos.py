@@ -2,6 +2,10 @@
 
 :func:`render_clip` draws a sample's landmarks beside its frames. :func:`retarget` transfers the motion in a driving
 video to the landmarks of a portrait.
+
+A *record* holds the fitted face of each frame. A landmark *backend* (MediaPipe or SMIRK) turns it into points, in
+fractions of the source frame: ``own`` returns them as recorded, and ``onto`` returns those of a reference face with
+the record's expression and head rotation.
 """
 
 from collections.abc import Callable, Iterable
@@ -69,6 +73,8 @@ def render_clip(
     out = location(out)
     _check_style(style)
     check_writable(out)
+
+    # Do not overwrite a file unless it is a video that this command could have written.
     refuse_foreign(out, is_video)
 
     sample = kept_sample(dataset, clip)
@@ -135,6 +141,9 @@ def retarget(
     refuse_foreign(out, is_video, inputs=(portrait, driving))
 
     image = read_image(portrait)
+
+    # Find the largest face of the portrait, and follow one face through the driving video. `naming` adds the file's
+    # name to errors.
     with FaceReader(backend_name, "faceloom landmarks retarget") as reader:
         with naming(portrait, "portrait"):
             reference, _ = find_portrait(image, reader)

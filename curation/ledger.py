@@ -74,7 +74,12 @@ SCHEMA = pa.schema(
         pa.field("stretches", STRETCHES_TYPE),
     ]
 )
-"""The standard columns of the ledger. Added measures append their own."""
+"""The standard columns of the ledger. Added measures append their own.
+
+``rule``, ``value`` and ``threshold`` describe a rejection. ``stage``, ``error`` and ``message`` describe a failure: its
+step, the class of its exception and its text. The two cut columns concern windows that reviewers chose by hand. For
+the others, see :class:`Decision` and :func:`row`.
+"""
 _FRAGMENT_PATH_PATTERN = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
 """Matches the path of a ledger fragment. The groups are the dataset folder and the block number."""
 TELEMETRY_FOLDER = _TELEMETRY_FOLDER
@@ -90,6 +95,7 @@ class Decision:
     Each window after the first is treated as a clip of its own, with its own time span and its own decision.
 
     Attributes:
+        decoder: The video decoder that read the clip, if it is known.
         wall_s: The wall-clock seconds of each processing step.
         cpu_s: The CPU seconds of each processing step.
         of_clip: For a further window, the id of the manifest clip that it comes from. Otherwise None.
@@ -118,7 +124,9 @@ class Decision:
     searched for.
     """
     worn: bool = False
-    """Whether the worker's memory exceeds ``recycle_mib``, so that the engine should replace it. This is not stored."""
+    """Whether the worker's memory exceeds ``recycle_mib``, so that the engine (the scheduler of the run) should replace
+    it. This is not stored.
+    """
     retries: int = 0
     """How often fetching the source was retried. This is used for metrics, and is not stored."""
     traceback: str | None = None
@@ -143,7 +151,9 @@ class Decision:
     this.
     """
     _installation: str | None = None
-    """The id of the software installation, if the clip failed with an error that suggests a bug."""
+    """The id of the software installation, if the clip failed with an error that suggests a bug. A later run compares
+    it with its own, to retry the clip after a fix.
+    """
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -268,7 +278,8 @@ def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Itera
     files = [*map(location, paths)]
     remedy = "delete it and run the same `build` or `curate` command again, which decides its clips again"
 
-    # Fragments of a single dataset are read by block number, and any other files by path.
+    # Fragments of a single dataset are read by block number, so that they can come from its catalogue, a cache that
+    # holds many fragments per file. Any other files are read by path.
     matches = [match for file in files if (match := _FRAGMENT_PATH_PATTERN.fullmatch(str(file)))]
     if len(matches) == len(files) and len({match[1] for match in matches}) == 1:
         yield from read_ledger_parts(files[0].parent.parent, [int(match[2]) for match in matches], columns, remedy)

@@ -3,6 +3,9 @@
 The *face pool* analyses clips, and the *flow pool* computes optical flow and face tokens. The *census* is face
 detection on a few frames per second, and a *measure* is a plug-in that scores footage. Each listing maps a model's name
 in ``models.toml`` to the setting that asks for it.
+
+*Built-in* measures have their own sections of settings. Their ``wanted_by`` is the setting that switches them on, or
+None if they are off. *Added* measures (``own_measures``) come from ``--measure`` or the section ``measures``.
 """
 
 from faceloom.curation._audio.finding import VOICE_KEY
@@ -68,7 +71,10 @@ def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
 
 
 def _overlay_weights(config: CurationConfig) -> dict[str, str]:
-    """Return the models for finding overlays such as text, each with the setting that asks for it."""
+    """Return the models for finding overlays such as text, each with the setting that asks for it.
+
+    Of the text models, only the detector (``TEXT_FILES[0]``) is needed, and not the recogniser.
+    """
     segmentation_weights = {SEGMENTATION_FILE: "overlays.thorough"} if config.overlays.thorough else {}
     return {TEXT_FILES[0]: "overlays.find", **segmentation_weights} if config.overlays.find else {}
 

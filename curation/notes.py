@@ -35,6 +35,8 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     """
     if former_defaults := kept_defaults(given, plan.config):
         yield f"{plan.out} was begun with other defaults, which still apply to it: {', '.join(former_defaults)}"
+
+    # `refused` counts the manifest's clips that a takedown keeps out.
     if plan.additions is not None and plan.additions.refused:
         clips_text = pluralize(plan.additions.refused, "clip")
         yield f"{plan.out} takes nothing more from {clips_text} of {plan.manifest.path}, taken down wholly or in part"
@@ -53,6 +55,9 @@ def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Itera
     """Yield a note on the sources that are excluded only because their person has a name that was taken down, if any."""
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return
+
+    # The dict serves as an ordered set. The person columns hold the names that the manifest gives to a clip's people. A
+    # source that was itself taken down (`has`) is not listed.
     withheld_sources: dict[str, None] = {}
     for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSON_COLUMNS]):
         for column in _PERSON_COLUMNS:
@@ -88,7 +93,8 @@ def _describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
     num_small = 0
     for batch in ClipTable(dataset).iter_batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
         kept_statistics = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
-        # Earlier releases stored only these.
+        # `face_crop_share` is the face's height as a fraction of the crop's. Earlier releases stored only the face's
+        # height in the source, and `upscale`, the output pixels per source pixel. A missing value is NaN.
         face_fractions = kept_statistics["face_height_px"] * kept_statistics["upscale"] / HEIGHT
         if "face_crop_share" in kept_statistics:
             face_fractions = np.where(

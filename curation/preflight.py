@@ -10,6 +10,9 @@ questionable settings.
   per-clip results.
 - The *record* (``dataset.json``) holds a dataset's configuration, its division into blocks, and *fingerprints*: hashes
   of the code revision, settings and weights that determine each group of sample fields.
+- The record's ``manifest`` summarises the blocks. ``earlier`` has the number of clips in each block of earlier
+  manifests. The blocks of the latest manifest follow, with ``block_clips`` clips each or, if they are sized by
+  duration, with ``sizes`` clips. ``clips`` and ``blocks`` are the totals.
 - A *revision* of a dataset processes some clips again under new ids. A *takedown* removes footage for good.
 - The *face pool* analyses clips, and the *flow pool* runs RAFT and SigLIP. A *measure* is a plug-in that scores a
   *window*, a range of frames that can become a sample. Measures on GPUs can have their own *measure pool*.
@@ -268,6 +271,7 @@ def _prepare_plan(
     missing_model_messages = _check_models(config, out, old_record, is_shown=is_shown)
     models_to_fetch = to_fetch(weights(config))
 
+    # Combine what takedowns keep out of this dataset with what it inherits. A `KeptOut` is false if it is empty.
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
     _check_writable(out)
 
@@ -286,6 +290,8 @@ def _prepare_plan(
             all_revisions,
         )
         manifest = pieces.manifest
+
+        # The user's limit counts listed clips, but the plan's limit counts their pieces.
         clip_limit = limit and len(pieces.seconds)
     else:
         pieces = None
@@ -322,12 +328,17 @@ def _prepare_plan(
         new_clips = earlier.additions
     else:
         old_summary = None if old_record is None else old_record.manifest
+
+        # Revised clips have new ids, so their manifest may share no id with the ledger and yet belong to this dataset.
         may_continue = continues or (bool(all_revisions) and has_revised_clips(manifest))
         new_clips = additions(manifest, clip_limit, out, old_summary, taken_down, _continues=may_continue)
     if old_record is not None:
         record = _continue_record(old_record, record, new_clips)
     elif new_clips is not None:
         record = record.model_copy(update={"manifest": new_clips.summary(clips_per_block)})
+
+    # With pieces, the clips' durations are known, so size the blocks by them. If `record` is `old_record` itself, the
+    # run adds nothing to it, and its blocks stay.
     if pieces is not None and record is not old_record:
         if old_record is not None and _reset_block_sizes(old_record.manifest) == record.manifest:
             summary = old_record.manifest  # A resumed run keeps its blocks.
@@ -442,7 +453,8 @@ def _check_committed_fragments(
     if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
         unchecked_blocks -= earlier.done
     if unchecked_blocks and old_record is not None and old_record.config_fingerprint == record.config_fingerprint:
-        # These fragments had the checksums that the record lists.
+        # The catalogue is a cache of the fragments. When these were cached, they had the checksums that the record
+        # lists.
         unchecked_blocks -= Catalogue(out).list_stored_parts(LEDGER_CATALOGUE_TABLE)
     sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked_blocks)])
     for fragment, source in iter_with_progress(sources, len(unchecked_blocks), "block"):
@@ -454,6 +466,7 @@ def _refuse_lost_blocks(out: Path, old_record: DatasetRecord, committed_blocks: 
 
     A run that adds clips would otherwise write that block as an empty one.
     """
+    # An incomplete `old_record` is that of an unfinished addition. The complete dataset's own record is still on disk.
     sealed_summary = (old_record if old_record.complete else DatasetRecord.load(out)).manifest
     if lost_blocks := [
         block
@@ -485,6 +498,7 @@ def _load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_re
     happens only while the run's blocks may still change: the dataset is incomplete, and either none of the run's blocks
     is committed or there is a new revision (``is_revised``).
     """
+    # This is a structured array with the fields `clip` (the id as uint64) and `seconds` (NaN if unknown).
     lengths = load_stored_lengths(out)
     is_unknown = np.isnan(lengths["seconds"])
     if (old_record and old_record.complete) or not is_unknown.any():
@@ -674,7 +688,8 @@ def _size_face_and_flow_pools(
     if not (run.face.workers and run.flow.workers):
         _refuse_small_cluster(run, resources)
 
-    # Size the flow pool first, leaving CPUs for the face workers that are set, or for at least one.
+    # Size the flow pool first, leaving CPUs for the face workers that are set, or for at least one. `workers` is 0
+    # unless the user has set it. `fits(amount, need)` is the number of workers with this need that fit into the amount.
     num_cpus = resources.get("CPU", 0.0)
     face_pool_cpus = max(1, run.face.workers) * run.face.cpus
     if run.flow.workers:
@@ -832,7 +847,10 @@ def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | N
 
 
 def inside_noise(config: MotionConfig) -> list[str]:
-    """Return a note for each minimum on motion that is so low that a still face passes by noise alone."""
+    """Return a note for each minimum on motion that is so low that a still face passes by noise alone.
+
+    The setting ``min_X`` is the threshold of the statistic ``X``, whose ``noise`` is its measured value on still faces.
+    """
     notes = []
     for name, threshold in config.model_dump().items():
         statistic = STATISTICS.get(name.removeprefix("min_")) if name.startswith("min_") else None
@@ -852,6 +870,9 @@ def _compute_fingerprints(config: CurationConfig) -> dict[str, str]:
         mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies", "listing"}
     )
     selection_settings.get("analysis", {}).pop("defer_others", None)  # This setting does not change a sample.
+
+    # Collect the hashes of the models in use. `NETWORKS` has the face recognition models that the user supplies, and a
+    # built-in measure is on if it has a `wanted_by`.
     landmarker_hash = sha256_of("face_landmarker")
     detector_hashes = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector_hashes += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
@@ -865,6 +886,9 @@ def _compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     recogniser_hash = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))
     smirk_fingerprint = load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None
     runtime_settings = config.landmarks.model_dump(mode="json", include={"runtime"})  # This is empty by default.
+
+    # `revisions` holds the version numbers of the code that produces each group. They are unrelated to a dataset's
+    # revisions.
     return {
         "video": fingerprint(
             version=revisions.VIDEO,
@@ -923,9 +947,10 @@ def _dump_declarations(config: CurationConfig) -> dict[str, Any]:
 
 
 def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
-    """Raise :class:`UserError` if ``people.find`` is on but cannot work.
+    """Raise :class:`UserError` if ``people.find``, which groups the faces by identity, is on but cannot work.
 
-    It needs every shot to be analysed, and with ``needs_model`` also the file of a user-supplied recognition model.
+    It needs the faces of every shot to be tracked (``window.tile`` or ``character.each``), and with ``needs_model``
+    also the file of a user-supplied recognition model.
     """
     if not config.people.find:
         return
@@ -1027,12 +1052,18 @@ def _continue_record(
         new_record: The record that the run would have if it started afresh.
         new_clips: The clips that the run adds, or None if it uses its whole manifest.
     """
+    # Carry over the ledger rows that no longer count because their clips left the manifest (`unlisted`), and the
+    # replaced rows that count again (`restored`).
     new_record = new_record.model_copy(update={"unlisted": old_record.unlisted, "restored": old_record.restored})
     if new_clips is None:
         return new_record.model_copy(update={"complete": old_record.complete})
     manifest = new_clips.summary(new_record.manifest.block_clips)
     if manifest == _reset_block_sizes(old_record.manifest) or (old_record.complete and not new_clips.clips):
         return old_record
+
+    # A dataset's checksum changes when it grows. `continues` lists its earlier checksums, so that what was derived from
+    # it stays valid. `grown_from` maps them to the number of blocks at that time, which a training run that began then
+    # keeps reading.
     earlier_checksums = (*old_record.continues, old_record.checksum) if old_record.complete else old_record.continues
     licences = tuple(sorted({*old_record.licences, *new_record.licences}))
     grown_from = (
@@ -1090,6 +1121,8 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
         and not kept_out(out)
     ):
         changes += differences(old_summary.model_dump(), new_summary.model_dump(), "manifest")
+
+    # The fingerprints also cover the settings, so report them only if nothing else explains the difference.
     if not changes:
         changes = differences(old_record.fingerprints, new_record.fingerprints, "made by (revision, weights)")
     if changes:

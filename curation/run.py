@@ -10,7 +10,12 @@ that needs no model. When all clips of a block are processed, the block is writt
 
 :mod:`faceloom.runtime.engine` takes care of calls, lost workers and memory. The *driver* is the process that runs the
 command, and its *lease* is a lock file that keeps a second driver out. On a cluster, each node may run its own engine
-with a *deputy*, a copy of the :class:`Runner`.
+with a *deputy*, a copy of the :class:`Runner`. The engine calls the runner's methods ``name``, ``identity``,
+``verdict``, ``given_up``, ``write``, ``decided`` and ``committed``.
+
+A clip's first window shares the clip's decision. Each *further window* has its own, whose ``of_clip`` names the clip. A
+clip's *analysis* is its shots, faces, landmarks and scores. *Pieces* are the parts into which long clips may be split;
+only a run with pieces knows the clips' durations beforehand.
 """
 
 import dataclasses
@@ -106,6 +111,7 @@ class Runner:
         self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
         self._watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
+        """Holds the lease and displays the progress. Its ``check`` raises if another driver has taken over."""
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_count_committed_clips(plan))
         self.progress._pool_names = {"flow": _name_flow_pool(plan.config.flow)}
         self._undecided_s: dict[str, float] = {}
@@ -118,6 +124,7 @@ class Runner:
         """The pool of workers that run measures (plug-ins that score windows) on GPUs, if there is one."""
         self._captioning = _captioning
         self._written = dict[int, WrittenBlock]()
+        """The checksums of the blocks that this run has committed, by block number."""
         self._attempted: set[int] = set()
         """The blocks that may already have files from an earlier attempt of this run."""
 
@@ -136,6 +143,8 @@ class Runner:
     def _run(self) -> None:
         """Clean up after earlier runs, process the remaining blocks and seal the dataset. The caller holds the lease."""
         plan = self._plan
+
+        # A takedown removes footage for good. The plan excludes only what had been taken down when it was made.
         if kept_out(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
             raise UserError(
                 f"clips were taken down from {plan.out} since this run was planned; run the same command again"
@@ -144,6 +153,7 @@ class Runner:
         plan = self._plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
         self.progress.decided = _count_committed_clips(plan)
 
+        # Delete what interrupted runs have left: temporary files, and the analysis of blocks that were never committed.
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
@@ -152,12 +162,16 @@ class Runner:
             from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 
             _remove_unfinished_blocks(plan.out)
-        # The old record stays in force, and may list blocks that are written again. Delete the cached tables of those.
+        # This run adds to a complete dataset, so its record (the dataset's description) goes into a separate file. The
+        # old record stays in force, and may list blocks that are written again. Delete the cached tables of those.
         if plan.record_name != RECORD_NAME:
             remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)
 
+        # Save the record without the checksums of shards and fragments, which sealing fills in.
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
+
+        # Store the clips' durations, so that later runs need not read them again.
         if plan._pieces is not None:
             store_lengths(plan.out, plan._pieces.lengths)
 
@@ -234,6 +248,7 @@ class Runner:
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
             if is_streaming:
                 return worker._decide_as_stream.options(num_returns="streaming").remote(clip)
+            # The objects are the list of decisions, one draft per possible window, and the analysis if it is stored.
             return worker.decide_as_objects.options(num_returns=1 + max_windows + run.store_analysis).remote(clip)
 
         def sizes(resources: Mapping[str, float]) -> tuple[int, ...]:
@@ -242,6 +257,10 @@ class Runner:
 
         max_windows = config.window.most
         is_streaming = max_windows > _MAX_WINDOWS_WITHOUT_STREAM
+
+        # The fifth argument is the number of samples to budget memory for per clip. `allow` opens the clip first, and
+        # extends the deadline to suit it. `source` and `_files` tell the engine which files a clip needs, so that it
+        # can choose a node.
         face_pool: PoolSpec[Clip, Decision] = PoolSpec(
             "face",
             self._sizes.face,
@@ -343,11 +362,15 @@ class Runner:
         return clip.clip_id
 
     def verdict(self, decision: Decision) -> Verdict:
-        """Tell the engine how to count a decision. Only a kept clip moves on to the next pool."""
+        """Tell the engine how to count a decision. Only a kept clip moves on to the next pool.
+
+        ``worn`` asks the engine to replace the worker, because it uses too much memory.
+        """
         failure = _get_failure(decision)
         if failure is not None:
             return Verdict.failed(failure, worn=decision.worn)
         if isinstance(decision.outcome, Rejected):
+            # A good photo gives no sample, so the rule `PHOTO_RULE` rejects it. Do not count it as a rejection.
             rule = decision.outcome.rule
             return Verdict(
                 PHOTO_OUTCOME_LABEL if rule == PHOTO_RULE else f"rejected: {rule}", passed=False, worn=decision.worn
@@ -374,6 +397,9 @@ class Runner:
         self._watch.check()
         root, config, run_fingerprint, encoder_fingerprint = self._output
         decisions, samples = _drop_duplicate_windows([*map(self._tag_with_installation, decisions)], samples)
+
+        # With `face.per=shot`, all samples of one person in one shot get the face tokens of the first. The writer
+        # copies them.
         add_tokens = (
             partial(iter_samples_with_tokens, config=config, planned=encoder_fingerprint)
             if config.face.per == "shot"
@@ -385,6 +411,8 @@ class Runner:
         describe = captioning.describe if captioning and block not in captioning.captioned else None
         statistics = own_statistics(config)
         texts = own_texts(config)
+
+        # A dataset that was begun without this statistic continues without its column.
         omitted_columns = () if config._has_expression_strength else ("expression_strength",)
 
         def call_writer(writer: Callable[..., Any], is_first_attempt: bool) -> Any:
@@ -403,7 +431,8 @@ class Runner:
                 describe,
             )
 
-        # After a failed sample, the writer may have to load SigLIP, so leave that case to a task.
+        # If the sample whose face tokens others share has failed, the writer must load the face encoder (SigLIP). So
+        # leave any block with a failure to a task.
         if self._writes_here and not any(map(_get_failure, decisions)):
             # Write in a thread, which Ctrl-C does not interrupt. After an error, fall back to a task: it meets the same
             # error again, and the engine then handles it.
@@ -421,6 +450,9 @@ class Runner:
         clip = decision.clip
         failure = _get_failure(decision)
         self._watch.spent(decision.wall_s)
+
+        # A run that reuses an earlier build loads a model only when a draft needs it, so a failure to load it arrives
+        # in a decision.
         if decision._reuse is not None and decision._reuse.cannot_load:
             raise UserError(f"flow workers cannot start: {decision._reuse.cannot_load}")
         if decision.retries:

@@ -35,6 +35,9 @@ def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]
     dataset = find_dataset(dataset)
     try:
         record = DatasetRecord.load(dataset)
+
+        # `faceloom add` stores flow and face tokens in layers of their own. `may_lag` accepts a layer that was made
+        # before the dataset last changed, and so may lack some parts.
         added_layers = [
             LayerRecord.load(dataset, name, record, may_lag=True).layer
             for name in layer_names(dataset)
@@ -50,6 +53,8 @@ def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]
             for layer in added_layers:
                 if layer_ledger_path(dataset, layer, part).is_file():
                     added_fields |= _read_layer_fields(dataset, part, layer, clip_id)
+
+            # Make the metadata read as if the added fields had been computed with the rest of the sample.
             meta = amended_meta(
                 sample["meta.json"], added_fields.pop("flow.json", None), "face_tokens.npy" in added_fields
             )
@@ -84,6 +89,8 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
         UserError: If there is no such kept clip. If the clip exists, the message says why it has no sample.
     """
     dataset = location(dataset)
+
+    # Load the dataset's record only to raise an error if it is missing or damaged.
     DatasetRecord.load(dataset)
     table = ClipTable(dataset)
     reasons = []

@@ -5,6 +5,8 @@
   *replaced* when it is processed again.
 - A *driver* is the process that runs a command. It holds a *lease*, a lock file in which it also reports its progress.
 - A *job* is a whole command. Its file stays unless the command finishes.
+- The *record* (``dataset.json``) describes the dataset. It is ``complete`` once its run has finished.
+- A *build* is a command that curates a dataset and may then export clips for another trainer. Its folder holds both.
 - A *layer* is a group of sample fields with its own tars, such as latents.
 """
 
@@ -127,6 +129,7 @@ class Status:
         photos = [
             {"outcome": outcome, "because": reason, "photos": count} for outcome, reason, count in self._photo_counts
         ]
+        # "training_samples" appears only if exports and training leave out some of the stored samples.
         return {
             **summarise_jobs(self._jobs),
             "clips": self._clips,
@@ -159,7 +162,7 @@ class Status:
         lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
             lines.append(f"blocks: {self.blocks} of {manifest.blocks} committed")
-            if self.record.continues:
+            if self.record.continues:  # It lists the dataset's earlier checksums, so the dataset was complete before.
                 lines.append("readers see the dataset as it was before clips were added, until all are decided")
         if self._photo_counts:
             photo_texts = (
@@ -170,6 +173,8 @@ class Status:
         if self._table and (note := self._table.describe_training_subset()):
             lines.append(note)
 
+        # `history` lists the changes since the dataset was first complete, each with the signed change in the numbers
+        # of samples and of replaced rows. `_id` stays the same through these changes.
         if self.record.history:
             lines.append(f"id: {self.record._id}")
         for number, change in [*enumerate(self.record.history, 1)][-_MAX_LISTED_CHANGES:]:
@@ -195,8 +200,12 @@ def status_of(dataset: AnyPath) -> Status:
         UserError: If the folder is not a dataset, or its ledger cannot be read.
     """
     dataset = find_dataset(dataset)
+
+    # If an unfinished run is adding clips, `in_work` returns that run's record.
     record = DatasetRecord.load(dataset).in_work(dataset)
 
+    # Read the dataset's main lease, its layers' leases, and that of the export if the dataset belongs to a build. A
+    # *sighting* has a lease's content (`holder`), and whether its driver appears to be running (`at_work`).
     lease_paths = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
     drivers = tuple(driver for path in lease_paths if (driver := sighting(path)) is not None)
     with suppress(OSError):  # The storage credentials may give access to the dataset folder only.
@@ -204,6 +213,7 @@ def status_of(dataset: AnyPath) -> Status:
             drivers += (exporter,)
     jobs = _list_jobs(dataset, record, drivers)
 
+    # In one pass over the ledger, collect the outcomes, mark the photos, and note which sources each batch contains.
     clip_table = ClipTable(dataset)
     survey = SourceSurvey()
     tables = []

@@ -8,6 +8,9 @@ measures) can be kept in a *store* for later runs.
 Each call processes one clip, or in the flow pool one window, so that a crash has exactly one suspect. An exception
 becomes the outcome ``failed``, unless the machine is to blame. Workers pass samples on as encoded bytes of a few MB,
 never as frames.
+
+Each window is treated as a clip with its own time span. The first (``window`` is 0) has the decision of the listed
+clip, and the others name that clip in ``of_clip``. A *probe* holds the properties of an opened video file.
 """
 
 import traceback
@@ -67,7 +70,7 @@ class FaceWork:
         all_statistics: Measure all statistics even after a clip has failed a filter.
         earlier: An earlier build whose analysis and encoded samples are reused.
         _mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
-        _precutter: Cuts the clips of an export while their frames are still in memory.
+        _precutter: Cuts the clips of an export (videos for another trainer) while their frames are still in memory.
         _make_finisher: Creates the object that finishes drafts in this worker, if the run has no flow pool.
     """
 
@@ -108,6 +111,9 @@ class FaceWork:
         self._earlier = earlier
         self._precutter = _precutter
         bring_to_node(face_weights(config))
+
+        # A measure is a plug-in that scores windows. The lambda reads `self._clip` at each call, to name the current
+        # clip.
         call_pool = None if _mailbox is None else lambda *request: call_measure_pool(_mailbox, self._clip, *request)
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, call_pool)
         self._finisher = _make_finisher() if _make_finisher else None
@@ -162,6 +168,7 @@ class FaceWork:
         source, clock = opened
         try:
             for decision, draft in self._decide(source, clock):
+                # Report the download's retries only once, with the first decision.
                 yield decision if decision.window else replace(decision, retries=source.retries), draft
         finally:
             if not clip.t0_s and clip.t1_s is None:  # The clip is the whole source, so no other part will follow.
@@ -214,21 +221,25 @@ class FaceWork:
                 store, reuse = self._store_of(clip, probed)
             pipeline = self._create_pipeline(clip, clock, store)
             selection = pipeline.select_windows(probed, self._all_statistics)
-            outcome: Outcome | None = selection.rejected
+            outcome: Outcome | None = selection.rejected  # This is None if windows were chosen.
         except Exception as error:
             _raise_if_machine_fault(error)
             selection = self._recover_selection(error, pipeline, source, clock)
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
+            # `source.told` removes secrets and the path of a temporary copy from the message.
             outcome = selection.rejected or _make_failure(clip, clock, error, source.told)
         if change_failure := self._fail_if_changed(clip, clock):
             outcome = change_failure
             selection = WindowSelection()
             pipeline = None
             checksum = None
+
+        # Report how many results of the analysis came from the earlier build, and how many were computed.
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
 
-        # All decisions share `base_decision`. Facts about the whole clip go only into the first one.
+        # All decisions share `base_decision`, whose `Kept()` is only a placeholder. Facts about the whole clip go only
+        # into the first one. See `Decision` for the fields.
         base_decision = Decision(
             clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks
         )
@@ -251,8 +262,8 @@ class FaceWork:
     def _probe_and_check(self, clip: Clip, path: str) -> Probe:
         """Probe a clip's local file, and refuse footage that cannot be processed.
 
-        An animated image is refused if ``listing.as_shown`` is on. With ``video.piece_s``, the clip must also pass
-        :func:`check_clip_duration`.
+        Photos are accepted only with ``people.find``, and an animated one is refused if ``listing.as_shown`` is on. If
+        long clips are split (``video.piece_s``), the clip must also pass :func:`check_clip_duration`.
         """
         config = self._config
         probed = self._sources.probe(path, config.video.salvage, photos=config.people.find)
@@ -265,12 +276,17 @@ class FaceWork:
     def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> ClipPipeline:
         """Create a clip's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
         config = self._config
+
+        # The earlier build may have fallbacks. Take the first of these builds that has analysed this clip.
         earlier_build = self._earlier and self._earlier.choose_build(clip)
         read_earlier_fields = (
             partial(earlier_build.read_reusable_fields, earlier_build.get_latest_clip_id(clip), config.storage)
             if earlier_build
             else None
         )
+
+        # A cut is a window that a reviewer chose by hand. A clip gets a new id each time it is processed again (a
+        # revision), so cuts are stored under its id without a revision.
         reviewer_cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
         cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
         return ClipPipeline(
@@ -309,6 +325,8 @@ class FaceWork:
         """
         clip = source.clip
         for number, chosen_window in enumerate(chosen_windows):
+            # The reuse of the analysis is reported with the first window. In a run that reuses a build, the others
+            # start with an empty report, which `_cut_window` fills in.
             window_decision = (
                 replace(base_decision, of_clip=clip.clip_id, window=number, _reuse=clip_decision._reuse and ClipReuse())
                 if number
@@ -320,6 +338,8 @@ class FaceWork:
             if change_failure := self._fail_if_changed(clip, clock):
                 decision = replace(decision, outcome=change_failure, _file_checksum=None)
                 draft = None
+
+            # Write the export clip that the draft may carry into the dataset, and take it out of the draft.
             if draft is not None and self._precutter is not None:
                 draft = self._precutter.store(draft, base_decision._file_checksum)
             yield decision, draft
@@ -482,6 +502,8 @@ def _cut_window(
         lane=chosen_window.lane.number,
         signature=chosen_window.signature,
     )
+
+    # `_earlier` holds the fields of an earlier build's sample if its video was reused, and is otherwise empty.
     if decision._reuse is not None and draft is not None:
         decision = replace(decision, _reuse=replace(decision._reuse, video=bool(draft._earlier)))
     return _complete_decision(decision, outcome, chosen_window.window.statistics, chosen_window.window, clock), draft

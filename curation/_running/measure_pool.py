@@ -36,6 +36,8 @@ class MeasureWork:
     def __init__(self, config: CurationConfig) -> None:
         cv2.setNumThreads(1)
         measures = {measure.declaration.name: measure for measure in _list_pool_measures(config)}
+
+        # Make the model files available on this node. Each name maps to the setting that asks for it.
         bring_to_node({model: f"measures.{name}" for name, measure in measures.items() for model in measure.models})
         self._loaded_measures = {name: measure.open("cuda") for name, measure in measures.items()}
 
@@ -102,6 +104,7 @@ def call_measure_pool(mailbox: Any, clip: Clip, *request: object) -> Any:
 def compute_max_wait_s(config: CurationConfig) -> float:
     """Return how many seconds a face worker may have to wait for the measure pool, or 0 if there is none.
 
-    This covers the time in which the pool replaces workers, before it gives up the request or ends the run.
+    This covers the time in which the pool replaces workers, before it gives up the request or ends the run. A request
+    gets two attempts, and each may wait ``run.wait_s`` for a worker and then run until its deadline.
     """
     return 2 * (config.run.wait_s + config.run.measure.deadline_s) if _list_pool_measures(config) else 0.0

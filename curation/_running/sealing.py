@@ -33,6 +33,7 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
     Raises:
         UserError: If a block is damaged, or the card cannot be written.
     """
+    # Collect the checksums of all blocks. Those that are not known yet are read by parallel tasks.
     old_record = DatasetRecord.load(plan.out)
     blocks = range(plan.record.manifest.blocks)
     checksums_by_part = {**_get_sealed_blocks(plan.out, old_record), **written}
@@ -48,6 +49,9 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
         "ledger": tuple(checksums_by_part[part].ledger for part in blocks),
     }
     sealed_record = plan.record.model_copy(update={"complete": True, **checksum_fields})
+
+    # If the dataset was complete before, log this run in its history. A *revision* has processed clips again; it is a
+    # `recut` if only the windows that reviewers chose by hand have changed. Without one, the run has only added clips.
     new_revisions = sealed_record.revisions[len(old_record.revisions) :]
     sealed_record = sealed_record._with_history_from(
         old_record, "growth" if not new_revisions else "cut" if new_revisions[-1].recut else "revision"
@@ -57,6 +61,8 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
         Catalogue(plan.out, sealed_record).update([LEDGER_CATALOGUE_TABLE], map_tasks)
     update_card(plan.out, sealed_record)
     sealed_record.save(plan.out)
+
+    # A run that adds to a complete dataset keeps its record in a separate file, which is no longer needed.
     if plan.record_name != RECORD_NAME:
         (plan.out / plan.record_name).unlink()
 

@@ -61,6 +61,7 @@ def check_video() -> None:
     with suppress(OSError), tempfile.NamedTemporaryFile(suffix=".mp4") as file:
         Path(file.name).write_bytes(video)
         with _blame_package("av", "read a video"):
+            # `skim` returns the frame times as its third value, so this also tests that it counts the frames correctly.
             source_frames = np.stack([*FrameReader(probe(file.name)).frames(range(len(skim(file.name)[2])))])
             for decoded_frames in (source_frames, decode_video(video)):
                 if (

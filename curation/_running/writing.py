@@ -94,6 +94,7 @@ def write_block_files(
         is_first_attempt: Whether no earlier attempt has left files of this block, so that none need be removed.
         describe: Returns the caption of a sample. If None, no captions are written.
     """
+    # Ray may have placed this task on a node that has not passed the run's check of its nodes yet.
     refuse_unchecked_node()
     kept_decisions = {decision.clip.clip_id: decision for decision in decisions if isinstance(decision.outcome, Kept)}
     analysis_refs = {
@@ -103,6 +104,8 @@ def write_block_files(
     sample_refs = dict(zip(kept_decisions, samples, strict=True))
     captions = dict[str, Caption]()
 
+    # The samples of a clip are consecutive, so one cached analysis serves all their captions. A further sample names
+    # its clip in `of_clip`.
     @lru_cache(maxsize=1)
     def fetch_analysis(clip_id: str) -> ClipTables:
         """Fetch a clip's analysis tables from Ray, or return an empty dict if it has none."""
@@ -122,11 +125,14 @@ def write_block_files(
             ):
                 captions[key] = caption
 
+    # The fragment is written last but serialised first, because the analysis records its checksum.
     fragment = _serialise_table(
         _build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns).drop_columns(
             list(omitted_columns)
         )
     )
+
+    # `attempts` sets how each transfer to remote storage is retried. It does not repeat this block.
     with attempts(storage):
         if not is_first_attempt:  # A node may have been lost after it committed the block, but before it reported that.
             ledger_path(folder, part).unlink(missing_ok=True)

@@ -26,6 +26,7 @@ def find_audio_column(layout: ColumnLayout, preview: ColumnPreview) -> str | Non
     Raises:
         UserError: If ``--column`` names several audio columns.
     """
+    # `layout.given` holds the meanings from --column. `plain` ignores case and punctuation.
     explicit_headings = [heading for heading, meaning in layout.given.items() if meaning == "audio"]
     detected_headings = [
         heading

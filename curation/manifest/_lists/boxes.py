@@ -113,6 +113,7 @@ class BoxColumns:
         if not any(texts):
             return None
 
+        # Read the numbers from four cells, from one cell whose keys give the order, or from one cell of bare numbers.
         order = self.order
         values = []
         if len(texts) > 1:
@@ -137,8 +138,12 @@ class BoxColumns:
             if "cx" in coordinates
             else (coordinates["left"], coordinates["top"])
         )
+
+        # A position between 0 and 1 is in fractions of the frame, but a size above 2 can only be in pixels.
         if min(w, h) > 2 and all(0 < value < 1 for value in values[:2]):
             raise ValueError("mixes shares of the frame with pixels")
+
+        # Round away the floating-point error of the sums.
         return round(x, 9), round(y, 9), round(x + w, 9), round(y + h, 9)
 
 
@@ -243,6 +248,9 @@ class BoxColumnFinder:
             for row in self._get_filled_rows(columns)
             if any(self._try_read_box(variant, row) for variant in variants)
         ]
+
+        # Orders that give the same boxes share a key. The last one written wins, so reversing prefers the first in
+        # `_ORDERS`.
         variant_by_boxes = {
             tuple(self._try_read_box(variant, row) for row in rows): variant
             for variant in reversed(variants)

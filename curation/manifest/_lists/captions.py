@@ -27,6 +27,7 @@ class CaptionColumns:
     """
 
     def __init__(self, layout: ColumnLayout, preview: ColumnPreview, *, wanted: bool, by_form: bool) -> None:
+        # `layout.given` holds the meanings from --column.
         explicit_headings = [heading for heading, meaning in layout.given.items() if meaning == "caption"]
         headings = dict.fromkeys(
             heading for row in preview.rows for heading in row.cells if heading not in layout.given
@@ -60,10 +61,12 @@ class CaptionColumns:
             span_index: Which of the row's spans the clip is.
             num_spans: How many spans the row has.
         """
+        # Clean an existing caption of placeholders, which are special tokens such as `<video>`.
         caption_key = next((name for name in labels if name.lower() == "caption"), "")
         if isinstance(cell := labels.get(caption_key), str) and (stripped_cell := strip_placeholders(cell)) != cell:
             labels = labels | {caption_key: stripped_cell if any(split_cell(cell)) else None}
 
+        # Take the captions of the best column that has any. If the row's cell has one per span, take only this clip's.
         if not (texts := find_captions(row.cells, self._headings, by_form=self._by_form)):
             return labels
         if (
@@ -73,6 +76,8 @@ class CaptionColumns:
         ):
             texts = [span_captions[span_index]]
         self._has_several |= len(texts) > 1
+
+        # Nothing changes if the label already has this caption, apart from whitespace.
         if isinstance(labels.get(caption_key), str) and labels[caption_key].split() == texts[0].split():
             return labels
         self._has_new_captions = True

@@ -5,6 +5,10 @@ words of its heading and its values together. The remaining columns become *labe
 
 A time column holds one *part* of a clip's time span: the ``start``, the ``end``, the ``duration`` or the whole
 ``span``. The keys of cells that hold objects count as *nested* columns, with headings such as ``duration.start_sec``.
+
+Values are judged on a *preview* of some rows. A time column is ``vague`` if its heading, such as ``in``, may also mean
+something else. :func:`plain` normalises a heading, so that case and punctuation are ignored. A *manifest* is Faceloom's
+own table of clips.
 """
 
 from collections.abc import Mapping, Sequence
@@ -202,7 +206,7 @@ class ColumnLayout:
             has_late_start = "start" in filled_parts and any(
                 t0 for (t0,) in self.sample.get_joint_values(self.times["start"].heading)
             )
-            # The duration of the whole file does not say where a clip ends that starts later.
+            # The duration of the whole file (to within 0.1 s) does not say where a clip ends that starts later.
             if has_late_start and self.sample.is_file_length(heading, self.videos, 0.1):
                 return False
         return "span" in filled_parts or len(filled_parts) == 2
@@ -335,6 +339,9 @@ class ColumnLayout:
             and (heading := self._find_by_name(name, aliases, self._top_headings))
             and not self.sample.has_ranges(heading)
         ]
+
+        # Without a declared or known start or end, the files may be trimmed already. Set aside the columns that only
+        # say where they were cut from, so that they are not inferred as times.
         if not explicit_columns and all(column.part == "duration" for column in known_columns):
             self._origin_headings = self._find_origins()
         inferred_columns = self._infer_time_columns([*explicit_columns, *known_columns])
@@ -352,6 +359,9 @@ class ColumnLayout:
             )
             return column not in explicit_columns, lacks_frame_rate, column in inferred_columns, column.vague, order
 
+        # Prefer a column from --column, then one that needs no missing frame rate, then a known name, then a clear
+        # heading. Reversing lets the best column of each part overwrite the others. A tie for a chosen part is an
+        # error.
         ranked_columns = sorted([*explicit_columns, *known_columns, *inferred_columns], key=rank)
         best_by_part = {column.part: column for column in reversed(ranked_columns)}
         self.times = {part: best_by_part[part] for part in self._parts(best_by_part)}
@@ -481,6 +491,8 @@ class ColumnLayout:
             "span" in best_by_part and not explicit_parts and not best_by_part.keys() & {"start", "end"}
         ):
             return ["span"]
+        # A duration from --column wins. Otherwise a duration closes the span if there is no end, unless it was inferred
+        # and equals the length of the whole file to within 0.1 s. A chosen part without a column is not returned.
         closing_part = "end"
         if "duration" in explicit_parts:
             closing_part = "duration"

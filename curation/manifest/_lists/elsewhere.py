@@ -3,6 +3,10 @@
 The file may be stored in another Unicode form, or its path may start one folder above the list. If archives are read,
 the folders and archives around the list are also searched by file name. There, a file's *key* is its path relative to
 the searched folder, with the archive ``talks.zip`` written as the folder ``talks/``.
+
+A *source* is a video, or something that is read as one, such as a folder of frames. The settings ``listing.*`` say what
+is read: ``all_shapes`` includes archives, ``frames_fps`` includes folders of frames, and ``as_shown`` also switches on
+the matching of Unicode forms.
 """
 
 import os
@@ -144,6 +148,7 @@ class MisplacedFileFinder:
                 path_text = stored_path
                 path = location(stored_path)
 
+        # Return a file that is in its place. A remote one is checked only if there is a search by name to fall back on.
         if is_remote := _is_url(path_text):
             if not self._searches_by_name or self._survey.stamp(path_text)[0] != MISSING_SIZE:
                 return path_text
@@ -153,6 +158,7 @@ class MisplacedFileFinder:
                 if self._num_found_in_place <= _MAX_PARENT_CHECKS or self._from_parent_example:
                     self._note_ambiguous_path(path_text, path_text)
                 return path_text
+            # The row names a folder, which may hold the frames of a video.
             self._has_folders = True
             return (self._search(path_text) if self._survey.listing.frames_fps else None) or path_text
         if split_fps_suffix(path_text):
@@ -174,12 +180,13 @@ class MisplacedFileFinder:
             )
 
         self._lacks_files = True
-        self._survey.may_hold_more = True
+        self._survey.may_hold_more = True  # Tell the command that `listing.all_shapes` might find more footage.
         if found_path:
             self._found_by_name_example = self._found_by_name_example or f"{written_path} is {found_path}"
             self._note_ambiguous_path(path_text, found_path)
             return found_path
-        # `problems` is empty if no archive was opened. A remote file is then listed anyway, and fails during curation.
+        # `problems` has an entry for each opened archive. If there is none, a remote file is listed anyway, and fails
+        # during curation.
         return path_text if is_remote and not self._survey.problems else None
 
     def explain_absence(self) -> str:
@@ -244,6 +251,8 @@ class MisplacedFileFinder:
         Raises:
             ValueError: If several files match.
         """
+        # `expected_folder` is where the file should be. `written_folder` is the row's own spelling of it, without any
+        # leading `../`; it is "" or starts with a slash.
         expected_folder = path.rpartition("/")[0]
         written_folder, _, name = re.sub(
             r"^(?:\.\./|/)*", "/", normalise_nfc(path.removeprefix(self._given))
@@ -256,6 +265,7 @@ class MisplacedFileFinder:
         exact_matches: list[str] = []
         loose_matches: list[str] = []
         for file in files:
+            # A name with a suffix must match exactly. A name without one matches no audio file.
             if (normalise_nfc(file.name) != name) if is_video(name) or is_audio(name) else is_audio(file.name):
                 continue
             if written_folder in (file.where.keyed, file.where.unpacked) or file.where.path == expected_folder:
@@ -269,6 +279,7 @@ class MisplacedFileFinder:
             if len(exact_matches) > 1 or (len(loose_matches) > 1 and not written_folder):
                 break
 
+        # An exact match beats loose ones only if the row names a folder.
         matches = exact_matches if written_folder and exact_matches else exact_matches + loose_matches
         if len(matches) > 1:
             raise ValueError("fits several files; write its archive or folder before it, as in part1/NAME.mp4")
@@ -313,6 +324,8 @@ class MisplacedFileFinder:
     @cached_property
     def _files_by_stem(self) -> dict[str, list[_IndexedFile]]:
         """The walked sources and audio files, by their NFC-normalised names without a video or audio suffix."""
+        # `places` maps each walked folder to its files. Their `prefix` is the folder's key with a trailing slash, and
+        # `list_videos` yields the name and the key of each source.
         root = self._contents.root
         files_by_stem: defaultdict[str, list[_IndexedFile]] = defaultdict(list)
         for folder, folder_files in self._contents.places.items():

@@ -144,6 +144,8 @@ def parse_time_heading(heading: str) -> TimeColumn | None:
         return None
     part = _PART_BY_WORD[heading_match[2]]
     unit = "".join(units)
+
+    # The column is vague unless its word is in `_PART_WORDS`, and only `last_frame` and its variants are inclusive.
     return TimeColumn(
         heading, part, unit, heading_match[2] not in _PART_WORDS[part], (heading_match[2], unit) == ("last", "frame")
     )

@@ -57,6 +57,9 @@ def parse_timecode_s(text: str, fps: float, origin: str | None = None) -> float:
     is_drop_frame = ";" in f"{text}{origin}"
     if is_drop_frame and nominal_fps not in (30, 60):
         raise ValueError(f"is a drop-frame timecode, which does not exist at {fps:g} fps")
+
+    # Use the exact NTSC rate, such as 30/1.001 for 29.97. Drop-frame counting skips 2 numbers a minute at 30 fps, and 4
+    # at 60.
     if is_drop_frame or abs(fps - nominal_fps / 1.001) < 0.005:
         fps = nominal_fps / 1.001
     dropped_per_minute = nominal_fps // 15 if is_drop_frame else 0
@@ -100,6 +103,8 @@ def parse_time_ranges(cell: object) -> list[tuple[str, str]]:
         return []
     elif _RANGE_SEPARATOR_PATTERN.search(text := re.sub(r"['\"]", "", " ".join(str(cell).split()))):
         # Reduce each separator to a hyphen, and attach units to their numbers. Then split the ranges from each other.
+        # A bare comma separates two ranges only if a start and a hyphen follow. Three digits after it are taken for
+        # milliseconds, as in the subtitle time 00:01,500-00:02,000.
         compact_text = re.sub(r" (?=[a-z])", "", _RANGE_SEPARATOR_PATTERN.sub("-", text.strip("[]() ")))
         pairs = [
             range_text.split("-")

@@ -1,4 +1,10 @@
-"""Read the time spans from the rows of a clip list (a user's table of clips), and convert them to seconds."""
+"""Read the time spans from the rows of a clip list (a user's table of clips), and convert them to seconds.
+
+The list's *layout* says what its columns mean. ``layout.times`` maps each *part* of a span (``start``, ``end``,
+``duration`` or the whole ``span``) to the column that is used for it, whose ``unit`` is "" if none is stated.
+``layout.spare`` has the unused time columns, and ``layout.inferred`` the headings that were guessed to be times,
+without a known name or ``--column``. ``layout.named`` maps standard names, such as ``fps``, to headings.
+"""
 
 import re
 from dataclasses import replace
@@ -80,6 +86,9 @@ class RowSpanReader:
         layout = self._layout
         if not layout.times:
             return None
+
+        # Times without a unit are read as seconds. If they are all whole numbers, they may be frames or milliseconds
+        # instead.
         unitless_columns = [column for column in layout.times.values() if not column.unit]
         texts = [text for column in unitless_columns for text in preview.texts(column.heading)]
         are_whole_numbers = bool(texts) and not any(re.search(r":|\.\d*[1-9]", text) for text in texts)
@@ -98,8 +107,12 @@ class RowSpanReader:
             duration_s = self._videos.header(row).duration_s
             has_compared |= bool(duration_s)
             latest_s = t1_s or t0_s
+
+            # The file is a known section from `yt-dlp --download-sections`, so its duration is not that of the whole
+            # video.
             if self._videos.list_sections(row):
                 continue
+            # A span that ends beyond the file of a YouTube video, but is as long as it, suggests an undeclared section.
             if (
                 duration_s
                 and t0_s
@@ -166,6 +179,7 @@ class RowSpanReader:
         if num_units < 0:
             raise row.bad(heading, "is before the beginning of the video")
         if column.unit == "frame":
+            # An inclusive column holds the clip's last frame, so the span ends one frame later.
             return (num_units + column.inclusive) / self._read_fps(row, heading)
         return num_units / UNITS_PER_SECOND[column.unit]
 

@@ -4,7 +4,9 @@ Unrecognised columns become *labels*, which are only passed on as metadata. If t
 videos would silently be used instead of the intended spans. Strong signs therefore cause an error, and weaker ones a
 warning.
 
-A *part* of a span is its ``start``, its ``end``, its ``duration`` or the whole ``span``.
+A *part* of a span is its ``start``, its ``end``, its ``duration`` or the whole ``span``. The list's *layout* maps each
+part to its recognised column in ``times``. Values are judged on a *preview* of some rows, for which ``has_times`` says
+only that most of a column's values parse as times, as plain numbers do too.
 """
 
 import re
@@ -185,13 +187,19 @@ class _TimeColumnDetector:
                 if is_mostly_true(_UNSUPPORTED_TIME_PATTERN.fullmatch(text.lower()) for text in texts)
                 else ""
             )
+
+        # A video's length or its first timecode describes the file, and not a clip.
         if not preview.has_times(heading) or self._is_file_length(heading) or self._is_first_timecode(heading):
             return ""
+
+        # A duration is suspect only beside a recognised time column.
         if part == "duration":
             is_clip_duration = not headings.has_whole_file_word(heading) and (
                 not is_other_quantity or headings.parse_time_unit(heading)
             )
             return part if self._layout.times and is_clip_duration else ""
+
+        # Plain numbers need a heading that speaks of time. Clock times and timecodes are judged by their values alone.
         if preview.has_bare_numbers(heading):
             is_named_as_time = headings.has_time_word(heading) and (
                 headings.has_only_time_words(heading) or headings.parse_time_heading(heading)
@@ -231,6 +239,8 @@ class _TimeColumnDetector:
             ):
                 yield from ((first, "start"), (second, "end"))
 
+        # Try each column as a start, with its right neighbour as the end or the duration. One of them may be a
+        # recognised column, in which case only the other is reported.
         for pair in pairwise(numeric_headings):
             are_named_as_times = headings.have_same_time_unit(*pair) or all(map(headings.is_frame_index_heading, pair))
             if (not are_named_as_times and any(map(self._is_other_quantity, pair))) or used_parts.get(
@@ -287,6 +297,8 @@ class _TimeColumnDetector:
         """Return "end" or "duration" if column ``second`` behaves like that with column ``first`` as the start, or else
         "".
         """
+        # Each row is (a, b), the values of the two columns. A second column that never exceeds 1 is not taken for a
+        # time.
         rows = self._sample.get_joint_values(first, second)
         if (
             not any(b > 1 for _, b in rows)
@@ -304,6 +316,7 @@ class _TimeColumnDetector:
                 else ""
             )
 
+        # An end lies after its start in nearly all rows, and mostly by a second or more.
         is_rising = sum(a < b for a, b in rows) >= 0.9 * len(rows) and is_mostly_true(b - a >= 1 for a, b in rows)
         if not is_rising:
             # Many pairs of scores would pass for an offset and a duration. So unless the first column tells otherwise
@@ -323,7 +336,7 @@ class _TimeColumnDetector:
         look_like_times = all(
             headings.has_time_word(heading) or not self._sample.has_bare_numbers(heading) for heading in (first, second)
         )
-        # Whole numbers may be frames or milliseconds, if that makes spans of a second or more.
+        # Whole numbers may be frames (at 25 or 60 fps) or milliseconds, if that makes spans of a second or more.
         are_whole_numbers = all(a.is_integer() and b.is_integer() for a, b in rows)
         may_be_frames_or_ms = are_whole_numbers and any(
             is_mostly_true(b - a >= rate for a, b in rows) and self._fits_in_videos(second, rate)

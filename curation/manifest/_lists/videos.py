@@ -100,6 +100,9 @@ class RowVideoFinder:
         youtube_id = _parse_youtube_id(row.text(self._heading))
         if not youtube_id:
             raise row.bad(self._heading, self.elsewhere.explain_absence())
+
+        # TalkVid's clips are listed under the id plus a slash. Their names end with the start and the end, in seconds
+        # with three decimals.
         for path in self._videos_by_name.get(f"{youtube_id}/", ()):
             start, end = map(float, path.stem.split("_")[-2:])
             if t1_s is not None and max(abs(start - t0_s), abs(end - t1_s)) < 0.002:
@@ -245,6 +248,9 @@ class RowVideoFinder:
             stem = PurePosixPath(key).stem
             id_match = YOUTUBE_NAME.fullmatch(stem)
             talkvid_match = _TALKVID_NAME_PATTERN.fullmatch(stem)
+            # A key is the relative path in composed Unicode (NFC), with an archive written as a folder. `renamed` has
+            # the real path where that differs. If it differs by more than the Unicode form, the file is listed under
+            # its key.
             relative_path = tree.renamed.get(key, key)
             path = self._folder / (relative_path if normalise_nfc(relative_path) == key else key)
             if normalise_nfc(relative_path) != key:
