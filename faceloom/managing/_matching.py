@@ -7,6 +7,10 @@ sample, whose ``of_clip`` names the clip.
 An entry can name a sample by its id, a whole clip by an id in the column ``of_clip``, or a video by its path or *source
 key* (the video's name in the ledger). Names of videos are matched leniently, but an entry that fits several videos is
 reported and not used.
+
+Headings are compared after :func:`plain` has folded their case and removed punctuation, so ``of_clip`` becomes
+``ofclip``. The ledger's ``dataset`` names the corpus of a video, and ``duplicate_of`` is the source key of an earlier
+file of that corpus with the same bytes. Only rows whose ``outcome`` is ``kept`` have a sample.
 """
 
 import re
@@ -130,6 +134,8 @@ def match_rows(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table, he
     finder = _LedgerLookup(path, entries, ledger)
     unmatched_rows = list[UnmatchedRow]()
     headings = set[str]()
+
+    # Collect the entries that name each sample, clip or video, as tuples of looseness, entry index and heading.
     entries_by_target = defaultdict[tuple[_MatchLevel, int], list[tuple[int, int, str]]](list)
     for entry_index, entry in enumerate(entries):
         if isinstance(match := finder.find(entry), UnmatchedRow):
@@ -150,6 +156,9 @@ def match_rows(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table, he
         for looseness, other_index, other_heading in other_entries:
             if (entry := entries[other_index]).value == best_entry.value:
                 continue
+
+            # Two different names may fit one video by accident, so they are only reported. Any other conflict is an
+            # error.
             if level is not _MatchLevel.VIDEO or entry.names[other_heading] == name:
                 cell = (heading, str(entry.value)) if heading else (other_heading, entry.names[other_heading])
                 reason = "differs from that of an earlier row about the same clip, in" if heading else "is also in"
@@ -158,6 +167,8 @@ def match_rows(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table, he
             unmatched_rows.append(
                 UnmatchedRow(entry.line, other_heading, entry.names[other_heading], hint, looseness == min_looseness)
             )
+
+            # The first conflicting entry that is as exact as the best one also makes the best one unusable.
             if is_unambiguous and not (is_unambiguous := looseness > min_looseness):
                 hint = f"fits {finder.show(number)}, as the name in line {entry.line} does; keep the right one"
                 unmatched_rows.append(UnmatchedRow(best_entry.line, best_heading, name, hint, is_ambiguous=True))
@@ -177,6 +188,8 @@ def _assign_entries_to_rows(
     """
     clip_ids = finder.read("clip_id")
     rows = np.arange(entry_by_level.shape[1] - 1)
+
+    # ``clip_row`` is the row of a further sample's clip, and -1 for the row of a clip itself.
     clip_row = np.asarray(pc.index_in(finder.read("of_clip"), clip_ids).fill_null(-1))
     sample_entry = entry_by_level[_MatchLevel.SAMPLE, rows]
     clip_entry = entry_by_level[_MatchLevel.CLIP, np.where(clip_row < 0, rows, clip_row)]
@@ -194,11 +207,16 @@ def _assign_entries_to_rows(
 
     is_kept = to_numpy_mask(pc.equal(finder.read("outcome"), "kept"))
     notes = []
+
+    # Count the entries about clips and videos that more specific entries override for all their samples.
     broad_entries = np.setdiff1d(np.concatenate([clip_entry[is_kept], video_entry[finder.video[is_kept]]]), [-1])
     if num_outranked := len(np.setdiff1d(broad_entries, entry_of[is_kept])):
         notes.append(
             f"not used: {pluralize(num_outranked, 'row', grouped=True)} whose samples all have rows of their own"
         )
+
+    # A clip shares its id with its first sample. If no further sample has an entry, the user may have meant whole
+    # clips.
     is_further_sample = is_kept & (clip_row >= 0)
     if (entry_of[is_further_sample] < 0).all() and (
         num_unreached := int((sample_entry[clip_row[is_further_sample]] >= 0).sum())
@@ -284,6 +302,7 @@ class _LedgerLookup:
 
         If that name matches nothing, the entry's vaguer names are not tried.
         """
+        # A "kind" is a normalised heading. The order is reversed so that the first of two such headings wins.
         heading_by_kind = {self._plain_headings[heading]: heading for heading in reversed([*entry.names])}
         id_headings = [heading_by_kind[kind] for kind in _ID_HEADINGS if kind in heading_by_kind]
         key_headings = [heading_by_kind[kind] for kind in _SOURCE_KEY_HEADINGS if kind in heading_by_kind]
@@ -292,6 +311,10 @@ class _LedgerLookup:
             for kind, column_heading in heading_by_kind.items()
             if kind != "ofclip" and parse_clip_id(entry.names[column_heading]) in self._row_by_clip_id
         )
+
+        # Choose the column that decides. The first choice is an id column with a well-formed id, followed by any column
+        # other than ``of_clip`` with an id that the ledger has, by ``of_clip``, by an exact source key, and last by the
+        # entry's first name.
         if not (
             exact_headings := [heading for heading in id_headings if parse_clip_id(entry.names[heading])]
             or [*known_id_headings]
@@ -355,6 +378,9 @@ class _LedgerLookup:
             is_key: The name is known to be a source key, so it is not resolved against the table's folder.
         """
         index = self._index
+
+        # Keys are relative to an unknown folder, so try each tail of ``TABLE_FOLDER/name`` as a key, longest first. The
+        # shortest tail is the whole name, unless the name's leading folders may be those of another machine.
         segments = f"{self._table_folder}/{name}".split("/")
         starts = range(len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2)
         tails = [name] if is_key else ["/".join(segments[start:]) for start in starts]
@@ -362,6 +388,9 @@ class _LedgerLookup:
 
         def iter_candidate_groups() -> Iterator[list[int]]:
             yield from key_matches
+
+            # The folders of a corpus's splits, such as train and test, may each have a ``0.mp4``. So skip the videos
+            # that lie in another split than the table or the name.
             suffix_matches = index.by_end.get(_loosen_name(name), ())
             yield [
                 video for video in suffix_matches if not crosses_splits(self._table_name, name, self._names[video][0])
@@ -374,6 +403,8 @@ class _LedgerLookup:
         for looseness in (1, 2):
             for group in iter_candidate_groups():
                 if videos := [video for video in group if looseness == 2 or matches_spelling(video)]:
+                    # If the name is the full path of some of the videos, prefer these. A full path or key counts as an
+                    # exact match.
                     path_matches = [
                         video for video in videos if self._names[video][2] in (name, f"{self._table_folder}/{name}")
                     ]

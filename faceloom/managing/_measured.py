@@ -1,7 +1,8 @@
 """Read the columns of a measure, whether it ran during curation or later, with ``faceloom measure``.
 
 A *measure* is a plug-in that scores samples. Curation stores its values in the *ledger*, the table of per-clip results.
-A later run stores them in ``measures/NAME/``. A *part* is the files of one block of clips.
+A later run stores them in ``measures/NAME/``. A *part* is the files of one block of clips. A user's table that
+was imported as columns is stored like a later run, but need not cover the parts that were added after it.
 """
 
 from collections.abc import Sequence
@@ -28,6 +29,7 @@ def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[
     Raises:
         UserError: If the measure's run is unfinished, or if the dataset has grown or was curated again since.
     """
+    # Try the ledger first, and then the files of a later run.
     (table,) = ClipTable(dataset, [part]).iter_samples(columns)
     if columns[0] not in table.column_names:
         record_file = f"{MEASURES_FOLDER}/{measure}/{MEASURE_RECORD}"

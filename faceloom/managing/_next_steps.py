@@ -2,7 +2,10 @@
 
 A *layer* is a group of sample fields with its own tar files, such as optical flow, face tokens or latents. A *repack*
 is a copy of a dataset in new shards, which may be split into a training half and a held-out half. ``preview`` and
-``stand_in`` are the configurations of small models that train on a CPU.
+``stand_in`` are the configurations of small models that train on a CPU. The setting ``model.scratch.preview`` marks the
+preview model, which needs neither flow nor face tokens. The *codec* makes the latents: ``vae`` is the real one, and
+``pixels`` a substitute that makes thumbnails. ``leaves`` flattens nested settings into a mapping by dotted key, and
+``format_set_options`` omits the settings that are None.
 """
 
 import json
@@ -51,6 +54,9 @@ def suggest_preparing(
         address: The address of the Ray cluster, if any.
     """
     curation_settings = leaves(DatasetRecord.load(dataset).config)
+
+    # Keep the user's configuration if it also describes a training run. That of the demo is ignored, because it trains
+    # only a toy model. Otherwise choose the paper's if there are GPUs, and the preview if there are none.
     training_settings = {} if source == "demo" else _read_training_settings(source)
     has_gpus = has_gpus or any(count_gpus(address))
     config_name = source if training_settings else _choose_paper_config(curation_settings) if has_gpus else "preview"
@@ -64,6 +70,8 @@ def suggest_preparing(
         )
         return format_command("add", dataset, *missing_layers, *format_address_option(address), *options)
 
+    # A worker sees only the GPUs that it reserves, so suggest reserving one unless the configuration has its own
+    # choice.
     encode_settings = _read_command_settings(config_name, "encode")
     would_leave_gpus_idle = (
         has_gpus
@@ -85,6 +93,8 @@ def suggest_training(
             run that can read the layer.
         address: The address of the Ray cluster, if any.
     """
+    # If ``source`` cannot train on the layer, choose a packaged configuration by how the layer was encoded. A layer
+    # counts as made for LoRA if it has the landmark mode of the configuration ``lora``.
     encode_settings = leaves(encoded)
     training_settings = _read_training_settings(source)
     is_unfit_for_preview = training_settings.get("model.scratch.preview") and not fits_preview(encoded)
@@ -106,12 +116,15 @@ def suggest_training(
         )
         training_settings = _read_training_settings(source)
 
+    # Validate on the held-out half if the dataset was already split, and otherwise let the run split it.
     halves = find_split_halves(dataset)
     run_folder = find_free_name("run")
     data_arguments = (
         (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split_options(dataset, run_folder))
     )
     launcher, replicas = _choose_launcher(training_settings, address)
+
+    # Set only what differs from the configuration.
     vae_model = encode_settings.get("codec.vae_model")
     settings = {
         "data.layer": None if layer == training_settings.get("data.layer", LATENTS_LAYER) else layer,
@@ -133,7 +146,12 @@ def suggest_animating(checkpoint: object, adapter: object = None, driving: objec
 
 
 def fits_preview(encoded: Mapping[str, Any]) -> bool:
-    """Return whether the preview model can train on a layer that was encoded with the given settings."""
+    """Return whether the preview model can train on a layer that was encoded with the given settings.
+
+    The preview needs landmarks that lie on the sample's frames. So the drawn head must move with the real one (the
+    modes ``self`` and ``first``), and the drawn frames must be the sample's own 49 (``contiguous49``). It does not
+    support the drawing style of Follow-Your-Emoji (``fye``).
+    """
     encode_settings = leaves(encoded)
     has_usable_landmarks = (
         encode_settings.get("landmarks.mode") in ("self", "first") and encode_settings.get("landmarks.style") != "fye"
@@ -166,6 +184,8 @@ def find_split_halves(dataset: Path) -> tuple[Path, ...]:
     there is no such pair.
     """
     with suppress(UserError, OSError):
+        # A repack records its origin and options under ``repacked_from``, and both halves of a split have the same
+        # entry.
         origin = DatasetRecord.load(dataset).config.get("repacked_from", {})
         if "hold_out_people" in origin and (name := dataset.name.removesuffix(HELD_OUT_SUFFIX)):
             halves = dataset.with_name(name), dataset.with_name(name + HELD_OUT_SUFFIX)
@@ -190,6 +210,9 @@ def _list_missing_layers(
     """
     if training_settings.get("model.scratch.preview"):
         return []
+
+    # No flow layer is needed if curation computed the flow, or if the loss is weighted by landmarks instead. No token
+    # layer is needed if curation used SigLIP, or the encoder that the run asks for.
     is_satisfied_by_layer = {
         FLOW_LAYER: curation_settings.get("flow.model") != "none"
         or training_settings.get("weight.variant") == "landmarks",
@@ -210,10 +233,13 @@ def _suggest_split_options(dataset: Path, run_folder: Path) -> tuple[object, ...
     with suppress(UserError, OSError):
         is_small = sum(file.samples for file in DatasetRecord.load(dataset).shards) < _SMALL_DATASET_SAMPLES
         # Reuse the fraction of an earlier split, because people stay on their side only if the fraction is the same.
+        # Each split is stored as "FRACTION SEED", and the suggested command uses the seed 0.
         earlier_splits = map(str.split, read_split_sides(dataset)["split"].unique().to_pylist())
         fraction = next((float(fraction) for fraction, seed in earlier_splits if seed == "0"), 0) or (
             0.1 if is_small else 0.02
         )
+
+        # For a small dataset, try the split. For a large one, only check that its people have been identified.
         if split_in_place(dataset, (), run_folder, fraction) if is_small else has_people(dataset):
             return "--hold-out-people", fraction
     return ()
@@ -244,6 +270,9 @@ def _choose_launcher(training_settings: Mapping[str, Any], address: str | None) 
         for key, default in _TRAINING_DEFAULTS.items()
     ]
     num_ranks = max(list_usable_ranks(sum(gpus_per_node), *batch_settings), default=1)
+
+    # One rank runs as a plain process, unless there is a cluster that was named by ``address`` or is known to have
+    # GPUs.
     if num_ranks == 1 and not (_is_cluster(address) and (address or gpus_per_node)):
         return RankLauncher(), None
     launcher = RankLauncher("ray", num_ranks if gpus_per_node else None, address)

@@ -1,6 +1,9 @@
 """Find the samples of a dataset whose audio has the voice of somebody other than the person who is shown.
 
 This uses the values of the *measure* (scoring plug-in) ``speaker``, which may have run during curation or later.
+They are the seconds for which another voice is heard alone (``LISTENING_COLUMN``), and together with the person's own
+(``OVERLAP_COLUMN``). Curation stores them in the *ledger*, the table of per-clip results, and a later run in files of
+its own.
 """
 
 from collections import Counter
@@ -44,8 +47,11 @@ def describe_other_voices(dataset: Path) -> str | None:
     columns = [LISTENING_COLUMN, OVERLAP_COLUMN]
     measure_record = find_measure(dataset, SPEAKER_MEASURE)
     unusable_reason = None if measure_record is None else measure_record.explain_unusable(DatasetRecord.load(dataset))
+
+    # These are the limits that ``describe_other_voice`` applies. Filtering first avoids converting every row to Python.
     is_suspect = (pc.field(LISTENING_COLUMN) > MAX_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MAX_OVERLAP_S)
     for batch in ClipTable(dataset).iter_batches(["outcome", *columns, *(["clip_id"] if measure_record else [])]):
+        # If the ledger lacks the values, join those of a later run by ``clip_id``.
         if LISTENING_COLUMN not in batch.column_names:
             if measure_record is None or not set(columns) <= {column.name for column in measure_record.columns}:
                 continue

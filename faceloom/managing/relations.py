@@ -8,6 +8,11 @@ made from it changes.
 Clips are compared by their *signatures*: stored fingerprints of the face's appearance and motion, which may include a
 face embedding. A *track* is one face, tracked through one shot, that has samples. If a clip of the manifest has tracks,
 each of them counts as a clip here, because they may show different people.
+
+The table has two results per clip: ``copy_of`` is the id of a better clip with the same footage, and ``person_group``
+is an id that all clips which may show one person share. In the ledger, ``person_id`` is the name that the user gave to
+a clip's person, and ``may_show`` a name that was given for its source, but may not be that of this face. A *takedown*
+removes footage from a dataset for good.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -101,6 +106,9 @@ def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> 
         for root in datasets:
             # Check this first, so that no lease (lock file) is written into a folder that is not a dataset.
             DatasetRecord.load_complete(root)
+
+            # The arguments are the command's name and what it writes. Commands that write something else can run
+            # meanwhile.
             leases.enter_context(lease_for_writing(root, "copies", "copies"))
         return _compute_and_store_relations(datasets, min_similarity)
 
@@ -111,13 +119,21 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
     """
     records = [DatasetRecord.load_complete(root) for root in roots]
     ledgers = [kept_clips(root) for root in roots]
+
+    # ``order`` gives, for each clip of ``signatures``, its row in the concatenated ledgers. A link is a pair of clips
+    # that show the same footage.
     with gathered(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):
         clips = pa.concat_tables(ledgers).take(pa.array(order))
         links = find_links(signatures, codes_of(clips["source"]))
+
+        # Embeddings of different sizes cannot be compared, so ``persons`` has one entry per size, which is clustered on
+        # its own.
         face_clusters = [
             (clip_indices, find_people(embeddings, min_similarity))
             for clip_indices, embeddings in signatures.persons.values()
         ]
+
+        # ``starts`` has the first row of each clip's signature, and a clip without a signature has no rows.
         num_signed = int(np.count_nonzero(np.diff(signatures.starts)))
     copy_of = _find_better_copies(clips, links)
     group = _group_by_person(clips, links, face_clusters)
@@ -161,6 +177,9 @@ def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
     remedy = f"run: faceloom copies {quote_path(root)}"
     if table is None:
         raise UserError(f"the copies and people in {root} are not known yet; {remedy}")
+
+    # ``base`` is the checksum that the dataset had during the search. It changes when clips are added, removed or
+    # relabelled.
     if (table.schema.metadata or {}).get(b"base", b"").decode() != record.checksum:
         raise UserError(f"{root} has changed since copies were looked for; {remedy}")
     return table
@@ -227,6 +246,8 @@ def codes_of(column: pa.ChunkedArray) -> npt.NDArray[np.int64]:
 
 def _find_better_copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
     """Return, for each clip, the index of the better clip of which it is a copy, or -1."""
+    # Rank the clips. ``lexsort`` sorts by its last key first, and the keys are negated so that larger is better. Face
+    # size is rounded to half octaves, and the id breaks the remaining ties.
     face_px = np.nan_to_num(clips["face_px"].to_numpy(), nan=1.0)
     best_first = np.lexsort(
         (
@@ -240,6 +261,7 @@ def _find_better_copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[n
     rank = np.empty(len(best_first), np.int64)
     rank[best_first] = np.arange(len(best_first))
 
+    # For each link, find which fraction of the worse clip the better one also shows.
     worse_by_clip: dict[int, list[int]] = {}
     for link in links:
         better_clip = link.a
@@ -274,6 +296,8 @@ def _group_by_person(
     num_nodes = len(clips)
     # Each source, name and face cluster becomes an extra node of the graph, to which its clips are connected.
     for columns in (("source",), ("person", "may_show")):
+        # The columns are concatenated, so that a name gets the same node in both. A position modulo the number of clips
+        # is then its clip.
         codes = pc.dictionary_encode(pa.concat_arrays([clips[name].combine_chunks() for name in columns]))
         valid_positions = np.flatnonzero(codes.is_valid().to_numpy(zero_copy_only=False))
         edges.append(
@@ -286,6 +310,8 @@ def _group_by_person(
     a, b = np.concatenate(edges).T
     edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (num_nodes, num_nodes))
     labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
+
+    # Drop the extra nodes, and number the groups consecutively.
     return np.asarray(np.unique(labels[: len(clips)], return_inverse=True)[1], np.int64)
 
 

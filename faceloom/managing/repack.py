@@ -13,6 +13,11 @@ Terms:
 - A *part* is one numbered set of files: a tar, its index and a ledger fragment for each layer.
 - A *measure* is a plug-in that scores samples, and a *signature* is a fingerprint for finding *copies* (near-duplicates).
 - The *scope* says which samples are taken: all that were not dropped or replaced, or only those that training uses.
+  A sample is *dropped* by a reviewer, and *replaced* when its clip is processed again. ``stored`` means all in the
+  tars.
+- The *record* is ``dataset.json``. Its checksum identifies the dataset's contents, and is called ``base`` in whatever
+  derives from them. Its *fingerprints* identify the models, settings and code that made the samples.
+- A *takedown* removes footage for good. A dataset is *linked* to its repacks, so that a takedown can find them.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -148,6 +153,9 @@ def repack(
     sample_table = SampleTable(dataset, record)
     held_out = None
     notes: tuple[str, ...] = ()
+
+    # Record how the repack is made. It inherits the results of the original's spot checks, and nests the origin of an
+    # original that is itself a repack.
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
     if checks := inherit_checks(summarise_spot_checks(dataset, record, sample_table.read_left_out)):
@@ -155,11 +163,15 @@ def repack(
     earlier_origin = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
 
     with ExitStack() as open_datasets:
+        # Each new dataset is completed only when this block ends. ``stored_layers[0]`` is the base layer.
         new_datasets = {out: open_datasets.enter_context(create_derived_dataset(dataset, out))}
         stored_layers = _load_ledgers(dataset, record, layers)
         selected_rows, scope_notes = _restrict_to_scope(
             sample_table, stored_layers[0], _select_rows(sample_table, stored_layers[0], where, scope), scope
         )
+
+        # Apply the limits. ``traits`` describes all samples of the dataset, such as their person and source, and both
+        # masks are over its rows.
         if selection is not None:
             origin["selection"] = selection.model_dump(mode="json")
             traits = read_traits(dataset, record)
@@ -195,6 +207,9 @@ def repack(
             manifest = ManifestSummary(
                 sha256=record.manifest.sha256, clips=len(row_indices), blocks=len(parts), block_clips=samples_per_shard
             )
+
+            # ``revisions``, ``unlisted`` and ``restored`` say which rows of the old ledger count. All rows of the new
+            # one do.
             record_changes = {
                 "config": {**record.config, "repacked_from": origin | earlier_origin},
                 "licences": _list_licences(record, stored_layers[0], parts),
@@ -388,6 +403,10 @@ def _write_dataset(
     """
     make_folder(out)
     (base, base_parts), *other_layers = layers
+
+    # ``_has_labels`` means that the new dataset is a repack for training or descends from one. Its ``meta.json`` then
+    # gets prompts and people, and otherwise only captions (``COLUMNS``). ``corrected_meta_keys`` are the keys that may
+    # be outdated in the old tars, because the user has corrected labels since.
     labels = _iter_labels(
         table,
         base,
@@ -396,16 +415,20 @@ def _write_dataset(
     )
     in_meta = record._has_labels or bool(table.corrected_meta_keys)
     record_changes = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
+
+    # The new dataset has no past, so clear the earlier checksums, the changes and the takedowns of the original.
     new_record = record.model_copy(
         update=record_changes | {"continues": (), "grown_from": {}, "history": (), "removals": ()}
     )
 
+    # The other layers store no labels, so each of their parts gets an empty tuple.
     for layer, parts in other_layers:
         assert isinstance(layer.record, LayerRecord)
         layer_record = layer.record.model_copy(update={"base": new_record.checksum})
         layer_record.model_copy(update=copy_parts(layer, out, parts, layer_record.run, [()] * len(parts))).save(out)
 
-    # Each kind of side file, such as signatures or measures, declares how it is carried over.
+    # Each kind of side file, such as signatures or measures, declares how it is carried over. The last argument
+    # says whether face embeddings may be copied, which a dataset for training does not get.
     derived_dataset = DerivedDataset(
         base.root,
         table.record,
@@ -418,6 +441,8 @@ def _write_dataset(
     for kind in DATASET_FILE_KINDS:
         if callable(kind.repack):
             kind.repack(derived_dataset)
+
+    # Write the list of files, the cache of small tables that readers use, and the dataset card.
     update_inventory(out)
     Catalogue(out, new_record).update([*READER_CATALOGUE_TABLES, CAPTIONS])
     update_card(out, new_record)
@@ -433,6 +458,9 @@ def _iter_labels(
         parts: The indices of the rows of ``base`` in each part. Rows without a sample are skipped.
     """
     labels = table.read(["clip_id", *columns], "stored")
+
+    # Find each ledger row in ``labels``. ``base.done`` is the outcome of the rows that have a sample, and the others
+    # get -1.
     label_rows = pc.index_in(base.rows["clip_id"], labels["clip_id"]).fill_null(-1).to_numpy()
     label_rows = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), label_rows, -1)
     for row_indices in parts:

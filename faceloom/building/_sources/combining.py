@@ -1,7 +1,9 @@
 """Combine the manifests of several corpora into the one manifest of a build.
 
 A *manifest* is a table of clips. Its column ``dataset`` names the corpus that a clip comes from. A *source* is one
-video, which is identified by that name together with its ``source_key``.
+video, which is identified by that name together with its ``source_key``. The build writes the combined manifest to
+its own folder (``request.manifest``), so that file cannot also be an input. A *takedown* removes footage for good, and
+keeps it out by its source's name.
 """
 
 from collections.abc import Iterator, Sequence
@@ -89,6 +91,8 @@ def _open_corpus_manifest(path: Path) -> CorpusManifest:
     """
     if not path.exists():
         raise UserError(f"{path} does not exist")
+
+    # The empty tuple says that no ``--column`` options were passed.
     if not is_given_manifest(path, ()):
         remedy = "for several videos, give their folder"
         if is_clip_list(path) or not path.is_file():
@@ -98,6 +102,8 @@ def _open_corpus_manifest(path: Path) -> CorpusManifest:
             )
         raise UserError(f"only manifests can be built together, and {path} is not one; {remedy}")
     manifest = open_manifest(path)
+
+    # Read the column ``dataset`` of all rows. None means no limit.
     datasets = (
         name
         for _, rows in manifest._iter_row_batches(None, ["dataset"])

@@ -6,6 +6,11 @@ exports and training skip them until the row is listed again.
 Users also pass lists of only new rows, which must not remove the earlier ones. So each source (video) remembers in
 ``sources.parquet`` which list had all its clips, and only that list *owns* them and can take them out. A file that
 shares no row with its last version counts as another list.
+
+In ``sources.parquet``, ``source`` is the hash of a source's name, and ``list`` the hash of the owning list's path, or
+null if no owner was recorded. ``missing`` marks a file that is gone, and ``path`` is null unless the file has moved. A
+clip's *labels* are its licence, the name of its person, and the user's further columns. ``--restore`` makes the samples
+of a video count again after its file was overwritten. A *takedown* removes footage for good.
 """
 
 from collections.abc import Iterator
@@ -61,8 +66,13 @@ class Relisting:
 
         is_from_list = is_clip_list(request.footage)
         listed = _read_listed(plan, with_paths=is_from_list)
+
+        # Rows whose files are missing are not in the plan, but still count as listed. The exception is a missing source
+        # that no list owns ("retired"), because its name may now stand for another video.
         absent_rows = [pa.table(rows).select(CLIPS.names).cast(CLIPS) for rows in get_listing_cache().absent]
         retired_sources = self.seen.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
+
+        # Only a list of clips may change or erase labels. A folder cannot say that a video has none.
         difference = compare_rows(
             plan.out,
             plan.record,
@@ -71,6 +81,9 @@ class Relisting:
             retired_sources,
             erases=is_from_list,
         )
+
+        # ``clips`` has the dataset's current clips, with the flags ``listed`` and ``moved`` (it only overlaps a listed
+        # clip). ``labels`` has the new labels of those that differ, by block and clip id.
         self._clips = difference.clips
         self._labels = difference.labels
 
@@ -83,9 +96,12 @@ class Relisting:
         """For each of ``_clips``, whether it stays in the dataset although the list lacks it."""
 
         # Rows can be removed only by the user's own list, and only if --limit does not cut it short.
+        # `request.manifest` is the manifest that the build itself writes.
         is_unlimited = plan._original_manifest.count(request.limit) == plan._original_manifest.clips
         if is_from_list and is_unlimited and request.footage.absolute() != request.manifest.absolute():
             present_sources = pa.array(hash_manifest_sources(plan.manifest))
+
+            # ``by_manifest`` has the sources of each list if several were passed, and is otherwise empty.
             for footage, list_sources in (sources.by_manifest or {request.footage: present_sources}).items():
                 self._follow_list(footage, list_sources, listed, present_sources, is_listed, difference.revised)
         if request.restore:
@@ -116,6 +132,9 @@ class Relisting:
         }
         relabelled = self._clips.filter(pc.is_in(self._clips["clip_id"], pa.array(list(labels), pa.string())))
         yield from format_source_note(relabelled, "the labels have changed, and the samples get the new ones")
+
+        # Warn if a new label names a person or licence that was taken down. With the key ``path``, the check also
+        # matches names that were taken down from another list.
         if labels and (taken_down := kept_out(self._request.dataset)):
             is_taken_down = [
                 taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"], "path": None})
@@ -146,6 +165,8 @@ class Relisting:
         """
         root = self._request.dataset
         restore_keys = self._request.restore
+
+        # Rows that the dataset already records as unlisted or restored may have to change, so these are set afresh too.
         if self._labels or self._is_out.any() or self._record.unlisted or self._record.restored or restore_keys:
             amend_dataset(
                 root,
@@ -229,6 +250,8 @@ def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
         with_paths: Whether to keep the paths, which only a list of clips needs. Otherwise they are null.
     """
     tables = [CLIPS.empty_table()]
+
+    # The dataset is new if it had no record when the run was planned, and no block is finished.
     is_new = plan._before is None and not plan.done
     for _, batch in () if is_new else plan.manifest._iter_row_batches(plan.limit, CLIPS.names):
         rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)

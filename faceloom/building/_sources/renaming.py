@@ -6,7 +6,16 @@ both. Clip ids, review decisions and takedowns all depend on the name, so it mus
 Listed sources are matched to curated ones by several kinds of evidence, strongest first. A *stamp* is a cheap hash of a
 file's name and storage metadata, whereas a *checksum* requires reading the file. A *namesake* is a new source whose
 name is already taken; it gets a numbered key. A *takedown* removes footage for good, and its *receipt* keeps it out.
-The tables come from :func:`list_sources`, :func:`read_curated_sources` and ``sources.parquet``.
+The tables come from :func:`list_sources`, :func:`read_curated_sources` and ``sources.parquet``, which is the *last
+listing*. They have one row per *source* (a video or photo), and these further columns:
+
+- ``whole`` (listed): The key stands for a whole file, and not for one time span of it.
+- ``failed`` (curated): All clips of the source have failed.
+- ``missing`` (last listing): The file was found to be gone.
+- ``taken_down`` (last listing): Null unless clips of the source were taken down. It then holds the known checksums of
+  its files, separated by spaces, and is empty if none is known.
+
+A checksum starts with the file's size. A stamp is null if the storage gives no version of the file.
 """
 
 from collections import Counter
@@ -111,6 +120,7 @@ def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceC
     matches = np.where(is_unchanged | ~is_whole | to_bool_mask(listed["path"].is_null()), rows_by_name, -1)
 
     for columns in _EVIDENCE:
+        # A source that is only a span of a file can be matched only by evidence that includes its key.
         unmatched_listed = np.flatnonzero((matches < 0) & (is_whole | ("source_key" in columns)))
         unmatched_curated = np.flatnonzero(~np.isin(np.arange(len(curated)), matches))
         if not len(unmatched_listed) or not len(unmatched_curated):
@@ -124,10 +134,12 @@ def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceC
                 checksum=_read_checksums_if_size_matches(listed_rows, curated_rows["checksum"], checksum_reader),
             )
         elif columns == ["stamp"]:  # Among a million files called 00001.mp4, some share size and date.
+            # So a stamp alone counts only for a source that has no checksum to compare.
             curated_rows = with_columns(
                 curated_rows, stamp=null_unless(curated_rows["checksum"].is_null(), curated_rows["stamp"])
             )
         elif columns[0] == "path":
+            # A file that appears at the path of a missing source may be other footage, so that path is no evidence.
             curated_rows = with_columns(
                 curated_rows,
                 path=null_where(pc.and_(curated_rows["missing"], curated_rows["free"]), curated_rows["path"]),
@@ -135,6 +147,8 @@ def _match_sources(listed: pa.Table, curated: pa.Table, checksum_reader: SourceC
         listed_indices, curated_indices = _pair_equal_rows(
             listed_rows.select(columns), curated_rows.select(columns), unique=columns[0] == "stamp"
         )
+
+        # An equal name is no evidence if the curated source has given it up.
         is_valid_match = (
             ~_has_released_name(listed_rows.take(listed_indices), curated_rows.take(curated_indices))
             if columns == SOURCE_NAME_COLUMNS
@@ -151,6 +165,8 @@ def _has_released_name(listed: pa.Table, curated: pa.Table) -> Flags:
     """
     columns = listed["path"], listed["source_key"], curated["path"]
     file_names, key_names, last_file_names = (pc.replace_substring_regex(column, "(?s)^.*/", "") for column in columns)
+
+    # The listed file is called as the key says, whereas the curated source was last seen under another file name.
     was_renamed = to_bool_mask(pc.and_(pc.equal(file_names, key_names), pc.not_equal(file_names, last_file_names)))
     return (
         to_bool_mask(listed["stamp"].is_valid())
@@ -180,6 +196,8 @@ def _number_namesakes(listed: pa.Table, is_new: Flags, curated: pa.Table, last_l
     retired_sources = last_listing["source"].filter(
         to_bool_mask(last_listing["missing"]) | to_bool_mask(last_listing["taken_down"].is_valid())
     )
+
+    # Try ``~2``, ``~3`` and so on before the extension, until each namesake has a key that no source has or had.
     keys = listed["source_key"]
     needs_key = is_namesake
     number = 1
@@ -293,7 +311,8 @@ def find_taken_down_files(
         return np.zeros(len(listed), bool)
 
     # Rule out the sources that have a takedown under their own name, and those that a dataset has unchanged or has
-    # spared.
+    # spared. A spared source has the bytes of a file that was taken down, but is itself still among the curated
+    # sources.
     checksums = strip_audio_checksums(pc.list_flatten(pc.split_pattern(taken_down_sources["taken_down"], " ")))
     is_suspect = ~is_in_array(listed["source"], taken_down_sources["source"])
     is_new = np.ones(len(listed), bool)
@@ -304,6 +323,7 @@ def find_taken_down_files(
         is_suspect &= ~(is_curated & (was_spared | to_bool_mask(pc.equal(listed["stamp"], last_seen["stamp"]))))
         is_new &= ~is_curated
 
+    # An alias is a file that the receipts themselves recognise by its size and checksum.
     is_alias = is_suspect.copy()
     is_alias[is_suspect] = find_aliases(listed.filter(is_suspect), taken_down, checksum_reader)
 
@@ -314,10 +334,16 @@ def find_taken_down_files(
     has_same_stamp = is_in_array(
         suspects["stamp"], taken_down_sources["stamp"].filter(pc.equal(taken_down_sources["taken_down"], ""))
     )
+
+    # Receipts store hashed *keys* of what was removed, including paths. If the listing records no takedown, use only
+    # those of the receipts that have nothing better than a path.
     path_keys = taken_down.keys if len(taken_down_sources) else _list_path_only_keys(receipts)
     has_same_path = np.array(
         [bool(path_keys and path) and file_key(path) in path_keys for path in suspects["path"].to_pylist()], bool
     )
+
+    # A path does not count if the receipts know the source by this very name: as taken down (``source``), as giving no
+    # new samples (``closed``), or as having lost some footage (``lost``).
     names = pc.binary_join_element_wise(*suspects.select(SOURCE_NAME_COLUMNS).filter(has_same_path).columns, "/")
     has_same_path[has_same_path.copy()] = ~np.any(
         [taken_down.among(kind, names) for kind in ("source", "closed", "lost")], 0
@@ -347,6 +373,9 @@ def write_renamed_manifest(manifest: Manifest, names: pa.Table, path: Path) -> N
 
     def rename(rows: pa.RecordBatch) -> pa.RecordBatch:
         new_names = look_up_names(hash_sources(rows))
+
+        # ``duplicate_of`` is the key of an identical file in the same corpus. Rename it too, and clear it if that file
+        # was dropped or now belongs to another corpus.
         original_names = look_up_names(np.asarray(hash_originals(rows).fill_null(0)))
         duplicate_keys = null_unless(
             pc.equal(new_names["dataset"], original_names["dataset"]), original_names["source_key"]

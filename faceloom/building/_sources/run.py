@@ -10,6 +10,17 @@ column ``source`` is the hash of both. Three tables with one row per source are 
 Renamed sources get their old names back. Changed sources are curated again in a *revision*, whose rows replace the old
 ones. A *takedown* removes footage for good, and its *receipt* keeps it out; a source with a takedown is not curated
 again when its file changes.
+
+The columns that decide the logic here are:
+
+- Listed: ``row`` is the source's first row in the manifest, and ``size`` is ``MISSING_SIZE`` if its file does not
+  exist.
+- Curated: ``failed`` means that all its clips failed, and ``defect`` that a bug in Faceloom made one fail.
+  ``scattered`` means that it moved while it was curated, and ``older`` that its ledger rows lack a checksum.
+  ``duplicate_of`` names an earlier file with the same bytes.
+- Last listing: ``missing`` marks a file that is gone, and ``taken_down`` is null unless clips of it were taken down.
+
+``look_up_sources`` aligns a table with the given hashes, and has a row of nulls for each source that the table lacks.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -127,6 +138,9 @@ def compare_sources(
     stored = read_sources(dataset)
     curated = read_curated_sources(dataset, revisions)
     reused_sources = [read_curated_sources(reused_dataset, read_revisions(reused_dataset)) for reused_dataset in reused]
+
+    # This list is empty, or has one pair: the merged curated sources and the merged listing of the reused builds. Their
+    # takedowns apply to this build too.
     reused_tables = [join_sources(reused_sources, list(map(read_sources, reused)))] if reused else []
     last_listing = _merge_listings(stored, _list_taken_down(reused_tables[0][1])) if reused_tables else stored
 
@@ -140,6 +154,8 @@ def compare_sources(
 
     # Find the sources and clips to curate again.
     is_within_limit = np.asarray(listed["row"]) < manifest.count(request.limit)
+
+    # Sources beyond ``--limit`` get a null stamp, which makes :func:`find_changed` skip them.
     to_check = with_columns(listed, revision=revision_numbers, stamp=null_unless(is_within_limit, listed["stamp"]))
     is_changed, is_unreadable = find_changed(dataset, to_check, curated_rows, last_seen, checksum_reader)
     _refuse_namesakes(request, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
@@ -150,12 +166,17 @@ def compare_sources(
     is_changed &= ~is_barred
     retried_clips = _find_clips_to_retry(request, manifest, curated)
     revision = plan_revision(dataset, listed["source"].filter(is_changed).to_pylist(), retried_clips)
+
+    # Revisions are numbered from 1, and the changed sources belong to the one that was just planned.
     revision_numbers[is_changed] = len(revisions) + 1
 
     # Build the new `sources.parquet`.
     is_missing = to_bool_mask(pc.equal(listed["size"], MISSING_SIZE))
     is_curated = to_bool_mask(curated_rows["source"].is_valid())
     was_seen = to_bool_mask(last_seen["source"].is_valid())
+
+    # A source that was not checked, could not be read, or is barred keeps its last stamp, so that the next build checks
+    # it again. So does a known file that is missing.
     is_settled = is_within_limit & ~is_unreadable & ~is_barred & ~(is_missing & was_seen)
     new_rows = _make_listing_rows(with_columns(listed, revision=revision_numbers), curated_rows, last_seen, is_settled)
     listing = _merge_listings(new_rows.filter(is_within_limit | is_curated), last_listing)
@@ -176,6 +197,7 @@ def compare_sources(
     if request.retry_failed or retried_clips:
         lines.append(f"trying {pluralize(len(retried_clips), 'failed clip', grouped=True)} again")
 
+    # Planning refuses a manifest that has none of the dataset's clips, as that of another dataset, unless this is set.
     continues = not is_missing.all() and (
         _is_next_download(listed, curated, missing) or _is_list_from_same_folders(request, listed, curated)
     )
@@ -337,6 +359,8 @@ def _find_barred(taken_down: KeptOut, manifest: Manifest, curated: pa.Table, is_
     """
     is_barred = np.zeros(len(curated), bool)
     if is_changed.any() and taken_down:
+        # First check whether a receipt names the source or its old file, and then whether one covers any of its listed
+        # clips.
         is_barred[is_changed] = [
             bool(row["path"]) and taken_down.may_show(row) for row in curated.filter(is_changed).to_pylist()
         ]
@@ -365,6 +389,7 @@ def _make_listing_rows(listed: pa.Table, curated: pa.Table, last_seen: pa.Table,
     Args:
         is_settled: Whether the state of each source is known. The others keep their last revision, size and stamp.
     """
+    # A source that moved during curation has several paths in the ledger, so its present one is always stored.
     has_moved = to_bool_mask(curated["scattered"])
     for name in PATH_COLUMNS:
         has_moved |= to_bool_mask(pc.not_equal(listed[name], curated[name]))
@@ -426,6 +451,8 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     footage = _escape_unprintable(str(request.footage.absolute()))
     if not num_photos or is_clip_list(request.footage):
         return listing.filter(~to_bool_mask(pc.equal(listing["unread_photos"], footage)))
+
+    # The special row has the source hash 0, and keeps the number of photos in ``size``.
     return _merge_listings(
         pa.Table.from_pylist([{"source": 0, "size": num_photos, "unread_photos": footage}], SCHEMA), listing
     )
@@ -500,6 +527,8 @@ def _is_next_download(listed: pa.Table, curated: pa.Table, missing: pa.Table) ->
     """
     if is_in_array(missing["dataset"], listed["dataset"]).any():
         return True
+
+    # The path of a file in an archive has the form ``ARCHIVE!/MEMBER``.
     archive, is_member, _ = (listed["path"][0].as_py() or "").partition("!/")
     members = curated["path"].filter(pc.match_substring(curated["path"], "!/"))
     return bool(is_member and to_bool_mask(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())

@@ -3,7 +3,8 @@
 A *source* is one video or photo. Its name is its corpus (the column ``dataset``) and its ``source_key``, and the column
 ``source`` is the hash of both. A *stamp* is a cheap hash of a file's name and storage metadata, whereas a *checksum*
 covers its contents and starts with its size. The *ledger* is the dataset's table of outcomes, which is stored in
-*blocks* (or *parts*). A *revision* curates sources again, and replaces their rows.
+*blocks* (or *parts*). A *revision* curates sources again, and replaces their rows. A *manifest* is the table of clips
+to curate. ``duplicate_of`` is the key of an earlier source of the same corpus that has the same bytes.
 """
 
 from collections.abc import Sequence
@@ -57,6 +58,7 @@ def list_sources(manifest: Manifest) -> pa.Table:
     first_rows = np.sort(np.unique(sources, return_index=True)[1])
     rows = with_columns(keep_rows(clips, first_rows), source=sources[first_rows], row=first_rows)
 
+    # If any source has several clips, clear the paths on which its clips disagree.
     for name in PATH_COLUMNS if len(rows) < len(clips) else ():
         is_different = to_bool_mask(
             pc.not_equal(clips[name], look_up_sources(rows.select(["source", name]), pa.array(sources))[name])
@@ -65,6 +67,9 @@ def list_sources(manifest: Manifest) -> pa.Table:
 
     video_stamps = stamp_paths(rows["path"])
     audio_stamps = stamp_paths(rows["audio_path"])
+
+    # A key stands for a whole file if its first clip has no time limits, or (in the loop) if it ends with the file's
+    # name.
     is_whole = to_bool_mask(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null()))
     stamps = np.empty(len(rows), np.uint64)
     for batch_slice in (
@@ -109,6 +114,9 @@ def read_curated_sources(dataset: Path, revisions: Sequence[_Revision]) -> pa.Ta
     rows = _read_clips(dataset, revisions)
     has_failed = to_bool_mask(pc.equal(rows["outcome"], "failed"))
     checksums = rows["file_checksum"]
+
+    # Older ledgers have no checksums, so take them from the analysis that was stored with each block, whose column
+    # ``source`` is the checksum. Duplicates and failed clips are not expected to have one.
     lacks_checksum = to_bool_mask(checksums.is_null()) & to_bool_mask(rows["duplicate_of"].is_null())
     lacks_checksum &= to_bool_mask(pc.not_equal(rows["outcome"], "failed"))
     if lacks_checksum.any() and (dataset / RECORD_NAME).exists():
@@ -117,6 +125,8 @@ def read_curated_sources(dataset: Path, revisions: Sequence[_Revision]) -> pa.Ta
             checksums, stored_checksums["source"].take(pc.index_in(rows["clip_id"], stored_checksums["clip_id"]))
         )
 
+    # Summarise the rows of each source. More than one video checksum or path means that it changed or moved meanwhile.
+    # The maximum of the checksums merely picks one that is not null.
     row_facts = pa.table(
         {
             "source": rows["source"],
@@ -165,6 +175,8 @@ def _read_clips(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     columns = [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, *outcome_columns]
     stored_blocks = iter_current_rows(dataset, (), columns)
     blocks = []
+
+    # A row with ``of_clip`` belongs to a further sample of that clip, and matters here only if it records an error.
     while block_batch := list(islice(stored_blocks, _BLOCKS_PER_CHUNK)):
         rows = pa.concat_tables(block_batch)
         blocks.append(rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid())).combine_chunks())

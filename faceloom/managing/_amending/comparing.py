@@ -4,6 +4,11 @@ The *ledger* is the table of per-clip results. A *block* is a run of clips that 
 is called ``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A
 *revision* processes clips again under new ids, and their old rows are then *replaced*. A listed row is *absent* if its
 file is missing.
+
+A *source* is one video, which is named by its corpus (``dataset``) and its ``source_key``. A clip is a time span of it,
+perhaps with a ``box`` around the intended face, and a long clip is cut into *pieces* that are clips of their own. A
+ledger row with ``of_clip`` is a further sample of that clip. The person's name is in ``person_id``, or in ``may_show``
+if it is not certain that the clip's face is theirs.
 """
 
 import json
@@ -197,6 +202,9 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
     rows = pa.concat_tables(batch.select([*_CLIP_COLUMNS, "file_checksum"]) for batch in _iter_ledger_batches(root))
     is_restored = pc.is_in(rows["clip_id"], pa.array(record.restored, pa.string()))
     rows = rows.filter(pc.field("source_key").isin([*keys, *rows["source_key"].filter(is_restored).to_pylist(), ""]))
+
+    # A revision's ``replaced`` has the ids of the rows that it replaced, and its ``sources`` the hexadecimal hashes of
+    # the videos that it processed again as a whole. A row in both belongs to an overwritten file.
     revision_by_row = {row: index for index, revision in enumerate(record.revisions) for row in revision.replaced}
     overwritten = {
         (index, int(source, 16)) for index, revision in enumerate(record.revisions) for source in revision.sources
@@ -207,6 +215,8 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
     overwritten_keys = set()
     for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
         revision_number = revision_by_row.get(row["clip_id"], math.inf)
+
+        # The part after ``+`` is the checksum of a separate audio file.
         checksum = (row["file_checksum"] or "").partition("+")[0]
         if (revision_number, source) in overwritten:
             overwritten_keys.add(row["source_key"])
@@ -257,6 +267,9 @@ def _compute_new_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
     """
     old_labels, new_labels = ({name: labelled_row[name] for name in LABEL_COLUMNS} for labelled_row in (row, clip))
     licence = row["licence"] if clip["licence"] == _UNKNOWN_LICENCE else clip["licence"]
+
+    # Without ``erases``, the names stay. With it, a name that curation had moved to ``may_show`` is corrected in that
+    # column.
     if not erases:
         new_labels = old_labels | {"licence": licence, "labels": row["labels"] or clip["labels"]}
     elif row["may_show"] and not row["person_id"] and not clip["may_show"]:
@@ -290,6 +303,8 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
             for clip_table in (listed, absent)
         ]
     )
+
+    # Index the clips by their source's name, and absent clips also by their path.
     clips_by_source = defaultdict[object, list[Row]](list)
     for clip in _select_same_source(clips, rows):
         clips_by_source[clip["dataset"], clip["source_key"]].append(clip)
@@ -306,6 +321,9 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
         ]
         candidates = candidates or clips_by_source[row["path"]]
         candidates = [clip for clip in candidates if _get_span(clip)[0] < end_s and start_s < _get_span(clip)[1]]
+
+        # An overlapping clip is the same clip only if it encloses the row, and one of the three reasons for another id
+        # applies.
         enclosing_clips = [
             clip
             for clip in candidates
@@ -313,6 +331,7 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
             if clip["absent"] or taken_down.may_show(row) or (clip["box"] and not row["box"])
         ]
         if candidates:
+            # Prefer a clip with the same box, and then the tightest one: the latest start and the earliest end.
             best_clip = min(
                 enclosing_clips,
                 key=lambda clip: (clip["box"] != row["box"], -clip["t0_s"], _get_span(clip)),

@@ -5,7 +5,9 @@ The new files are prepared in a separate folder and then committed together. The
 
 The *ledger* is the table of per-clip results. It has one *fragment* per block of clips, whose number is called
 ``part``. A clip's *labels* are its licence, the name of its person, and the user's further columns. A *revision* is an
-entry in the dataset's record that lists rows which no longer count.
+entry in the dataset's record that lists rows which no longer count. The *record* is ``dataset.json``. It holds the
+digest of each fragment, so its own checksum changes with every amendment. A ledger row with ``of_clip`` is a further
+sample of that clip.
 """
 
 import hashlib
@@ -47,6 +49,7 @@ def amend_dataset(
     Raises:
         UserError: If the dataset is damaged or in use.
     """
+    # Take the locks for the dataset itself and for its captions, both in the name of the command ``build``.
     with lease_for_writing(root, "build"), lease_for_writing(root, "build", "captions"):
         old_record = DatasetRecord.load_complete(root)
         new_record = old_record.model_copy(
@@ -55,11 +58,15 @@ def amend_dataset(
         if new_record == old_record and not labels:
             return
 
+        # Delete what an interrupted attempt has prepared, and write the new fragments.
         discard_prepared(root)
         make_folder(prepared_folder := root / NEXT_FOLDER)
         new_digests = dict(
             zip(labels, map_parts(root, partial(_relabel_part, root, old_record, labels), list(labels)), strict=True)
         )
+
+        # ``continues`` and ``grown_from`` record the old checksum, so that derived data and training runs that name it
+        # stay valid.
         record_changes = {
             "ledger": tuple(new_digests.get(part, sha256) for part, sha256 in enumerate(old_record.ledger)),
             "licences": _list_licences(root, old_record, set(new_digests)) if new_digests else old_record.licences,
@@ -75,6 +82,9 @@ def amend_dataset(
             if layer.complete and layer.base == old_record.checksum:
                 layer.model_copy(update={"base": new_record.checksum}).save(prepared_folder)
         new_record.save(prepared_folder)
+
+        # This switches to the prepared files with a single write. The ledger's cache and the dataset card are refreshed
+        # afterwards.
         old_record._commit_prepared_files(root)
         Catalogue(root, new_record).update([LEDGER_CATALOGUE_TABLE])
         update_card(root, new_record)
@@ -139,6 +149,8 @@ def _adjust_name_like_curation(row: Row, new_labels: Row) -> Row:
     If the clip had no ``person_id``, has several faces and has no box, its name goes to ``may_show``, because it is
     unknown which face is meant.
     """
+    # ``stretches`` lists the time spans of each *lane* (a face that is tracked through one shot), with the box of its
+    # ``face``, which is null if nobody is seen.
     faces = {(stretch["lane"], *stretch["face"]) for stretch in row.get("stretches") or () if stretch["face"]}
     if len(faces) > 1 and not (row.get("box") or row.get("person_id") or new_labels["may_show"]):
         return new_labels | {"person_id": None, "may_show": new_labels["person_id"]}

@@ -8,6 +8,9 @@ Terms:
   it changes, and its first state is its lasting id.
 - A *derivative* is an entry in a dataset's folder that links it to a repack, an original, a training run or another
   output. A *takedown*, which removes somebody's footage, follows these links.
+
+In a dataset's record, ``continues`` lists the earlier checksums, and ``_id`` is the lasting id. An entry's
+``dataset_id`` is the lasting id of the dataset that it points to.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -50,6 +53,8 @@ def list_original_states(config: Mapping[str, Any]) -> list[str]:
     Args:
         config: The dataset's recorded configuration. For a build, the result is empty.
     """
+    # ``shards repack`` writes ``repacked_from``, and ``apply`` writes ``redecided_from``. Each has the original's
+    # checksum as ``base``, and nests the original's own entry of that name.
     copy_steps = (config[name] for name in ("repacked_from", "redecided_from") if name in config)
     return [state for step in copy_steps for state in (step["base"][:ID_DIGITS], *list_original_states(step))]
 
@@ -103,7 +108,8 @@ def find_originals(root: Path, record: DatasetRecord) -> DatasetsByPath:
 def link_repack(root: Path, source: Path) -> None:
     """Record ``source`` and its originals in the repack ``root``, and record the repack in the originals of ``source``.
 
-    The repack is not recorded in ``source`` itself. A remote repack gets no link to a local dataset.
+    The repack is not recorded in ``source`` itself, because creating it has already done that. A remote repack gets no
+    link to a local dataset.
     """
     repack_id = DatasetRecord.load(root)._id
     record = DatasetRecord.load(source)

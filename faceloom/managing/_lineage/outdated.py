@@ -26,11 +26,15 @@ def describe_outdated(root: Path) -> str | None:
         if not (record := DatasetRecord.load(root)).repacked:
             return None
         originals = find_originals(root, record)
+
+        # Start with the oldest original, so that the note names the dataset in which a change was made.
         for path, original in reversed(originals.items()):
             if changes := ", ".join(_iter_changes(SampleTable(root, record), SampleTable(path, original))):
                 return f"note: the repack {root} is outdated: in {path}, {changes}; repack again, and start a new run"
     except UNREADABLE as error:
         return f"note: the repack {root} may be outdated: {error}"
+
+    # The build is the only original that is not itself a repack.
     if all(original.repacked for original in originals.values()):
         return (
             f"note: the build of {root} was not found, so this repack may be outdated, and takedowns may miss this run"
@@ -41,11 +45,14 @@ def describe_outdated(root: Path) -> str | None:
 def _iter_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
     """Yield a phrase for each kind of difference between an original and its repack, with the number of samples."""
     columns = ["clip_id", "licence"]
+
+    # Take the repack's samples that training uses, and look them up among all that the original still stores. One that
+    # is gone gets a row of nulls.
     repack_rows = repack.read(columns)
     original_rows = original.read(columns, "stored")
     original_rows = original_rows.take(pc.index_in(repack_rows["clip_id"], original_rows["clip_id"]))
     # Ignore the samples that are left out in favour of others. A worse near-duplicate rightly belongs in a repack that
-    # lacks the better one.
+    # lacks the better one. The column `instead` lists the samples that take a left-out sample's place.
     left_out_ids = original.read_left_out().filter(pc.field("instead").is_null())["clip_id"]
     counts = {
         "taken down or lost": original_rows["clip_id"].null_count,
@@ -64,6 +71,9 @@ def _count_added(record: DatasetRecord, states: list[str]) -> int:
     Returns 0 if its recorded history does not reach back to such a state.
     """
     num_added = 0
+
+    # Go back through the changes. ``continues`` has the checksum from before each, and ``samples`` is the net change in
+    # the number of samples. Older releases recorded no ``history``, so that may be shorter.
     for previous_checksum, change in zip(reversed(record.continues), reversed(record.history), strict=False):
         num_added += max(change.samples, 0)
         if previous_checksum[:ID_DIGITS] in states:

@@ -4,6 +4,11 @@ A *takedown* removes somebody's footage from a dataset and from all that was mad
 (a copy of a dataset's samples), or start from another run's checkpoint. It is registered directly with the original
 build as well, so that it is still found after a folder in between has been deleted. A run's *lineage* is the list of
 the datasets and samples that it and its earlier runs have used.
+
+Each entry of the lineage is a *use* of one dataset. Its ``states`` are checksum prefixes that identify the dataset and
+its originals, ``places`` are the folders in which they may be, and ``parent`` is the earlier run that used them, if
+any. A dataset's checksum changes when it grows or has a takedown, but its ``_id`` stays. A registration is a
+:class:`Derivative`, a small file in the dataset's folder that points to the run or repack.
 """
 
 from collections.abc import Sequence
@@ -50,6 +55,7 @@ def adopt_derivatives(root: Path) -> None:
 
     Links are missing for what an earlier release has made, and for what was made while ``root`` could not be found.
     """
+    # Link each repack back to the dataset that lists it, and register the repacks of repacks with ``root`` too.
     for dataset in (family := [resolve(root), *find_repacks(root)]):
         for repack, record in find_linked_datasets(dataset, "repack").items():
             with suppress(*UNREADABLE):
@@ -62,6 +68,7 @@ def adopt_derivatives(root: Path) -> None:
                 if dataset != family[0]:
                     register_derivative(root, Derivative.from_output(root, "repack", repack, record._id))
 
+    # Record each run that only a repack knows of, or that has no lineage file.
     registered_runs = _find_runs(root)
     for run in set().union(*map(_find_runs, family)):
         with suppress(*UNREADABLE):

@@ -10,6 +10,10 @@ Terms:
 - The *originals* of a dataset are those from which its samples were copied, back to the *build* that was made from
   footage.
 - A *takedown* removes somebody's footage from a dataset, whose clips are stored in numbered *blocks*.
+
+A dataset gets a new checksum when it grows or has a takedown, so the samples that a run saw must be worked out from the
+dataset's history. In that history, each takedown lists the blocks that it has ``rewritten``, with the hashes of the
+removed ``rows``.
 """
 
 import json
@@ -138,6 +142,7 @@ def read_uses(
 
     # Inherit the training data of the run that this one started from. If that is unreadable, record it as unknown.
     if (checkpoint := record.get("started_from")) and not any(use.parent for use in uses):
+        # A checkpoint lies two levels below the folder of its run.
         parent = location(checkpoint).parent.parent
         inherited_uses = [DatasetUse((), (), trains=True)]
         with suppress(*UNREADABLE):
@@ -194,6 +199,9 @@ def _iter_own_uses(record: Mapping[str, Any]) -> Iterator[tuple[DatasetUse, str,
     sides = {"data": record.get("data", []), "held_out": [record.get("held_out")]}
     for side, paths in sides.items():
         places = tuple(resolve(location(path)) for path in paths if path)
+
+        # The run stores the left-out samples of each side by dataset checksum, so these keys also say which datasets it
+        # used.
         left_out = record.get(LEFT_OUT_KEY, {}).get(side, {})
         for state, skipped_ids in left_out.items():
             yield DatasetUse((state[:ID_DIGITS],), places, side == "data"), state, skipped_ids
@@ -218,9 +226,14 @@ def _add_samples(
     """
     for root, record in find_datasets([*use.places, *search_paths], use.states).items():
         use = replace(use, states=(*use.states, *list_original_states(record.config)), places=(root,))
+
+        # ``grown_from`` has the number of blocks that the dataset had at an earlier checksum. Later blocks were not
+        # used.
         num_blocks = record.grown_from.get(checksum, record.manifest.blocks)
         sample_hashes = [list_removed_hashes(list_removals(record, checksum), num_blocks)]
         with suppress(*UNREADABLE):
+            # The scope None gives all rows of these blocks, whatever reviewers have dropped since. Only ``kept`` ones
+            # have a sample.
             for rows in SampleTable(root, record).iter_batches(["clip_id", "outcome"], None, range(num_blocks)):
                 kept_ids = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
                 sample_hashes.append(hash_samples(kept_ids.to_pylist()))

@@ -48,9 +48,13 @@ def draw_sides(
     remaining_size = target_size - sizes[is_held_out].sum()
     loss_budget = _MAX_LOST_FRACTION * (sizes.sum() - target_size) - sizes[is_barred & ~is_held_out].sum()
 
+    # Take each group that still fits into the target, if the lookalikes that training loses with it fit into the
+    # budget. A group that was itself barred stops counting as lost, which lowers its cost.
     for group in order[is_eligible[order]].tolist():
         if sizes[group] > remaining_size:
             continue
+
+        # These are the columns of the group's row in the sparse matrix, and so its lookalikes.
         neighbours = lookalikes.indices[lookalikes.indptr[group] : lookalikes.indptr[group + 1]]
         lost_sizes = sizes[neighbours[~is_barred[neighbours]]]
         # An unusual view of a main person must not remove that person from training, so no lookalike may be larger than

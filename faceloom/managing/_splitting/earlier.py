@@ -55,6 +55,8 @@ def find_earlier_sides(root: Path, out: Path, split: str) -> tuple[pa.Table, pa.
     uncertain_ids = [pa.array([], pa.string())]
     for half, is_held_out in _iter_earlier_halves(out.absolute().parent, split):
         if half != root.absolute():  # Skip the dataset itself, which may be a half that is now split again.
+            # Find the sources of the half whose names now stand for other videos. ``before`` is keyed by its sources,
+            # as pairs of corpus and key.
             renaming = SourceRenaming(half, root)
             overwritten_sources = pa.array(map("/".join, filter(renaming.is_other_video, renaming.before)), pa.string())
             for rows, id_column in (
@@ -83,5 +85,8 @@ def _iter_earlier_halves(folder: Path, split: str) -> Iterator[tuple[Path, bool]
             # Ignore a folder that is not a dataset, or that belongs to somebody else.
             with suppress(UserError, PermissionError, NotADirectoryError):
                 origin = DatasetRecord.load(half).config.get("repacked_from", {})
+
+            # A repack records its options under ``repacked_from``: ``hold_out_people`` is the fraction, and ``shuffle``
+            # the seed.
             if "hold_out_people" in origin and name_split(origin["hold_out_people"], origin.get("shuffle")) == split:
                 yield half, is_held_out

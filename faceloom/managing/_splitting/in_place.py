@@ -2,6 +2,11 @@
 
 Each side is described by the list of the samples that its reader skips. The result is the same as that of a *repack*,
 which copies the two sides into new datasets.
+
+Such a skip list maps a dataset's checksum, and then the number of a *part* (block of clips), to space-separated sample
+ids. The checksum changes when the dataset grows or loses footage, and ``record.continues`` has the earlier ones. A
+*track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint for finding copies of
+the same footage. A sample with ``NO_SIDE`` is used for neither training nor validation.
 """
 
 from collections.abc import Sequence
@@ -69,6 +74,8 @@ def split_in_place(
         UserError: If the dataset cannot be split.
     """
     table, rows = _read_training_samples(root)
+
+    # Recover the earlier sides: a sample that only one reader skipped was on the other reader's side.
     training_skipped, validation_skipped = (
         np.asarray(pc.is_in(rows["clip_id"], _list_skipped_ids(skipped, table.record))) for skipped in before
     )
@@ -83,6 +90,8 @@ def split_in_place(
     people_text = f", with {pluralize(split.groups, 'person', 'people', grouped=True)}" if split.by == "people" else ""
     notes = [f"held out of {root}: {len(held_out_rows):,} of {len(rows):,} samples{people_text}", *split.notes]
 
+    # Give each further dataset a skip list, unless it is one that already has one. ``split.by`` is ``people`` unless
+    # the samples show one person, in which case sources or the end of a video are held out.
     for other_root in others:
         if DatasetRecord.load(other_root).checksum not in training_skips:
             other_table, other_rows = _read_training_samples(other_root)
@@ -137,11 +146,17 @@ def _find_shared_rows(
     """
     held_out_tracks = get_track_ids(held_out_rows).unique()
     other_tracks = get_track_ids(other_rows).unique()
+
+    # ``order`` gives each signature's position among the held-out tracks followed by the other tracks. Passing it as
+    # the source numbers lets all tracks be compared, and the mask keeps only pairs with one track from each dataset.
+    # The larger position of a pair is then the other dataset's.
     with gathered([root, other_root], [held_out_tracks, other_tracks]) as (signatures, order):
         links = find_links(signatures, order, order < len(held_out_tracks))
     copied_tracks = other_tracks.take(
         np.array([max(order[link.a], order[link.b]) - len(held_out_tracks) for link in links], np.int64)
     )
+
+    # Each pair is a column of the other samples, and the values of it that belong to the held-out side.
     pairs = [(get_track_ids(other_rows), copied_tracks), (name_sources(other_rows), name_sources(held_out_rows))]
     if by_people:
         person_columns = {"person_id", *OF_PEOPLE}.intersection(held_out_rows.column_names, other_rows.column_names)

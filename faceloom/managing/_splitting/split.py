@@ -7,6 +7,11 @@ splits keep them.
 
 A *repack* copies samples into a new dataset. A *track* is one face, tracked through one shot, that has samples. The
 *ledger* is the table of per-clip results, and *copies* are near-duplicate footage.
+
+Samples that must share a side form a *group*. In :class:`IdentityGroups`, ``group`` and ``person`` have one value per
+sample, and ``chosen`` marks the samples of the people whom the user wants to train on. ``doubts`` lists the pairs of
+groups that may be one person, which are called *lookalikes*. In ``sides.parquet``, ``held`` is True for the held-out
+side.
 """
 
 from collections.abc import Iterator
@@ -124,6 +129,9 @@ def split_people(
     has_divided_source = np.isin(
         footage.source[old_sides == HELD_OUT_SIDE], footage.source[old_sides == TRAINING_SIDE]
     ).any()
+
+    # ``footage.group`` joins the sources that share copied footage. These groups take the place of people, without
+    # lookalikes.
     if len(np.unique(footage.group[identities.chosen])) > 1 and not has_divided_source:
         source_groups = IdentityGroups(footage.group, sources, identities.chosen, identities.doubts[:0])
         split = _split_groups(source_groups, rows, earlier_rows, uncertain_keys, old_sides, fraction, seed)
@@ -132,6 +140,8 @@ def split_people(
         )
     else:
         side, gap_s = hold_out_stretch(root, rows, footage, identities.chosen, old_sides, fraction)
+
+        # Warn if a newly held-out sample belongs to a track that an earlier split trained on.
         is_seen = (
             _look_up_earlier_sides(hash_ids(get_track_ids(rows)), earlier_rows, old_sides)[1]
             & (side == HELD_OUT_SIDE)
@@ -200,6 +210,8 @@ def _split_groups(
     # lookalike.
     order = pa.array(identities.group[identities.chosen]).unique().to_numpy()
     order = order[permutation(len(order), "hold out", seed)]
+
+    # A group that was on both sides counts as trained on, because `np.select` takes the first condition that holds.
     side = draw_sides(
         sizes,
         identities.doubts,
@@ -234,6 +246,9 @@ def _find_groups(root: Path, record: DatasetRecord, rows: pa.Table) -> IdentityG
     """
     if has_people(root):
         return find_identity_groups(root, rows)
+
+    # ``person_group`` joins the clips that may show one person. It gives no person ids and no lookalikes, and everybody
+    # counts as chosen.
     group = factorize(related(rows, read_relations(root, record))["person_group"])
     return IdentityGroups(group, pa.nulls(len(rows), pa.string()), np.ones(len(rows), bool), np.zeros((0, 2), np.int64))
 

@@ -36,6 +36,8 @@ def hold_out_stretch(
 
     Args:
         rows: The samples' rows in the ledger (the table of per-clip results) of the dataset ``root``.
+        footage: For each sample, the number of its ``source`` (video), and a number ``copies`` that it shares with the
+            samples of its track (one face in one shot) and of that track's copies.
         is_chosen: A mask of the samples whose person is chosen for training. Only these are held out or counted.
         earlier_sides: The side of each sample in an earlier split.
         fraction: The fraction of the chosen samples to hold out.
@@ -86,6 +88,8 @@ def _read_times(root: Path, rows: pa.Table) -> list[NDArray[np.float64]]:
     If the ledger has no time span for a sample, that of its clip is used, and failing that the whole source.
     """
     default_times = {"t0_s": 0.0, "t1_s": np.inf}
+
+    # Align both tables with ``rows``. The scope ``stored`` includes the samples that training leaves out.
     samples, clips = (
         table.take(pc.index_in(rows["clip_id"], table["clip_id"].combine_chunks()))
         for table in (read_sample_spans(root), SampleTable(root).read(["clip_id", *default_times], "stored"))

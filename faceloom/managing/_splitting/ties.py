@@ -8,6 +8,12 @@ A *doubt* is weaker than a tie: a track may show another person, or it has no pe
 source. Doubts do not join groups, because they form chains: among many people, they would connect all typical faces.
 
 The *ledger* is the table of per-clip results, with one row for each sample.
+
+In ``people.parquet``, ``person`` is the id that face recognition has given to a track, and ``may_be`` lists the other
+people whom it may show. ``chosen`` says whether the user wants to train on that person. In the ledger, ``person_id`` is
+the name from the user's list of clips, and ``may_show`` a name that may not belong to this face. A *source* is one
+video, and ``duplicate_of`` names an earlier one with the same bytes. ``codes_of`` numbers equal values alike, and gives
+each null a number of its own.
 """
 
 from dataclasses import dataclass
@@ -136,7 +142,8 @@ def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: p
     if (relations := find_relations(root)) is not None:
         tie_columns.append([without_person(related(pa.table({"clip_id": track_ids}), relations)["person_group"])])
 
-    # Within each list of columns, connect every track to the first track that has the same value.
+    # Within each list of columns, connect every track to the first track that has the same value. The columns are
+    # concatenated, so a position modulo the number of tracks is its track.
     edges = [_link_copies(root, tracks)]
     for columns in tie_columns:
         codes = codes_of(pa.chunked_array([column.combine_chunks() for column in columns]))
@@ -147,6 +154,8 @@ def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: p
 
 def _link_copies(root: Path, tracks: pa.Table) -> _IntArray:
     """Return the pairs of indices of the ``tracks`` that show the same footage, ``[M, 2]``."""
+    # Signatures are fingerprints of the footage, and ``order`` maps their numbers back to rows of ``tracks``. Tracks of
+    # one source are not compared.
     with gathered([root], [get_track_ids(tracks)]) as (signatures, order):
         links = find_links(signatures, codes_of(_qualify_with_dataset(tracks, "source_key"))[order])
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
@@ -166,6 +175,7 @@ def _find_doubtful_pairs(group_of_track: _IntArray, people: pa.Table, source: _I
         people: The row of ``people.parquet`` for each track, with nulls if it has none.
         source: The source number of each track.
     """
+    # Pair each track's group with that of the first track of each person whom it may show.
     may_be = people["may_be"].combine_chunks()
     person = people["person"].combine_chunks()
     lookalike_track = pc.index_in(pc.list_flatten(may_be), person)

@@ -4,6 +4,13 @@ it.
 A still must pass those filters for clips that apply to a single image, with the build's thresholds, and a few filters
 of its own. Its crop must leave out other people and *overlays*, such as captions, logos and animated stickers. A
 *measure* is a plug-in of the build that runs a model. Boxes are in pixels of the source.
+
+Three measures are used if the build has them: ``Picture`` rates the face's detail, ``Cover`` finds what hides the mouth
+or eyes, and ``Company`` finds people in the background. Their attribute ``loaded`` is the model.
+
+A candidate whose ``time_s`` is None is a photo. Its ``content`` is the region ``(x, y, w, h)`` within which the crop
+must lie, and its ``panel`` the rectangle of a split screen that has the face, or None. ``others`` and ``bodies`` are
+the faces and silhouettes of other people. ``overlays`` is None unless the build has already searched for them.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -73,6 +80,7 @@ def check_face(candidate: StillCandidate, config: CurationConfig) -> Box:
     Raises:
         Unfit: If a filter fails, or if no large enough region leaves out the other people.
     """
+    # ``inset`` is the evidence that the face is in a picture-in-picture. A filter is skipped if its statistic is NaN.
     _check_limits({name: candidate.statistics.get(name, np.nan) for name in ("face_height_px", "inset")}, config)
     x, y, w, h = candidate.content
     face = candidate.face.box
@@ -85,6 +93,7 @@ def check_face(candidate: StillCandidate, config: CurationConfig) -> Box:
     if head.x0 < x or head.y0 < y or head.x1 > x + w or head.y1 > y + h:
         raise Unfit("head_cut_off", "part of the head is outside the picture")
 
+    # A crop may be as small as that of a clip, which is enlarged by at most ``max_upscale`` to a sample's ``HEIGHT``.
     min_side_px = HEIGHT / config.crop.max_upscale
     content_box = Box(x, y, x + w, y + h)
     if choose_clear_region(content_box, face, (), min_side_px) is None:
@@ -129,11 +138,16 @@ class StillChecker:
 
     def __init__(self, config: CurationConfig) -> None:
         self._config = config
+
+        # Create the measures with the build's settings and its versions of their weights.
         measures = [
             measure_class(**config.measures[measure_class.name])._with_versions(config.weights)
             for measure_class in (Picture, Cover, Company)
             if measure_class.name in config.measures
         ]
+
+        # Only the thorough overlay search is used for stills. Download the models that this machine lacks, and load
+        # them.
         overlay_weights = _overlay_weights(config) if config.overlays.thorough else {}
         bring_to_node(
             overlay_weights | {model: f"measures.{measure.name}" for measure in measures for model in measure.models}
@@ -171,6 +185,8 @@ class StillChecker:
             }
         _check_limits(statistics, self._config)
 
+        # ``picture_clear_px`` is the face's detail in pixels, discounted for compression. Without that measure, the
+        # face passes.
         min_detail = _MIN_DETAIL_IN_PHOTOS if candidate.time_s is None else _MIN_DETAIL_IN_FRAMES
         min_detail_px = min_detail * self._config.character.min_face_px
         if (clear_px := statistics.get("picture_clear_px", min_detail_px)) < min_detail_px:
@@ -178,6 +194,7 @@ class StillChecker:
                 "little_detail", f"the face has the detail of {clear_px:.1f} px (minimum {min_detail_px:.1f} px)"
             )
 
+        # A build whose ``max_time_s`` is None does not filter covered faces.
         if (cover := self._measures.get(Cover.name)) and cover.max_time_s is not None:
             gain = 1 if candidate.time_s is None else _OCCLUSION_GAIN_IN_FRAMES
             hidden_fractions = cover.loaded.estimate(picture, points)
@@ -248,6 +265,8 @@ class StillChecker:
             *(overlay.box for overlay in overlays.sure),
         ]
         if self._search is not None and overlays.doubtful:
+            # The search works on a downscaled batch of frames, so pass the image twice, and scale the lines of the
+            # second back up.
             ((_, scale, views),) = self._search.iter_frame_batches([picture] * 2, [[face, *candidate.others]] * 2)
             text_lines = (scale_box(bound_line(line), scale) for line in self._search.find_lines(views)[1])
             sure_boxes += [

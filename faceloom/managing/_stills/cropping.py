@@ -42,6 +42,7 @@ def choose_clear_region(region: Box, face: Box, boxes: Sequence[Box], min_side_p
     Args:
         min_side_px: The minimum length of both sides of that crop.
     """
+    # The margins add the ears, the hair and the chin to the face's box.
     head = expand_face_box(face, 0.25, 0.4, 0.2)
     regions = [region]
     for box in boxes:
@@ -90,6 +91,7 @@ def _iter_parts_without(region: Box, box: Box, head: Box) -> Iterator[Box]:
 
 def _compose_around_face(region: Box, face: Box) -> Box:
     """Return the largest part of a region that is not too elongated, and does not have the face near its side or bottom."""
+    # The space beside the face limits the width, and the space below it the height, though not to less than two faces.
     nearest_side_px = min(face.centre[0] - region.x0, region.x1 - face.centre[0])
     height = min(region.height, max(2 * face.height, (region.y1 - face.centre[1]) / (1 - _MAX_FACE_Y)))
     width = min(region.width, _MAX_ASPECT_RATIO * height, nearest_side_px / (1 - _MAX_FACE_X))
@@ -103,5 +105,8 @@ def _place_crop(region: Box, face: Box, width: float, height: float) -> Box:
     width = min(width, region.width)
     height = min(height, region.height)
     x = min(max(face.centre[0] - width / 2, region.x0), region.x1 - width)
+
+    # Leave 0.55 of the face's height above it, or a fifth of the crop if that is more, and then move the box into the
+    # region.
     y = min(max(face.y0 - max(0.55 * face.height, 0.2 * height), region.y0), region.y1 - height)
     return Box(x, y, x + width, y + height)

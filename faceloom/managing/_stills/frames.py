@@ -8,6 +8,12 @@ Terms:
 - The *census* is a sparse face detection. Its frames are the candidates.
 - A *block* is a group of clips that are stored together. The column ``part`` has its number.
 - A *panel* is one rectangle of a split screen.
+- A *segment* is a run of consecutive frames of a clip. The table ``PARTS`` lists them, and is unrelated to ``part``.
+- *Overlays* are captions and logos. A *takedown* removes footage from a dataset for good.
+
+A lane's row has its time span (``t0_s``, ``t1_s``) since the source's first frame, and its ``face`` as a box in
+fractions of the frame. The analysis uses the source's own timestamps instead, of which ``segment.probed.pts_s[0]`` is
+subtracted.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -152,8 +158,11 @@ class StillCandidateFinder:
         lanes = [lane for lane in lanes if (lane["t0_s"], lane["face"]) not in mixed_lanes]
 
         for source, segment in iter_stored_results(tables, PARTS):
+            # Without footage, the store returns stored results, and raises ``NotAnalysed`` for those that it lacks.
             store = AnalysisStore(clip_id, source, tables, footage=False)
             first_pts_s = float(segment.probed.pts_s[0])
+
+            # Pair each shot of this segment with the lanes that overlap it in time.
             for census_frames in (
                 shot_census for shot_census in shot_censuses if shot_census.times_s[0] in segment.sampling.times_s
             ):
@@ -163,6 +172,7 @@ class StillCandidateFinder:
                     for clip_lane in lanes
                     if clip_lane["t0_s"] <= times_s[-1] and times_s[0] < clip_lane["t1_s"]
                 ):
+                    # A photo is stored as a clip of one frame with this nominal duration.
                     if lane["t1_s"] == PHOTO_DURATION_S:
                         face = next(
                             photo_face
@@ -186,6 +196,8 @@ class StillCandidateFinder:
             segment: The run of consecutive frames that contains the shot.
             census_frames: The stored census of the shot.
         """
+        # Look up the shot's census through a reader without models (None), which also gives the function that finds a
+        # face's panel.
         reader = SegmentReader(segment, store, None, self.config, StepClock())
         sampling = segment.sampling
         is_in_shot = (census_frames.times_s[0] <= sampling.times_s) & (sampling.times_s <= census_frames.times_s[-1])
@@ -206,8 +218,13 @@ class StillCandidateFinder:
         ):
             return
 
+        # This is the census from this person's point of view: for each frame, ``cast.main`` has their face or None, and
+        # ``cast.others`` the other faces.
         census = people[0].census
         overlays = None
+
+        # In the whole frame, bodies merge across the border of a panel, so prefer silhouettes that were found within
+        # the panel. The same object is returned if there are none.
         separated_person = reader.separate_bodies(people[0], census_frames)
         panel_bodies = {} if separated_person is people[0] else separated_person.silhouettes or {}
         with suppress(NotAnalysed):
@@ -220,6 +237,8 @@ class StillCandidateFinder:
         for index, face in sightings[:: 1 + len(sightings) // _MAX_CANDIDATES_PER_SHOT]:
             candidate = self._describe(lane, census_frames, index, face)
             neighbours = slice(index - 1, index + 2)
+
+            # Keep the overlays that are visible at this time, from both lists: the sure and the doubtful ones.
             current_overlays = (
                 [overlay for overlay in overlay_list if overlay.t0_s <= census_frames.times_s[index] <= overlay.t1_s]
                 for overlay_list in overlays or ()
@@ -255,6 +274,8 @@ class StillCandidateFinder:
             "lip_gap": float(np.linalg.norm(lips[0] - lips[1])) / height_px,
         }
         others = [other.box for other in census_frames.faces[index] if other is not face]
+
+        # ``beside`` has the silhouettes next to each face, and is None if they were not searched for.
         bodies = (census_frames.beside or {}).get(id(face), ())
         return StillCandidate(lane, None, face, census_frames.size, census_frames.content, others, bodies, statistics)
 

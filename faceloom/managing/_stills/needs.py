@@ -2,6 +2,11 @@
 
 A *lane* is one face tracked through one shot, or one face in a photo. A *person* is the set of lanes that show the same
 face. Only the dataset's tables of people and decisions are needed, so no image and no block of clips is read.
+
+``people.parquet`` has one row per lane, and ``chosen`` marks those of the people whom the user wants. A lane is
+*replaced* if its clip was processed again, and *dropped* if a reviewer has removed it. The table of stills has one row
+per attempt. Its ``time_s`` is None for a photo, and the outcome ``unused`` marks a photo that has not been tried. A
+kept still has a reason in ``left_out`` if exports skip it.
 """
 
 from collections import defaultdict
@@ -114,6 +119,8 @@ class StillsPlanner:
         replace one of their video frames.
         """
         tried_lanes = set(stills.filter(pc.field("outcome") != UNUSED_OUTCOME)["lane_id"].to_pylist())
+
+        # The empty string matches no id. It keeps the list's type known when nothing is approved.
         approved_rejections = stills.filter(
             (pc.field("outcome") == "rejected") & pc.field("still_id").isin([*self.approved, ""])
         )
@@ -134,6 +141,9 @@ class StillsPlanner:
             photo_lanes = self.lanes["lane_id"].take(photo_rows).to_pylist()
             has_new_photo = not tried_lanes.issuperset(photo_lanes)
             overruled_photos = sorted(overruled_lanes.intersection(photo_lanes))
+
+            # Kept stills are ordered with the photos first, so the last one tells whether the person has a video frame
+            # to replace.
             if (
                 overruled_photos
                 or len(usable_stills) < self._num_wanted

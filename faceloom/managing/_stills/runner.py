@@ -6,6 +6,10 @@ gives a row for ``stills.parquet``, which the caller writes.
 
 A *lane* is one face tracked through one shot, or one face in a photo. A *block* is a group of clips that are stored
 together. A row or a candidate whose ``time_s`` is None is a photo.
+
+A row's ``outcome`` is ``kept``, ``rejected`` (by a filter) or ``failed`` (by an error). A kept row has a reason in
+``left_out`` if exports skip it, and ``look`` is a thumbnail for comparing scenes. *Overlays* are captions and logos. A
+*framing* is a wide, close or medium crop.
 """
 
 import hashlib
@@ -145,6 +149,8 @@ def run_stills_jobs(
     if num_jobs > _MAX_PEOPLE_WITHOUT_RAY or (address and num_jobs > 1):
         connect(address)
     make_folder(dataset / STILLS_FOLDER)
+
+    # Every node of a cluster must be able to write to the dataset and to read the footage. One source stands for all.
     require_on_nodes("output", dataset)
     if is_checking_nodes() and (first_job := next(jobs, None)):
         sources = find_sources(dataset, SourceFinder(dataset), first_job.lanes.slice(0, 1))
@@ -154,6 +160,8 @@ def run_stills_jobs(
     record = DatasetRecord.load(dataset)
     jobs_per_task = min(_MAX_PEOPLE_PER_TASK, max(1, num_jobs // max(_MIN_TASKS, record.manifest.blocks // 2)))
     run_task = partial(_run_task, dataset.absolute(), json.dumps(record.config), SourceFinder(dataset))
+
+    # Take the jobs lazily, ``jobs_per_task`` at a time, until the list is empty.
     job_batches = iter(lambda: list(islice(jobs, jobs_per_task)), [])
     num_tasks = -(-num_jobs // jobs_per_task)
     task_results = map_tasks(
@@ -229,9 +237,13 @@ class _StillsSearch:
 
         A new lane whose candidates all fail those checks gets a row that says why.
         """
+        # The landmark model's file contains the reference face mesh for head poses. ``census`` names the step that
+        # needs it, in errors.
         bring_to_node({"face_landmarker": "census"})
         canonical = read_geometry(model_path("face_landmarker", "census"))
         finder = StillCandidateFinder(self._dataset, self._config, canonical, self._job.ledgers)
+
+        # Skip whatever was tried before, except for a rejected photo that a reviewer has approved since.
         earlier_rows = *self._job.tried, *self._job.kept
         known_ids = {
             row["still_id"] for row in earlier_rows if not (row["outcome"] == "rejected" and self._is_approved(row))
@@ -287,6 +299,9 @@ class _StillsSearch:
             existing_stills: The stills that the candidates compete with. New stills are appended.
         """
         job = self._job
+
+        # Tell the queue of the existing stills, so that it prefers different ones, and of earlier errors, so that it
+        # gives up those lanes.
         for row in (*existing_stills, *(tried_row for tried_row in job.tried if tried_row["outcome"] == "failed")):
             queue.record_attempt(row)
         for _ in range(max(_MIN_TRY_LIMIT, _TRIES_PER_STILL * job.wanted)):
@@ -359,6 +374,9 @@ class _StillsSearch:
             region = checker.find_clear_region(
                 candidate, pictures, row["statistics"], partial(self._find_stickers, candidate)
             )
+
+            # Successive stills start with successive framings. Try each framing once, until the crop differs from all
+            # existing stills.
             for turn in range(len(existing_stills), len(existing_stills) + len(FRAMINGS)):
                 crop = checker.crop(candidate, picture, region, turn, row["statistics"])
                 if not any(are_near_duplicates(row | _describe_crop(crop), other) for other in existing_stills):

@@ -81,6 +81,7 @@ def _read_clips_by_range(path: Path, clips: Collection[str]) -> dict[str, pa.Tab
     if len(groups := _find_row_groups(file.metadata, clips)) >= _MAX_PARTIAL_FRACTION * file.num_row_groups:
         return None
 
+    # The columns of a row group are contiguous, so one range covers them.
     for group in (file.metadata.row_group(index) for clip_groups in groups.values() for index in clip_groups):
         first_column = group.column(0)
         last_column = group.column(group.num_columns - 1)

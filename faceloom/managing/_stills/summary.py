@@ -19,7 +19,8 @@ def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], 
     """Yield the summary lines: how many stills there are, who has too few, and what was rejected or unreadable.
 
     Args:
-        table: The contents of ``stills.parquet``.
+        table: The contents of ``stills.parquet``, with one row per attempt. ``time_s`` is None for a photo, and
+            ``rule`` names the filter that has rejected an image.
         chosen: The rows that exports get, each with its ``person``.
         num_people: The number of people who should have stills.
     """
@@ -36,6 +37,9 @@ def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], 
     if num_lacking := num_people - sum(number >= num_wanted for number in counts_by_person.values()):
         line += f"; {pluralize(num_lacking, 'person has', 'people have', grouped=True)} fewer than {num_wanted}"
     yield line
+
+    # ``--stills`` turns on ``short_shots`` only in a new build. Without it, people in very short shots were never
+    # found.
     if num_lacking and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
         yield "  this build was begun without --stills; a new one with --reuse also searches shots too short for a clip"
 

@@ -3,6 +3,9 @@
 Head pose and expression form a vector that is scaled so that a distance of 1, called a *step*, makes a noticeably
 different image. The queue prefers the candidate that is farthest from its nearest existing still, with a bonus for
 another source or another *lane* (one face tracked through one shot).
+
+In a still's row, ``time_s`` is None for a photo, ``look`` is the result of :func:`make_scene_thumbnail`, and ``width``
+is set once it has a crop. Its ``outcome`` is ``kept``, ``rejected`` (by a filter) or ``failed`` (by an error).
 """
 
 from collections.abc import Mapping, Sequence
@@ -87,6 +90,9 @@ class StillCandidateQueue:
         )
         if not scores.any():
             return None
+
+        # A distance of 0 takes the candidate out of the queue, because those within one step of a still get the score
+        # 0.
         self._distances[best_index := int(scores.argmax())] = 0
         return self._frames[best_index]
 

@@ -2,6 +2,9 @@
 
 A *measure* is a plug-in that scores samples. Its values become columns of the *ledger*, the dataset's table of per-clip
 results, and its *limits* are thresholds on these values.
+
+In a :class:`MeasurePlan`, ``own`` is the measure itself, ``record`` declares the columns that it stores, and ``left``
+lists the blocks of clips that are still to be measured. A measure with ``has_vectors`` stores an embedding per sample.
 """
 
 from collections.abc import Mapping, Sequence
@@ -89,15 +92,19 @@ def run_measure_plans(
     Args:
         plans: At least one plan. All must be for the same dataset.
         address: The address of the Ray cluster.
+        log_file: Where to write the log. By default, each measure of a local dataset gets a file of its own.
         plan_only: Only print what would be done. The result is then empty.
     """
     print_line = partial(console.print, highlight=False, soft_wrap=True)
     results = {}
     root = plans[0].dataset
+
+    # The workers read the samples themselves, so every node of a cluster must see the dataset.
     require_on_nodes("folder", root)
     # Fetch the models before starting Ray, so that one that cannot be downloaded is reported at once.
     for plan in plans:
         if plan.left and not plan_only:
+            # Fail before a slow download if this process cannot drive that cluster, for example through Ray Client.
             refuse_external_driver(address)
             bring_to_node(dict.fromkeys(plan.own.models, f"measures.{plan.record.name}"))
             plan.own.fetch()
@@ -115,6 +122,8 @@ def run_measure_plans(
             print_line(f"{name}: would add {', '.join(added_names)}")
             print_line(f"  samples to measure: {plan.samples_left:,} of {plan.samples:,}; workers: {num_workers}")
             continue
+
+        # Use the configured retries for remote storage, and show the progress.
         with (
             attempts(plan.config.storage),
             logs.log_file(log_file or logs.default_file(root, f"measure.{name}"), command="measure"),
@@ -123,6 +132,8 @@ def run_measure_plans(
             record = MeasureRunner(plan, report).run()
         results[name] = Measured.of(root, record)
         print_line("\n".join(results[name].lines(root)))
+
+        # Samples with somebody else's voice get no transcript, so say how many there are.
         if plan.skips_other_voices and (skipped_phrase := describe_other_voices(root)):
             print_line(f"  not transcribed: {skipped_phrase}")
     if repack_command := format_repack_command(root, list(results.values())):

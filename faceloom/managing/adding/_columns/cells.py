@@ -56,7 +56,8 @@ def read_cell_text(row: Row, heading: str) -> str:
         raise row.bad(heading, "is not a number, a text or a boolean; choose the other columns with --column")
     if isinstance(cell, str) and not cell.isprintable():
         row = replace(row, cells={heading: " ".join(cell.split())})
-    # Compose accents as a keyboard types them, so that a query finds them.
+    # Compose accents as a keyboard types them, so that a query finds them. `unguarded` removes the apostrophe that
+    # keeps a spreadsheet from reading a cell as a formula.
     return unicodedata.normalize("NFC", unguarded(row.text(heading)))
 
 
@@ -70,6 +71,7 @@ def parse_column(
     zero or at least 19 digits.
 
     Args:
+        table: The table that the column is from. Its commas count as decimal if semicolons separate its cells.
         texts: The text of each cell.
         lines: The line number of each cell, for error messages.
         as_text: Keep the column as text, whatever it looks like.

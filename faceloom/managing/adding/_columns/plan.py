@@ -6,6 +6,9 @@ fingerprint of everything that determines the values. Stored parts are reused on
 
 The *ledger* is the dataset's table of per-clip results. The measure ``search`` stores a vector per sample, and its
 columns are saved search *phrases*. A *pool* is a group of Ray workers.
+
+A record without a ``declaration`` belongs to a table that the user has imported. A record *matches* a dataset if it was
+made for it, perhaps before clips were added or removed, but not if the dataset was curated afresh.
 """
 
 from collections.abc import Mapping, Sequence
@@ -108,6 +111,8 @@ class MeasurePlan:
 
         Raise :class:`UserError` if none fits.
         """
+        # Measures run in the face pool, so a worker needs one thread and a face worker's memory, the first of the two
+        # estimates.
         return _compute_pool_size(
             size_face_pool(self.config), "run.face", resources, 1, estimate_worker_gib(self.config, False)[0]
         )
@@ -131,6 +136,8 @@ def prepare_measure_plans(
     Raises:
         UserError: If a setting is invalid, or if :func:`plan_measure` refuses a measure.
     """
+    # ``keep_signs`` keeps a sign after a space, as in "50 %", with its word. It is off by default, but new builds turn
+    # it on.
     stored_transcript = find_measure(dataset, "transcript") if "transcript" in measures else None
     if (
         stored_transcript
@@ -207,6 +214,9 @@ def plan_measure(
             name. Also if stored values that are not to be replaced were made differently, or cannot be read.
     """
     base = DatasetRecord.load_complete(dataset)
+
+    # If footage was ever *taken down* (removed for good), check that no restored backup has brought it back. The scope
+    # None reads all rows of the ledger.
     if kept_out(dataset):
         table = SampleTable(dataset, base)
         refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
@@ -235,6 +245,9 @@ def plan_measure(
     if stored_record is not None and record.has_vectors and stored_record.fingerprint == record.fingerprint:
         record = record.with_phrases(stored_record.phrases)
         done_parts = done_parts if stored_record.matches_dataset(base) else set()
+
+    # With ``replace``, start afresh, unless this resumes an unfinished run of the same measure. Without it, refuse a
+    # difference.
     if stored_record is not None and done_parts:
         change = _describe_difference(stored_record, record, base)
         if replace and (change or stored_record.complete):

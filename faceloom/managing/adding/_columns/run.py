@@ -4,6 +4,11 @@ A *measure* is a plug-in that scores samples. Each worker loads it once, and mea
 (the process that runs the command) writes the values of a *part* (a block of clips) as soon as it has them all, so an
 interrupted run can resume. It holds a *lease*, a lock file that keeps a second driver out. At the end, it *seals* the
 measure's record with the hashes of all parts.
+
+The base class :class:`SinglePoolRunner` provides ``_watch``, which holds the lease and reports the progress. Its
+*engine* hands the samples to the workers, and calls ``_commit`` for each finished part. In the plan, ``own`` is the
+measure, ``base`` is the dataset's record, and ``left`` lists the parts that are still to be measured. A *takedown*
+removes footage from a dataset.
 """
 
 from collections.abc import Callable, Mapping
@@ -95,12 +100,16 @@ class _Measurer:
             with attempts(self._storage):
                 window = StoredWindow(self._root, sample)
                 measure = self._measure.measure
+
+                # A measure that gives an embedding for searching is called directly. The others give numbers and texts.
                 statistics, texts = (
                     (measure(window), {}) if measure._gives_vector else self._measure.compute_results(window)
                 )
         except Exception as error:
             # The message is stored, so remove the dataset's path, which changes when the dataset is copied.
             message = message_of(error).replace(f"{self._root}/", "")
+
+            # Damaged data is the fault of this sample. Any other error may be that of the measure or the machine.
             is_sample_fault = isinstance(error, DamageError | av.FFmpegError)
             return _SampleResult(
                 sample.clip_id, failure=Failure.of(error, self._measure.name, message, of_item=is_sample_fault)
@@ -151,6 +160,7 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
             if (current_plan.record, current_plan.left) != (plan.record, plan.left):
                 raise UserError(f"{root} has changed since this run was planned; run the same command again")
 
+            # The parts that are not measured again keep their hashes, so sealing need not read them.
             stored_record = find_measure(root, plan.record.name)
             remaining_parts = set(plan.left)
             reused_hashes = {
@@ -165,8 +175,11 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
                     raise make_write_error(root, error) from None
                 self._engine().run()
 
+            # Make sure that the lease is still held before sealing.
             self._watch.check()
             record = plan.record.seal(root, plan.base, reused_hashes)
+
+            # Copy the vectors into the catalogue, the cache from which they are read in a few large files.
             if record.has_vectors:
                 catalogue_measures(root, map_tasks, record)
             return record
@@ -194,8 +207,14 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         pool = size_face_pool(self._plan.config)
 
         parts = iter_stored_samples(plan.dataset, plan.base, plan.left)
+
+        # The transcript measure needs to know who speaks, in order to skip samples with somebody else's voice.
         if plan.skips_other_voices:
             parts = ((part, add_speaker_statistics(plan.dataset, part, samples)) for part, samples in parts)
+
+        # The arguments are the pool's name, the work, the function that starts a worker, the worker's method, the
+        # pool's settings, and the function that sizes it. ``window_s`` is the extra time that the measure may take for
+        # one sample.
         return self._make_single_pool_engine(
             plan.record.name,
             parts,

@@ -6,6 +6,10 @@ fields that the measure asks for.
 
 *Face tokens* are an image encoder's output for the sample's face. They may be in the base *layer* (a group of fields
 with its own tars), or in one that was added later.
+
+In a sample's ``meta.json``, ``n_valid`` is the number of frames before the padding, ``pts_s`` has each frame's time in
+the source, and ``valid_x0x1`` the columns that are not black bars. ``audio`` is ``kept`` if the sample has usable
+audio.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -62,6 +66,8 @@ def iter_stored_samples(
     damaged.
     """
     base_files = _get_base_files(base)
+
+    # The added layer may be unfinished. Its tokens are used for the parts whose ledger file has been written.
     tokens_layer = begun(root, TOKENS_LAYER, base)
     for part in parts:
         added_token_entries: dict[str, Entry] = {}
@@ -126,6 +132,8 @@ class StoredWindow(Window):
         temporary_file = transfers.current().scratch.file(".mp4")
         try:
             temporary_file.write_bytes(self._video)
+
+            # Read the unpadded span in one channel. False says that the file is not made of several joined recordings.
             waveform = read_sound(str(temporary_file), 0.0, self.length / self.fps, False, SOUND_RATE, 1)
         finally:
             temporary_file.unlink(missing_ok=True)

@@ -5,6 +5,9 @@ table of per-clip results. The values are stored in ``measures/NAME``, like thos
 samples), and queries see them as columns of the ledger. A *bare list* has only names, and adds one boolean column.
 
 In this module, an *entry* is a row of the user's table, and a *heading* is the name of one of its columns.
+``table.others`` has all headings, except those of row numbers. In the result of :func:`match_rows`, ``entry_of`` is the
+index of each ledger row's entry or -1, and ``missed`` lists the unused entries. Their ``doubt`` says what a name nearly
+matches, if anything. A stored record without a ``declaration`` is an imported table, and one with it a measure.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -119,6 +122,9 @@ def join_table(
     with measure_lease(root, name) as lease:
         base = DatasetRecord.load_complete(root)
         table, entries = _read_entries(path)
+
+        # Read the ledger block by block, without the rows that were *taken down* (removed for good), which must get no
+        # values.
         fragments = read_fragments(
             [ledger_path(root, part) for part in range(base.manifest.blocks)], sorted({*COLUMNS, *_matching.COLUMNS})
         )
@@ -130,10 +136,13 @@ def join_table(
         # Match twice. The first pass ignores the values, because only matching shows which columns hold names. The
         # second pass compares rows by the values of the other columns.
         matches = match_rows(path, [entry._replace(value=()) for entry in entries], ledger)
+
+        # If no line of a bare list even resembles a name, the file is probably a table without a header.
         if table is None and (matches.entry_of < 0).all() and not any(miss.doubt for miss in matches.missed):
             raise make_no_header_error(path)
         _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
 
+        # A table with columns of values adds these. One that has only names adds a single column that is true for them.
         owner_by_column = find_taken_columns(root, base, name)
         if table and (heading_by_name := _choose_columns(table, columns, owner_by_column, matches.headings)):
             added_columns, column_values = _parse_columns(
@@ -227,6 +236,7 @@ def _choose_columns(
     Raises:
         UserError: If a chosen column does not exist, or a name is empty, repeated or taken.
     """
+    # A column only names the rows if it was used for matching, or if it could have been and the ledger has it too.
     name_headings = {
         *matched_headings,
         *(
