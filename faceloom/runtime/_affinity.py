@@ -31,6 +31,7 @@ class SourceAffinity(Generic[JobT]):
         self._kept = cached_sources
         """A node for each source that was already cached at the start."""
         self._recent: OrderedDict[str, str | None] = OrderedDict()
+        """The node that last worked on each source, with the least recently used source first."""
         self._queues: dict[str, deque[tuple[float, JobT]]] = {}
         """The waiting jobs of each node, each with the time at which it began to wait."""
         self._absent_nodes: set[str] = set()

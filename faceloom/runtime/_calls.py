@@ -46,7 +46,8 @@ def format_overrides(settings: Mapping[str, object] | None) -> list[str]:
 def api_call_context(quiet: bool) -> Iterator[PlainConsole]:
     """Set up one call of the Python API, and yield a console that writes to standard error.
 
-    The block runs in a :func:`requirement_scope`. If it connects to Ray, that connection is closed when it ends.
+    The block runs in a :func:`requirement_scope`, so the nodes of a cluster are checked for access to the call's paths
+    before they get work. If the block connects to Ray, that connection is closed when the block ends.
     """
     refuse_windows("building or measuring")
     was_connected = ray.is_initialized()

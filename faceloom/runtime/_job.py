@@ -6,6 +6,10 @@ unless the command finishes, or is refused before it has changed anything. An ou
 finished, which also covers the outputs of earlier releases.
 
 The individual steps take their own leases in order to write.
+
+The content of a job file is a :class:`Holder`. Its ``token`` identifies one acquisition of the lease, ``doing`` names
+the command, ``state`` is free-form JSON, and ``ended`` is None until the command records its end. A :class:`Sighting`
+pairs a holder with ``at_work``, which says whether its driver appears to be running.
 """
 
 import time
@@ -45,7 +49,10 @@ _STATES_BY_URGENCY: tuple[State, ...] = ("running", "failed", "stopped", "comple
 
 
 def job_path(folder: Path, name: str) -> Path:
-    """Return the path of the job file for the command that makes ``name`` (``build``, ``export`` or a dataset layer)."""
+    """Return the path of the job file for the command that makes ``name``.
+
+    The name is ``build``, ``export`` or that of a layer, a group of a dataset's fields that has its own files.
+    """
     return folder / f"{name}{SUFFIX}"
 
 
@@ -59,6 +66,9 @@ class JobLease(Lease):
 
     Entering raises :class:`UserError` if another driver is running the job. If the file cannot be written, nothing is
     recorded, because the command may only need to read.
+
+    The base class acquires and renews the lease, and calls the hooks that are overridden here. It keeps this driver's
+    holder in ``_me``, which is None until the lease is acquired, and the state for the next renewal in ``_state``.
 
     Args:
         path: The job file.
@@ -86,6 +96,8 @@ class JobLease(Lease):
         try:
             super().__enter__()
         except UserError as error:
+            # The base class raises the same type of error for a job that is running elsewhere and for a file that
+            # cannot be written. Only the former ends the command.
             if self._is_refused:
                 raise
             self._remove_folders()
@@ -119,17 +131,23 @@ class JobLease(Lease):
         if self._me is None:  # Nothing was recorded so far, but the output may have become writable.
             self.__enter__()
         if self._me is not None:
+            # This flag makes `check` renew the lease, and thereby write the state, immediately.
             self._has_news = True
             self.check()
 
     def _describe_end(self, error: BaseException | None) -> dict[str, Any] | None:
         """Return the fields that record how the command ended, or None if the job file should be removed."""
+        # `CheckFailed` is the negative answer of a check that the user requested, so the command did finish.
         if error is None or isinstance(error, CheckFailed):
             return None
         if _is_interruption(error):
             return {"ended": "stopped"}
+
+        # A command that was refused before it changed the output leaves nothing unfinished.
         if isinstance(error, UserError) and not self._is_resumed and self._read_stamp() == self._first_stamp:
             return None
+
+        # Name the class only for an unexpected error. `scrubbed` masks passwords and other secrets in the message.
         is_defect = isinstance(error, Exception) and not isinstance(error, UserError)
         return {"ended": "failed", "error": scrubbed(f"{type(error).__name__}: {error}" if is_defect else str(error))}
 
@@ -158,7 +176,8 @@ class JobLease(Lease):
 
     def _is_holder_dead(self, holder: Holder) -> bool:
         """Return whether ``holder`` has ended, or belongs to this process but no longer holds its lease."""
-        # An earlier call in this process may have been unable to record that it ended.
+        # An earlier call in this process may have been unable to record that it ended. `_held_leases` lists the leases
+        # that this process has entered and not yet left.
         is_held = any(lease._me is not None and lease._me.token == holder.token for lease in _held_leases)
         is_this_process = holder.process == Holder.this_process("").process
         return super()._is_holder_dead(holder) or (is_this_process and not is_held)
@@ -197,6 +216,8 @@ def _is_interruption(error: BaseException) -> bool:
 
     Libraries turn these signals into errors of their own, so the driver's state and the chain of exceptions are checked.
     """
+    # `stopped` is set both by an interruption and when the driver gives up waiting for remote storage. Only the latter,
+    # which is a failure, also sets `_gave_up`.
     if (driver := find_driver()) and driver.stopped.is_set():
         return driver._gave_up is None
     return is_caused_by_interrupt(error) or isinstance(error, SystemExit)
@@ -210,7 +231,10 @@ def remove_ended_job(path: Path) -> None:
 
 
 def erase_job_error(path: Path) -> None:
-    """Overwrite the error message in the file of a failed job, as part of a takedown (a removal of footage)."""
+    """Overwrite the error message in the file of a failed job.
+
+    This is part of a *takedown*, which removes footage on request, because the message may name that footage.
+    """
     if (holder := read_holder(path)) is not None and holder.error:
         write(path, replace(holder, error="the message was erased by a takedown"))
 
@@ -252,6 +276,7 @@ class JobStatus:
 
     def describe(self) -> str:
         """Describe the status for the user. The result is one line, unless the error message has several."""
+        # Add the name only if the command does not begin with it, as for the job of a layer.
         title = self.command if self.command.startswith(self.name) else f"{self.command} ({self.name})"
         since = self._format_since(" since %Y-%m-%d %H:%M:%S UTC") or ""
         step = f", while {self.step}" if self.step else ""

@@ -1,7 +1,9 @@
 """Cache the source files that workers download on their node, so that a later step of the same command can reuse them.
 
 A *keeper* is a Ray actor that runs the :class:`DownloadCache` of one node. Nothing depends on the keepers: a node
-without one downloads the source again.
+without one downloads the source again. The cache holds hard links to the workers' downloads, as far as it has room.
+
+Before a node of a cluster gets work, it must pass a *check* that it has the command's code and can see its files.
 """
 
 from collections.abc import Iterator
@@ -48,6 +50,7 @@ def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
 def offer_to_node_cache(url: str, local_copy: Path) -> None:
     """Offer a worker's downloaded copy of ``url`` to the keeper of its node, if there is one."""
     if "://" in url:  # A local archive is as quick to read as a cached copy.
+        # `ray.get_actor` raises ValueError if this node has no keeper.
         with suppress(ValueError, RayError):
             keeper: Any = ray.get_actor(_make_keeper_name(ray.get_runtime_context().get_node_id()))
             ray.get(keeper.keep.remote(url, str(local_copy)), timeout=_REPLY_TIMEOUT_S)

@@ -2,6 +2,8 @@
 
 An *outage* is a period in which remote storage is unreachable, is busy or refuses the credentials. Workers report it by
 raising :class:`OutageError`. Times in this module are seconds on the monotonic clock.
+
+Before a node of a cluster gets work, it must pass a *check* that it has the command's code and can see its files.
 """
 
 import math
@@ -53,6 +55,8 @@ class OutagePause:
             return False
         if not self.is_active:
             self._began = time.monotonic()
+
+        # `record_failure` returns the seconds until the next try, which grow with the age of the outage.
         self._until = time.monotonic() + self._outage.record_failure(error)
         return True
 
@@ -76,6 +80,8 @@ def run_task_with_retries(start_task: Callable[[], ray.ObjectRef]) -> Any:
     try:
         while True:
             started_at = time.monotonic()
+
+            # Run the checks that are due, so that a faulty node is excluded before the task is placed.
             check_nodes()
             try:
                 return ray.get(start_task())

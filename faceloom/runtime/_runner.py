@@ -3,6 +3,10 @@
 It is used for encoding, adding layers, measures, captions, exports and batches. An *item* is one unit of work, such as
 a sample, and a *block* is a group of items that are committed together. For each item, a worker returns a small
 *result*, and a *payload* with the bulk data, which stays in Ray's object store.
+
+The *engine* is the scheduler that gives items to workers and retries them. It calls the runner's public methods to
+interpret results and to write blocks, and *gives up* an item on which workers keep being lost. The runner's
+:class:`Watch` holds the *lease* (the lock on the output), and reports progress, failures and metrics.
 """
 
 import math
@@ -85,6 +89,9 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         """Return how a result is counted, and whether its worker should be replaced."""
         if result.failure is not None:
             return Verdict.failed(result.failure)
+
+        # `passed` keeps the payload for the block. Some result types have a field `worn`, which says that the worker
+        # uses so much memory that it should be replaced.
         return Verdict(self._label, passed=True, worn=getattr(result, "worn", False))
 
     def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:
@@ -102,6 +109,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         Raises:
             UserError: If another run has taken over the output, or if the output cannot be written.
         """
+        # Verify that this run still holds the lease before anything is written.
         self._watch.check()
         try:
             return self._commit(block, results, payloads)
@@ -156,6 +164,8 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             deputy: Creates the copy of this procedure that is sent to the nodes. If it is passed, the blocks may be
                 distributed to an engine on each node of a cluster.
         """
+        # The lambda submits one item. It ignores the result and payload of a previous pool, because there is none, and
+        # asks for two references so that the engine can read the result without fetching the payload.
         spec: PoolSpec[ItemT, ResultT] = PoolSpec(
             name,
             size(ray.cluster_resources()) if workers is None else workers,
@@ -168,6 +178,8 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             source=source,
             _files=files,
         )
+
+        # `BlockScheduler` is the subclass of `Engine` that can hand whole blocks to the nodes.
         make_engine: Callable[..., Engine[ItemT, ResultT]] = (
             partial(BlockScheduler, deputy=deputy) if deputy else Engine
         )

@@ -3,6 +3,9 @@
 Calls reach the driver (the process that runs the command) through a *mailbox* actor. A second engine, in a thread of
 the driver, treats each call as a block with one item. Deadlines, lost workers, lost nodes and failing GPUs are
 therefore handled as in any other pool.
+
+An :class:`Engine` is the scheduler that gives *items* (units of work) to a pool's workers. It groups them into
+*blocks*, and asks its *procedure* to interpret each result and to write each finished block.
 """
 
 import asyncio
@@ -151,6 +154,8 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
         self.mailbox = mailbox_class.options(
             num_cpus=0, scheduling_strategy=on_this_node, max_concurrency=100_000
         ).remote()
+
+        # There are no blocks in advance, and no bulk data for which memory would have to be budgeted.
         super().__init__(
             _ReplyProcedure(self.mailbox),
             [pool],
@@ -173,6 +178,7 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
         return self
 
     def __exit__(self, *_: object) -> None:
+        # The engine calls `_report` about twice a second, so this ends its loop, upon which it kills its workers.
         self._report = _interrupt_engine
         self._thread.join()
         ray.kill(self.mailbox)
@@ -183,6 +189,8 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
         """
         if self._error is not None:
             raise self._error
+
+        # These fields are keyed by pool, so the entries of the main run's pools are left alone.
         for field_name in ("workers", "in_work", "waiting", "recycled", "losses", "retries"):
             # `Counter.update` would add the counts instead of replacing them.
             dict.update(getattr(progress, field_name), getattr(self._progress, field_name))
@@ -212,6 +220,8 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
             message = f"the {self._specs[0].name} pool cannot be reached"
             raise UserError(f"{message}: {reason(error)}; run the same command again") from None
         self._new_calls_ref = self.mailbox.take.remote()
+
+        # Open a block for each call, and queue its job in the only pool.
         for number, call in calls:
             self._pools[0].queue.extend(self._open_block(number, [call]))
 

@@ -3,6 +3,10 @@
 The tasks reserve no CPUs. Instead, the queue runs as many at once as the nodes have CPUs, and sends each to the least
 busy node. It repeats a task after a storage outage or the loss of a node, and asks the autoscaler for more nodes if
 enough work remains.
+
+A node should get tasks only after it has passed its *check*, which verifies that it has the command's code and can see
+its files. An *outage* is a period in which remote storage is unreachable or busy, or refuses the credentials. A *lease*
+is a lock that the command holds on its output.
 """
 
 import math
@@ -87,6 +91,8 @@ class TaskQueue:
         self._total = total
         self._memory_bytes = memory_bytes
         self._retries = retries
+
+        # Each task gets the caller's settings for transfers, such as the number of tries.
         self._storage = current().config
         self._pause = OutagePause()
         self._demand = AutoscalerDemand()
@@ -107,6 +113,7 @@ class TaskQueue:
         try:
             self._await_memory()
             while (has_room := self._start_tasks()) or self._ordered_tasks:
+                # Block only if no task can be started and the next result is not ready.
                 self._wait_for_tasks(
                     0 if has_room or self._has_ended(self._ordered_tasks[0]) else _NODE_POLL_INTERVAL_S
                 )
@@ -140,6 +147,8 @@ class TaskQueue:
             except RayError as error:
                 self._recover(first_task, error)
                 return
+
+            # This success ends an outage only if the task started after the outage had begun.
             self._pause.end(self._ordered_tasks.popleft().since)
             yield result
 
@@ -175,6 +184,7 @@ class TaskQueue:
         while len(self._running) < max_running and self._again:
             self._start_task(self._again.popleft())
         for _ in range(_MIN_LOOKAHEAD):
+            # The second limit bounds the results that pile up behind a slow task, because they are yielded in order.
             is_full = len(self._running) >= max_running or len(self._ordered_tasks) >= max_running + max(
                 max_running, _MIN_LOOKAHEAD
             )
@@ -186,6 +196,7 @@ class TaskQueue:
 
     def _follow_cluster(self) -> None:
         """Refresh the nodes' CPUs and memory, and ask the autoscaler for the CPUs that the remaining work could use."""
+        # If no node has passed its check, use them all. A task that lands on such a node raises and is repeated.
         nodes = list_checked_nodes() or list_nodes()
         self._polled_at = time.monotonic()
         cpus = {node: math.ceil(resources["CPU"]) for node, resources in nodes.items() if resources.get("CPU")}
@@ -199,12 +210,15 @@ class TaskQueue:
         wanted_cpus = min(
             MAX_CONCURRENT_TASKS, num_remaining, int(num_remaining * spent_s / max(1, num_started) / _WORTH_A_NODE_S)
         )
+
+        # More nodes would not help during a storage outage.
         missing_cpus = 0 if self._pause.is_active else wanted_cpus - sum(cpus.values())
         # Round down to a power of two, so that the request rarely changes.
         self._demand.request_nodes([({"CPU": 1}, 1 << int(math.log2(missing_cpus)))] if missing_cpus > 0 else [], nodes)
 
     def _start_task(self, task: _Task) -> None:
         """Submit a task, preferably to the least busy of the nodes on which it has been tried least often."""
+        # This raises if another process has taken over the output, to which the task might write.
         _check_held_leases()
         # A node on which tasks fail is the least busy one, but a retry should go elsewhere.
         task.node = min(
@@ -232,6 +246,7 @@ class TaskQueue:
 
     def _recover(self, task: _Task, error: RayError) -> None:
         """Queue a failed task again if ``error`` is transient, and otherwise raise the error that the caller should see."""
+        # `begin` returns whether the error is a storage outage, and raises once the outage has lasted too long.
         if self._pause.begin(error):
             time.sleep(self._pause.remaining_s)
             # Retry all tasks that met this outage together. Otherwise each would wait for its turn and cause another
@@ -242,14 +257,19 @@ class TaskQueue:
                 if self._has_ended(other_task) and _met_outage(other_task)
             ]
         elif was_misplaced(error, task.since):
+            # The task may have run on a node that has not passed its check.
             retry_tasks = [task]
         elif isinstance(error, RayTaskError) and not isinstance(error.cause, RayError):
+            # The function itself raised. Unwrap the errors that users can act on, and keep Ray's wrapper, which shows
+            # the worker's traceback, for the others.
             raise error.cause if isinstance(error.cause, UserError | OSError) else error from None
         elif task.lost_nodes < _MAX_LOST_NODES and (lost_object(error) or task.node not in list_nodes()):
             task.lost_nodes = task.lost_nodes + 1
             retry_tasks = [task]
         else:
             raise UserError(f"a task on the cluster failed: {reason(error)}; run the same command again") from None
+
+        # Refresh the nodes before the retries, since one may have been lost or excluded.
         self._follow_cluster()
         self._num_ended -= len(retry_tasks)
         self._again.extendleft(reversed(retry_tasks))

@@ -67,5 +67,7 @@ class SigtermHandler:
             return
         self._received_at = time.monotonic()
         if driver := find_driver():
-            driver.stopped.set()  # other threads may be waiting for the storage
+            # This process is running a long command, whose other threads may be waiting for remote storage to come
+            # back. The event ends their wait.
+            driver.stopped.set()
         raise KeyboardInterrupt  # Ray would lose the exit code of a SystemExit.

@@ -82,6 +82,8 @@ class Block(Generic[ItemT, ResultT]):
         if payload is not None:
             case.payloads[part] = payload
         self.held += case.held
+
+        # The boolean counts as 1 if this was the item's last missing result.
         self.undecided -= case.decided
 
     def restart(self, case: Case[ItemT, ResultT]) -> Case[ItemT, ResultT]:

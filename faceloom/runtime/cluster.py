@@ -52,6 +52,7 @@ def connect(address: str | None) -> dict[str, float]:
         UserError: If there is no cluster at the address, if it needs a token, if this machine is not one of its nodes,
             or if no cluster can be started.
     """
+    # The driver must itself run on a node of the cluster that it joins, and cannot use Ray Client.
     refuse_external_driver(address)
     if not ray.is_initialized():
         # Fall back to "local". With None, Ray would join the cluster that `ray start` last recorded here, or wait
@@ -88,6 +89,7 @@ def connect(address: str | None) -> dict[str, float]:
                 "RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a token, set RAY_AUTH_MODE=disabled"
             ) from None
         except (ConnectionError, ValueError) as error:
+            # Ray also raises these errors if the cluster exists but has no node on this machine.
             raise explain_external_driver(address, error) or _make_no_cluster_error(address, error) from None
     return dict(ray.cluster_resources())
 
@@ -103,12 +105,17 @@ def _merge_tunables(user_tunables: str) -> str:
 def _start_local_cluster(variables: dict[str, str]) -> None:
     """Start a cluster on this machine whose workers have ``variables`` in their environment."""
     folders = _folders()
+
+    # These contexts patch Ray while the node starts. The first gives a busy machine more time, the second makes the
+    # node listen only on loopback and require a token, and the third skips unneeded helper processes and sets the
+    # workers' environment and folder.
     with (
         extend_startup_timeouts(),
         restrict_node_access(),
         use_lean_startup(variables, Path.cwd()),
         _hide_working_folder(),
     ):
+        # Pass on the CPU and memory limits that Ray does not detect, such as those of a Slurm job.
         _start(address="local", **folders, **find_limits_ray_misses())
 
 
@@ -208,6 +215,8 @@ def _refuse_dead_address(address: str) -> None:
     host = host.rpartition("//")[2]
     if not ((host := host.strip("[]")) and port.isdigit()):
         return
+
+    # Ray replaces localhost with this machine's network address.
     dialled_host = services.resolve_ip_for_localhost(host)
     if (error := _probe_port(dialled_host, int(port))) is None:
         return

@@ -15,11 +15,20 @@ pool. When all items of a block are decided, the block is written. Workers start
 that a later pool starts in advance if it might otherwise find no room.
 
 If a worker is lost, its item is tried once more, and is given up after a second loss. The first three losses of a whole
-node do not count, and neither do GPU errors. During a storage outage, items and blocks wait.
+node do not count, and neither do GPU errors. During an *outage* of remote storage, items and blocks wait.
 
 On a cluster, each node can run its own engine (see :mod:`faceloom.runtime._dealing.dealer`). A node must pass a check
 before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime._nodes.roster`). A job that meets a full
 disk there is *parked* until it is clear whether to retry it.
+
+Each :class:`Pool` holds its workers in one of these states: ``starting``, ``idle``, ``busy``, or *in doubt* after a
+broken connection (``unheard`` until Ray is asked whether the worker is alive, and ``doubted`` until it answers). Its
+``living`` counts the idle and busy workers, ``size`` all of them, and ``target`` the desired number. When a call has
+ended, the engine hands the worker back with ``keep`` (it stays, unless the pool has too many), ``release`` (it stays,
+unless its result or its age calls for a new one) or ``replace`` (it is killed, and the job that is passed is retried).
+
+A job's ``case`` is the record of its item within its block, and holds the results and payloads by part. A job is
+``stale`` if its item was restarted meanwhile, which makes its result useless.
 """
 
 import math
@@ -240,6 +249,7 @@ class Engine(Generic[ItemT, ResultT]):
         """Yield ``blocks`` unchanged, but first check that the nodes can read the files of the first item."""
         list_files = self._specs[0]._files if is_checking_nodes() else None
         for number, items in blocks:
+            # `list_files` returns the files that a worker opens for an item. It is cleared after its first use.
             if list_files and items:
                 require_on_nodes("source", *list_files(items[0]))
                 self._check_nodes()
@@ -251,12 +261,16 @@ class Engine(Generic[ItemT, ResultT]):
 
         Idle workers on barred nodes are killed. If a bar was lifted, workers that are still starting are restarted.
         """
+        # The check compares a node's code and its view of the files with those of this process. Unfit nodes are those
+        # that are barred or have not passed yet.
         unfit_nodes = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
         previously_barred = self._barred_nodes
         self._barred_nodes = set(list_barred_nodes())
         for pool in self._pools:
             pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred_nodes])
             if previously_barred - self._barred_nodes:
+                # A worker that is still waiting for a place would keep avoiding the nodes that were barred at its
+                # creation.
                 pool._restart_pending_workers()
         return unfit_nodes
 
@@ -300,6 +314,7 @@ class Engine(Generic[ItemT, ResultT]):
         That requires a single node on which pools of these ``sizes`` all fit. With several nodes, the first pool might
         take the CPUs of exactly those nodes that have GPUs.
         """
+        # The tolerance absorbs rounding errors in sums of fractional CPUs and GPUs.
         do_all_fit = all(
             amount <= self._resources.get(kind, 0.0) + 1e-6
             for kind, amount in self._sum_requested_resources(sizes).items()
@@ -349,6 +364,9 @@ class Engine(Generic[ItemT, ResultT]):
     def _find_work_for_idle_workers(self) -> None:
         """Open more blocks for idle workers. Workers that are still idle then take overdue jobs from other nodes' queues."""
         first_pool = self._pools[0]
+
+        # A job whose remote file belongs to a busy node leaves `queue` to wait for that node, so that the file is
+        # downloaded only once. A whole block may therefore yield no work for the idle workers.
         while first_pool.idle and not first_pool.queue:
             self._admit_blocks()
             if not first_pool.queue:
@@ -372,6 +390,9 @@ class Engine(Generic[ItemT, ResultT]):
                         pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s"
                     )
             pool.ask_again()
+
+            # A job is stranded if it has waited too long for a worker that does not start, or for a node without
+            # workers.
             pool.release_stranded(now)
         self._staff(now)
         self._report_progress(now)
@@ -431,6 +452,8 @@ class Engine(Generic[ItemT, ResultT]):
                 pool.queue.appendleft(job)
             elif ruling.action == "wait":
                 self._parked_jobs.append(parked_job)
+
+                # Stop the node's idle workers, each of which keeps a copy of its last download.
                 pool._free_scratch(parked_job.node)
             else:
                 if pool._worked_at < parked_job.since:  # No item has succeeded since, so the pool may be at fault.
@@ -444,6 +467,8 @@ class Engine(Generic[ItemT, ResultT]):
         for pool in self._pools[:-1]:
             if not pool.queued:
                 pool.dismiss_idle()
+
+            # These jobs may still reach the later pools, which therefore keep their workers.
             if pool.has_jobs:
                 return
 
@@ -460,6 +485,7 @@ class Engine(Generic[ItemT, ResultT]):
             ):
                 self._starved_since.pop(spec.name, None)
 
+        # Recompute the sizes only if the total of a resource that some pool uses has changed.
         kinds = {kind for spec in self._specs for kind in spec.needs}
         if self._sizes is None or all(resources.get(kind, 0.0) == previous_resources.get(kind, 0.0) for kind in kinds):
             return
@@ -493,6 +519,9 @@ class Engine(Generic[ItemT, ResultT]):
 
             starved_since = self._starved_since.setdefault(name, now)
             shortage = describe_barred_nodes(pool.spec.needs) or self._describe_shortage(pool)
+
+            # `gpus.fault` describes the last GPU on which the pool's workers kept failing, and is None if there is
+            # none.
             wait_reason = pool.gpus.fault or shortage or _LOADING_MESSAGE
             if pool.gpus.fault or shortage or now - starved_since >= _SLOW_START_S:
                 self._report_waiting(name, wait_reason, previous_reasons)
@@ -554,11 +583,14 @@ class Engine(Generic[ItemT, ResultT]):
         # The memory budget does not limit blocks without payloads, which would otherwise pile up for hours.
         if (self._pause.is_active and self._complete) or len(self._parked_jobs) >= _MAX_PARKED_JOBS:
             return False
+
+        # `held` counts the payloads of a block that exist or may still be produced.
         num_payloads = sum(block.held for block in [*self._open.values(), *self._writing.values()])
         return not self._open or num_payloads * self._item_mib < self._held_mib
 
     def _open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
+        # `most` is the number of parts to expect per item, or None if the first pool does not split items.
         block: Block[ItemT, ResultT] = Block.of(number, items, self._specs[0].most or 1)
         self._open[number] = block
         if not items:
@@ -591,9 +623,10 @@ class Engine(Generic[ItemT, ResultT]):
         try:
             return_value = self._collect(worker, ref)
         except RayError as error:
+            # `begin` returns whether the error is a storage outage, and if so pauses the pool.
             if pool._pause.begin(error):
                 pool.keep(worker)
-                # the next try goes to another node
+                # Idle workers are taken from the end of the list, so this makes the next try prefer another node.
                 pool.idle.sort(key=lambda idle_worker: idle_worker.node != worker.node)
                 pool.queue.appendleft(job)
             elif lost_object(error):
@@ -602,17 +635,21 @@ class Engine(Generic[ItemT, ResultT]):
                 if not job.stale:
                     self._restart_item(job)
             elif isinstance(error, ActorUnavailableError):
+                # The connection broke, but Ray does not know yet whether the worker or its node is gone.
                 pool.doubt(worker, time.monotonic() + _UNREACHABLE_TIMEOUT_S)
             else:
                 self._handle_worker_error(pool, worker, error)
             return
 
+        # A pool that splits items (`most` is set) returns a list with one result per part. With `attach`, it also
+        # returns a last payload that belongs to the whole item, and the first result gets a reference to that.
         payloads = worker.payloads
         results: list[ResultT] = [return_value] if pool.spec.most is None else return_value
         if pool.spec.attach is not None:
             results[0] = pool.spec.attach(results[0], payloads[-1])
 
-        # If the disk or the node is to blame for a failure, the job is retried and its results are discarded.
+        # If the disk or the node is to blame for a failure, the job is retried and its results are discarded. The label
+        # of a failure is "failed: " and the error's class. `suspicion` holds its message if the worker may be to blame.
         verdicts = [self._procedure.verdict(result) for result in results]
         error_names = {verdict.label.removeprefix("failed: ") for verdict in verdicts}
         suspicions = " ".join(verdict.suspicion or "" for verdict in verdicts)
@@ -638,6 +675,8 @@ class Engine(Generic[ItemT, ResultT]):
         """Replace the worker and requeue its job if its node is barred or has caused one of the errors. Return whether
         it was.
         """
+        # `NODE_ERRORS` names the errors that a faulty node may cause, such as a missing file or a failed download. For
+        # those, `_blame` tests whether the node can read the item's files.
         is_blamed = worker.node in self._barred_nodes
         if (
             not is_blamed
@@ -675,6 +714,7 @@ class Engine(Generic[ItemT, ResultT]):
         """Send the job's whole item back to the first pool after a payload was lost, because only that pool produces
         its parts.
         """
+        # An item's outcome is counted when its part 0 is decided, so take that count back.
         if 0 in job.case.results:
             self._progress.outcomes[self._label(job.case)] -= 1
         self._record_retry(job, self._pools[0], "its payload was lost")
@@ -697,6 +737,7 @@ class Engine(Generic[ItemT, ResultT]):
         except RayError as error:
             self._handle_worker_error(pool, worker, error)
         else:
+            # The worker is alive, but its call has already failed.
             self._handle_lost_worker(pool, worker, "NodeLost", "the connection to it broke")
 
     def _handle_worker_error(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
@@ -762,12 +803,14 @@ class Engine(Generic[ItemT, ResultT]):
             self._record_retry(job, pool, error)
             pool.replace(worker, job)
         else:
+            # This raises if too many items in a row have failed, because the items are then unlikely to be the cause.
             pool.count_failure(f"{pool_name} ({message})")
             pool.replace(worker, None)
             self._give_up(job, Loss(pool_name, job.losses, error, message))
 
     def _give_up(self, job: Job[ItemT, ResultT], loss: Loss) -> None:
         """Record the procedure's result for a job that will not be tried again."""
+        # An item whose parts are still unknown counts as a single part, so that one result decides it.
         self._split_job(job, 1)
         self._record_result(job, self._procedure.given_up(job.case.item, job.result, loss), None)
 
@@ -860,6 +903,7 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _committed(self, block: int, told: Any) -> None:
         """Count a committed block, and pass ``told``, the result of its write, to the procedure."""
+        # The set-up has now proved to work, so the run waits instead of ending if all suitable nodes become barred.
         record_work_started()
         self._progress.blocks_committed += 1
         self._procedure.committed(block, told)
@@ -879,6 +923,8 @@ class Engine(Generic[ItemT, ResultT]):
             clip_id = self._procedure.identity(item)
             progress.oldest = Oldest(name, clip_id, oldest_pool, now - oldest_worker.since)
         progress.blocks_open = len(self._open) + len(self._writing)
+
+        # Update the estimates of items per second, and of seconds of footage per second.
         progress.pace.note(progress.decided, now)
         progress._footage_pace.note(progress._decided_s, now)
         self._report(progress)

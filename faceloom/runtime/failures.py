@@ -107,6 +107,8 @@ def machine_is_at_fault(error: Exception) -> bool:
         errno.ESTALE,
         errno.EMFILE,
     }
+
+    # PyTorch raises errors with these names. Comparing names avoids importing it.
     is_known_by_name = type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
     return is_system_error or isinstance(error, MemoryError) or is_known_by_name or is_caused_by_gpu(error)
 

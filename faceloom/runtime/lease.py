@@ -12,6 +12,13 @@ that was suspended or cut off, and lost its lease meanwhile, stops before it wri
 Where folders can be locked (on a local disk), taking over is atomic. Elsewhere (NFS, object stores), the new driver
 writes the file, waits and reads it back. If two drivers take over at once, the last one to write has the lease. If a
 write takes longer than that wait, both may continue until the next renewal. S3 rules this out with conditional writes.
+
+The file's content is a :class:`Holder`. Its ``token`` is random and identifies one acquisition, and its ``alive`` is
+None if the process cannot be seen from here.
+
+A *run* is a long command that waits out *outages* of remote storage. :func:`find_driver` returns the record of the run
+that this process drives, or None. Its ``claims`` are the run's remote leases, which are verified before each write to
+remote storage. ``suspend_guard`` turns off that verification and the automatic retries for a lease's own requests.
 """
 
 import math
@@ -102,6 +109,7 @@ class Lease:
         self._me: Holder | None = None
         """This driver's entry in the file, or None until the lease is acquired."""
         self._taken_over_by: Holder | str | None = None
+        """The driver that has taken over the lease, or a description of it. None unless a takeover has been noticed."""
         self._has_failed = False
         """Whether the last renewal failed."""
         self._is_released = False
@@ -116,6 +124,8 @@ class Lease:
 
     def __enter__(self) -> "Lease":
         own_holder = Holder.this_process(self._doing)
+
+        # A run that has lost an earlier lease must not take a new one.
         if driver := find_driver():
             driver.check_leases()
         try:
@@ -194,6 +204,8 @@ class Lease:
                 # outage only if renewing has failed too.
                 if not driver or not (_may_be_outage(error) or (is_refused(error) and self._has_failed)):
                     raise
+
+                # Sleep until the next try. This ends the run if the outage has lasted too long.
                 driver.pause("lease", f"renewing {self.path}", error)
         if driver:
             driver.end_pause("lease")
@@ -202,6 +214,7 @@ class Lease:
         """Register a remote lease and its last renewal with the run, so that workers can verify it before they write."""
         assert self._me is not None
         if is_remote(self.path) and (driver := find_driver()):
+            # Workers trust a recent renewal without reading the file. The time 0 makes them read it.
             renewed_at = 0.0 if self._has_failed or self._taken_over_by else self._me.renewed_at
             path: Any = self.path
             driver.claims[str(path)] = LeaseClaim(
@@ -220,6 +233,9 @@ class Lease:
         while True:
             with exclusively(self.path) as is_locked:
                 self._renewed = clock()
+
+                # Only the takeover of an expired lease is a conditional write. It needs the file's ETag, which must be
+                # read before the content.
                 version = (
                     _read_version(self.path) if watched_content and clock() - watch_began_at >= self._expiry_s else None
                 )
@@ -238,6 +254,7 @@ class Lease:
                 if content is None:
                     create(self.path, me)
                 elif is_mine:
+                    # It is unknown when that write happened, so make the next check renew the lease.
                     self._renewed = -math.inf
                 elif is_free:
                     self._tell_of_takeover(holder)
@@ -247,6 +264,7 @@ class Lease:
                     if holder is not None:
                         remove_leftover(self.path, holder)
             if is_free:
+                # Read the file back to see who has won. Without a lock, first give a rival's write time to arrive.
                 if not is_locked:
                     time.sleep(min(_SETTLE_S, self._renew_s))
                 if token_of(read(self.path)) == me.token:
@@ -259,6 +277,8 @@ class Lease:
             if watched_content is None:
                 watched_content = content
                 watch_began_at = clock()
+
+                # If another lease of the same driver has just been seen to expire, that wait counts for this one too.
                 if holder is not None and (last_renewal := _infer_last_renewal(holder, self._renew_s)) is not None:
                     watch_began_at = min(watch_began_at, last_renewal)
                     continue
@@ -325,10 +345,14 @@ class Lease:
         assert self._me is not None
         try:
             with exclusively(self.path):
+                # Repeat if a conditional write finds that the file has changed since it was read.
                 while self._taken_over_by is None:
                     started_at = clock()
                     version = _read_version(self.path)
                     content = read(self.path)
+
+                    # After a long silence, a missing file may have been taken over and then released. Otherwise, it is
+                    # simply written again.
                     if content is None and self._is_in_doubt():
                         self._taken_over_by = "a driver that has ended since"
                     elif content is not None and token_of(content) != self._me.token:

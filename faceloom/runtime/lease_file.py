@@ -139,6 +139,9 @@ def sighting(path: Path) -> Sighting | None:
     while holder is not None:
         seen_s = time.time() - holder.renewed_at
         is_running = holder.alive
+
+        # A process that cannot be seen counts as running if it has renewed the lease while we watched, or did so
+        # recently by its own clock.
         if is_running is None and (holder.renewals != first_holder.renewals or abs(seen_s) < 2 * RENEW_S):
             is_running = True
         if is_running is not None or clock() > deadline:
@@ -239,6 +242,7 @@ def _replace_if_unchanged(path: Any, holder: Holder, version: str, content: byte
     try:
         path.fs.pipe_file(path.path, _serialise_holder(holder), IfMatch=version)
     except OSError as error:
+        # A transient error or a lack of credentials says nothing about the condition, so leave it to the caller.
         if _may_be_outage(error):
             raise
         if read(path) != content:
@@ -275,6 +279,7 @@ def _create_remote(path: Any, holder: Holder) -> None:
             path.fs.pipe_file(path.path, _serialise_holder(holder), mode="create")
             return
         except OSError as error:
+            # A transient error or a lack of credentials says nothing about the condition, so leave it to the caller.
             if _may_be_outage(error):
                 raise
             if read(path) is not None:

@@ -109,6 +109,9 @@ def _attach_file(path: Path | None, context: dict[str, Any]) -> Iterator[logging
     if path is None:
         yield None
         return
+
+    # Logging appends to the file and rotation overwrites its backups, so refuse any of them that has content and does
+    # not begin as our JSON lines do. The error names the option `--log-file`.
     for log_path in (path, *(path.with_name(f"{path.name}.{number + 1}") for number in range(_NUM_BACKUP_FILES))):
         # A pipe or /dev/stdout, which may lead to a file, has no content to lose.
         if log_path.is_file() and Path("/dev") not in log_path.parents:

@@ -136,6 +136,7 @@ class RunMetrics:
 
 def _iter_progress_values(progress: Progress) -> Iterator[tuple[Metric, dict[tuple[str, ...], float]]]:
     """Yield each metric that is derived from ``progress``, with its current values keyed by their tags."""
+    # Outcomes have labels such as "rejected: motion", and losses such as "face: WorkerDied" (the pool and the cause).
     yield CLIPS, {_split_label(label): count for label, count in progress.outcomes.items()}
     yield DEATHS, {_split_label(label): count for label, count in progress.losses.items()}
     yield RETRIES, {(stage,): count for stage, count in progress.retries.items()}
@@ -145,6 +146,8 @@ def _iter_progress_values(progress: Progress) -> Iterator[tuple[Metric, dict[tup
     yield DECIDED, {(): progress.decided}
     yield IN_WORK, {(stage,): count for stage, count in progress.in_work.items()}
     yield WORKERS, {(stage,): count for stage, count in progress.workers.items()}
+
+    # `waiting` lists the pools that have work but no worker, and `oldest` is the clip that has been running longest.
     yield WAITING, {(stage,): float(stage in progress.waiting) for stage in progress.workers}
     yield OLDEST_S, {(): progress.oldest.seconds if progress.oldest else 0.0}
     yield OPEN, {(): progress.blocks_open}

@@ -9,6 +9,15 @@ A worker is replaced when it is lost, misses its deadline, has processed a set n
 - A worker is *benched* if it is only kept to occupy a bad GPU.
 - A *seat* is room for one worker on a particular node. A *barred* node is one that gets no work.
 
+A job's ``case.item`` is its item, ``losses`` counts the lost workers that are blamed on it, and ``failed_on`` lists the
+GPU (or None) of every worker that was lost on it. A job is ``stale`` if its item was restarted meanwhile, and is then
+dropped. An item's *source* is the remote file that a worker must download for it. Jobs with the same source wait a
+limited time for the same node, so that the file is usually downloaded only once.
+
+The *engine* is the scheduler that owns the pools, waits for their calls and reports back to them. Before a node gets
+work, it must pass a *check* that it has the command's code and can see its files. An *outage* is a period in which
+remote storage cannot be used.
+
 Points in time are seconds on the monotonic clock.
 """
 
@@ -221,7 +230,9 @@ class Pool(Generic[ItemT, ResultT]):
         self._affinity: SourceAffinity[Job[ItemT, ResultT]] = SourceAffinity(
             find_cached_sources() if spec.source else {}
         )
+        """The node of each source, and the jobs that have left ``queue`` to wait for such a node."""
         self._pause = OutagePause()
+        """Holds back all jobs for a while after one has met an outage. The engine starts the pause."""
         self._seats: Mapping[str, int] = {}
         """The number of workers to place on each node. It is empty if Ray may place them freely."""
         self._is_placement_strict = False
@@ -329,6 +340,7 @@ class Pool(Generic[ItemT, ResultT]):
         try:
             worker.node, worker.gpu, gpu_fault = ray.get(ref)
         except RayError as error:
+            # A failure on a node that may not have passed its check does not count against the pool.
             if was_misplaced(error, worker.since):
                 self.replace(worker, worker.job)
                 return
@@ -353,6 +365,9 @@ class Pool(Generic[ItemT, ResultT]):
         if not has_passed_check(worker.node):
             self.replace(worker, worker.job)
             return
+
+        # `gpu_fault` is the GPU error that the worker's constructor met, if any. A GPU becomes bad after several
+        # failures in a row.
         if worker.gpu and gpu_fault:
             self.gpus.record_failure(worker.gpu, gpu_fault)
         if self.gpus.is_bad(worker.gpu):
@@ -372,6 +387,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def release(self, worker: Worker[ItemT, ResultT], verdict: Verdict) -> None:
         """Take a worker back after its job. It is replaced if it may have caused a failure, or is due to be recycled."""
+        # A result shows that an outage is over, provided that the job started after the outage had begun.
         self._pause.end(worker.since)
         if verdict.suspicion is not None:
             self._close([worker])
@@ -395,6 +411,8 @@ class Pool(Generic[ItemT, ResultT]):
         """Make a worker idle, or stop it if the pool has enough workers or must vacate its node."""
         worker.job = None
         worker.payloads = []
+
+        # The caller has taken the worker out of `busy`, so `size` does not include it.
         if self.size < self.target and not self._must_leave(worker):
             self.idle.append(worker)
         else:
@@ -584,6 +602,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def _bench(self, worker: Worker[ItemT, ResultT]) -> None:
         """Keep ``worker`` alive without jobs so that it occupies its bad GPU. Raise :class:`UserError` if no GPU is left."""
+        # Ray cannot be told to avoid a GPU, and would give this one to the next worker if it were free.
         self._benched.append(worker)
         barred_nodes = list_barred_nodes()
         num_gpus_by_node = {
@@ -622,6 +641,9 @@ class Pool(Generic[ItemT, ResultT]):
         with prefer_node(seat := self._choose_seat(), insist=self._is_placement_strict):
             actor = self.spec.create()
         worker = Worker(actor, job=job, since=time.monotonic(), seat=seat)
+
+        # Ray runs this call in the actor once its constructor has finished. It returns the actor's node, its GPUs and
+        # any GPU error, which `started` reads.
         self.starting[actor.__ray_call__.remote(locate_worker)] = worker
 
     def _choose_seat(self) -> str | None:

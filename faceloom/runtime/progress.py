@@ -256,6 +256,9 @@ def _summarise(doing: str, state: State) -> list[str]:
     left_s = state["left_s"]
     oldest = state["oldest"]
     line = f"{doing}: {state['decided']} of {pluralize(state['clips'], 'clip')}"
+
+    # Append the following parts in order, skipping any that would make the line too long. The list of reasons, which
+    # follows the semicolon in the outcomes, is left out.
     is_idle = not any(state["workers"].values())
     outcome_counts = _format_outcomes(state["outcomes"]).partition(";")[0]
     for part in (
@@ -266,6 +269,8 @@ def _summarise(doing: str, state: State) -> list[str]:
     ):
         if part and len(extended_line := f"{line}; {part}") <= _LINE_WIDTH:
             line = extended_line
+
+    # Recycling workers is routine, and does not deserve an extra line.
     troubles = [_format_trouble(state | {"recycled": {}}), *_list_waiting(state)]
     if oldest and oldest["seconds"] >= _SLOW_CLIP_S:
         troubles.append(_format_slowest(oldest))

@@ -70,6 +70,8 @@ class _SubprocessPool(Generic[ItemT, ResultT]):
                     for worker in list(busy_workers):
                         if worker.connection in ready_connections:
                             results[worker.number], is_alive = worker.receive_result()
+
+                            # A worker that has died is dropped, and a new one starts when it is needed.
                             (idle_workers if is_alive else []).append(worker)
                         elif time.monotonic() - worker.since > deadline_s:
                             results[worker.number] = None
@@ -132,6 +134,8 @@ class _SubprocessWorker(Child, Generic[ItemT, ResultT]):
     """
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
+        # A function from elsewhere may be defined in the user's script, which the process must then import. `func`
+        # unwraps a `functools.partial`.
         is_faceloom_function = getattr(getattr(work, "func", work), "__module__", "").startswith("faceloom.")
         with _hide_main_script() if is_faceloom_function else nullcontext():
             super().__init__(_serve, work, start)

@@ -52,8 +52,11 @@ class Watch:
 
     def __enter__(self) -> "Watch":
         with ExitStack() as stack:
+            # Make this process wait for up to `storage.wait_s` when remote storage is out of service.
             stack.enter_context(run_as_driver(current().config.wait_s))
             stack.enter_context(self._lease)
+
+            # Make each node of a cluster prove that it can write to the output before it gets work.
             stack.enter_context(requirement_scope(*self._needs))
             self._termination = stack.enter_context(SigtermHandler())
             self._entered = stack.pop_all()
@@ -64,6 +67,8 @@ class Watch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         error_suffix = "" if error is None else f" ({type(error).__name__}: {error})"
+
+        # `_JSON_ONLY` keeps the line out of the human-readable log.
         totals = self._count_progress() | _JSON_ONLY
         logger.log(_choose_level(error), "%s of %s ended%s", self._command, self._output, error_suffix, extra=totals)
         self._entered.__exit__(kind, error, trace)
@@ -98,11 +103,14 @@ class Watch:
             logger.info("%s: %d of %d done", self._command, progress.decided, progress.clips, extra=counts)
 
     def _count_progress(self) -> dict[str, Any]:
-        """Return the progress counts as fields of a log line. They name no clip, so a takedown of footage need not
-        erase them.
+        """Return the progress counts as fields of a log line.
+
+        They name no clip, so they need not be erased when footage is removed on request (a *takedown*).
         """
         if (progress := self._progress) is None:
             return {}
+
+        # `decided` counts the items that have an outcome. The unary plus drops outcomes whose count is not positive.
         return {"done": progress.decided, "total": progress.clips, "outcomes": dict(+progress.outcomes)}
 
     def spent(self, step_s: Mapping[str, float]) -> None:

@@ -70,6 +70,7 @@ def pool_size(config: WorkersConfig, resources: Mapping[str, float], *, worker: 
 
 def fits(amount: float, each: float) -> int:
     """Return how many workers fit into the available ``amount`` of a resource if every worker needs the amount ``each``."""
+    # The tolerance keeps a quotient such as 0.3 / 0.1, which is just below 3 in floating point, from losing a worker.
     return max(0, int(amount / each + 1e-9))
 
 

@@ -3,6 +3,10 @@
 The *reference* is the portrait to animate, and *face tokens* are the embedding of its face. *Moments* are the stored
 form of latents: their mean and, from a VAE, their log-variance. In shapes, B is the batch size, F the number of latent
 frames, and h × w the latent grid.
+
+A batch brings all its random values in ``draws``: timesteps, noise and dropout masks. Its latents are stored unscaled,
+and ``scale`` is the factor by which they are multiplied for the model. The facial *landmarks* that drive the motion
+come either as latents (``landmarks``) or as uint8 drawings that the model encodes itself (``renders``).
 """
 
 from typing import NamedTuple
@@ -50,6 +54,8 @@ def model_inputs(
     draws = batch.draws
     clean = batch.scale * _sample_latents(batch.video, draws.video_noise)
     reference = batch.scale * _sample_latents(_get_reference_moments(batch, encoder), draws.reference_noise)
+
+    # Append F − 1 frames of zeros along dimension 1. The pairs of padding start from the last dimension.
     reference = functional.pad(reference, (0, 0, 0, 0, 0, 0, 0, clean.shape[1] - 1))
     noisy = schedule.noisy(clean, draws.noise, draws.timestep)
 
@@ -61,6 +67,7 @@ def model_inputs(
         "drop_landmarks": draws.drop_landmarks,
     }
     if batch.landmarks is not None:
+        # These latents have no log-variance, so they are only scaled and reordered to [B, F, 16, h, w].
         arguments["landmarks"] = (batch.scale * batch.landmarks.float()).transpose(1, 2).to(dtype)
     if batch.renders is not None:
         arguments["renders"] = batch.renders
@@ -91,6 +98,7 @@ def _get_reference_moments(batch: Prepared, encoder: PictureEncoder | None) -> T
     if batch.reference_pixels is None or encoder is None:
         raise ValueError("references that come as pixels need an encoder")
 
+    # Convert uint8 [B, H, W, 3] to [B, 3, H, W] in the range [-1, 1].
     pixels = batch.reference_pixels.permute(0, 3, 1, 2).float() / 127.5 - 1
     if batch.draws.pixel_noise is not None and batch.draws.pixel_sigma is not None:
         pixels = pixels + batch.draws.pixel_sigma.view(-1, 1, 1, 1) * batch.draws.pixel_noise

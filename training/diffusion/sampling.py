@@ -70,6 +70,9 @@ def sample(
     landmark_argument = {"renders" if landmarks.dtype == torch.uint8 else "landmarks": landmarks}
 
     latents: Tensor = noise.float() * scheduler.init_noise_sigma
+
+    # DPM-Solver++ is a multistep method, which needs the previous step's timestep and its estimate of the clean
+    # latents.
     previous_clean = None
     previous_timestep = None
     for num_done, timestep in enumerate(scheduler.timesteps, start=1):

@@ -88,9 +88,12 @@ def _compute_alphas_cumprod(config: Mapping[str, Any]) -> Tensor:
     sqrt_end = config["beta_end"] ** 0.5
     betas = torch.linspace(sqrt_start, sqrt_end, config["num_train_timesteps"], dtype=torch.float64).square()
     alphas: Tensor = (1 - betas).cumprod(dim=0)
+
+    # Divide the SNR, ᾱ / (1 − ᾱ), by the shift.
     shift = config["snr_shift_scale"]
     alphas = alphas / (shift + (1 - shift) * alphas)
     if config.get("rescale_betas_zero_snr", False):
+        # Rescale √ᾱ linearly, so that its first value stays the same and its last becomes 0.
         signal = alphas.sqrt()
         alphas = ((signal - signal[-1]) * signal[0] / (signal[0] - signal[-1])).square()
     return alphas

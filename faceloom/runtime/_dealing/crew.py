@@ -6,6 +6,11 @@ workers produce.
 
 A node engine works only in *turns*, short calls that the driver makes. Before each turn, the driver checks its *lease*,
 the lock on the output. A node engine therefore starts no write for a driver that has stalled or lost its output.
+
+The base class, :class:`Engine`, sends items through a chain of worker *pools*, and leaves it to a *procedure* to
+interpret and write the results. Its ``_loop`` runs until ``_is_done`` returns True, and calls the hooks that are
+overridden here. It keeps uncommitted blocks in ``_open`` and, once their write has started, in ``_writing``. A *job* is
+an item, or one part of it, on its way through the pools.
 """
 
 import copy
@@ -158,8 +163,11 @@ class NodeEngine(Engine[Any, Any]):
     def __init__(self, brief: NodeEngineSpec, home: str) -> None:
         self._deputy = brief.procedure
         self._home = home
+
+        # While this object is in use, transfers to and from remote storage follow the run's settings.
         self._attempts = Attempts(brief.storage)
         with self._attempts.in_use():
+            # The blocks and the memory budget arrive with each turn's orders, and the progress goes into its report.
             super().__init__(
                 brief.procedure,
                 brief.pools,
@@ -192,6 +200,9 @@ class NodeEngine(Engine[Any, Any]):
             except UserError as user_error:
                 error = user_error
 
+        # A case is one item of a block, with its results by part. It is `decided` once all parts have one, but its
+        # outcome is counted as soon as part 0 has. The report's rate estimators are emptied, because the driver
+        # computes the rates of the whole run itself.
         open_cases = [case for block in (*self._open.values(), *self._writing.values()) for case in block.cases]
         return TurnReport(
             replace(self._progress, pace=Pace(), _footage_pace=Pace()),
@@ -215,10 +226,17 @@ class NodeEngine(Engine[Any, Any]):
         """Resize the pools, apply the rulings on full disks, and open the new block if there is one."""
         self._has_more = orders.has_more
         self._held_mib = orders.held_mib
+
+        # The base class limits the number of concurrent writes in proportion to this number of nodes.
         self._nodes = len(orders.share[0])
+
+        # Resize the last pool first, so that an earlier one cannot take its room. `seats` is the number of workers per
+        # node. Only the first pool's workers must stay on those nodes, while the others may go wherever there is room.
         for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
             if seats != pool._seats:
                 pool._set_node_quotas(seats, insist=pool is self._pools[0])
+
+        # Retry or give up the jobs that were set aside because of a full disk, or let them keep waiting.
         self._unpark(orders.rulings)
         if orders.block is not None:
             if orders.is_redone:

@@ -10,7 +10,13 @@ workers run out of items, and the blocks of a lost engine are handed out again. 
 fewer workers of a later pool, an engine gets the workers of several nodes.
 
 The driver runs the engine itself where node engines do not help: on a single node, for just a few blocks, when no node
-engine gets its workers, and for a block with which several node engines were lost.
+engine gets its workers, and for a block with which several node engines were lost. Such a block is a *suspect*, because
+one of its items may be bringing nodes down.
+
+The *procedure* is the object that interprets results and writes blocks. From :class:`Engine` come ``_specs`` (the
+description of each pool, with its number of ``workers`` and the resources that one ``needs``), ``_sizes`` (which
+computes those numbers for a cluster), ``_pools`` (the driver's own workers), ``_judge`` (which decides on jobs that met
+a full disk) and ``_resized`` (when the cluster was last surveyed; setting it to minus infinity forces a new survey).
 """
 
 import math
@@ -126,6 +132,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         super().__init__(procedure, *arguments, **options)
         self._deputy = deputy
         self._deck = BlockQueue(self._blocks)
+        """The blocks that nobody is working on. ``count(n)`` counts them up to ``n``, without the suspects."""
         self._demand = AutoscalerDemand()
         self._engines_by_home: dict[str, _NodeEngineHandle] = {}
         self._turns: dict[ray.ObjectRef, _NodeEngineHandle] = {}
@@ -133,11 +140,14 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         self._leaving: dict[ray.ObjectRef, _NodeEngineHandle] = {}
         """The engines that are shutting down, by the reference of that call."""
         self._cluster: dict[str, Resources] = {}
+        """The resources of each node that may work."""
         self._seats: WorkerSlots = ()
+        """For each pool, the number of seats on each node."""
         self._consecutive_losses: Counter[str] = Counter()
         self._must_work_alone = False
         """Whether a node has failed that could not be barred, so that the driver's own engine must take over."""
         self._alone_until = -math.inf
+        """The time on the monotonic clock before which no node engines are started again."""
         self._shortage: str | None = None
 
     def run(self) -> None:
@@ -146,10 +156,12 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         This raises the same errors as :meth:`Engine.run`.
         """
         while True:
+            # The pools exist already if the caller has started the workers in advance, and those are then used.
             if not self._pools and self._can_distribute():
                 self._schedule_blocks()
                 self._alone_until = time.monotonic() + _NODE_TIMEOUT_S
             else:
+                # Let the base class process blocks until this iterator ends. It kills its workers when it returns.
                 self._blocks = self._iter_local_blocks()
                 self._all_opened = False
                 super().run()
@@ -303,8 +315,12 @@ class BlockScheduler(Engine[ItemT, ResultT]):
 
             # Divide the memory budget in proportion to the seats of the first pool.
             held_mib = self._held_mib * sum(engine.share[0].values()) / max(1, sum(self._seats[0].values()))
+
+            # A block that an engine has lost before may have left files behind.
             is_redone = block is not None and block[0] in self._deck.losses
             orders = TurnOrders(engine.share, held_mib, block, is_redone, has_more, engine.rulings)
+
+            # An engine may write during its turn, so raise if another driver has taken over the lock on the output.
             _check_held_leases()
             engine.called_at = time.monotonic()
             self._turns[engine.actor.take_turn.remote(orders)] = engine
@@ -317,13 +333,15 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         engine = self._turns.pop(call)
         try:
             report: TurnReport = ray.get(call)
-        except RayTaskError:
+        except RayTaskError:  # An engine reports expected errors in `report.error`, so this one is unexpected.
             raise
         except RayError as error:
             self._handle_lost_engine(engine, reason(error))
             return
 
-        # Find out whether a node, rather than an item, caused the failures of this turn.
+        # Find out whether a node, rather than an item, caused the failures of this turn. `lacks` lists the jobs that met
+        # a full disk, and ruling on them may bar their nodes. `doubts` lists errors such as a missing file, for which
+        # `blame_node` examines the node and returns whether to redo the item.
         engine.rulings = self._judge.make_rulings(report.lacks)
         is_unfit = any(event.node in list_barred_nodes() for event in report.lacks)
         is_unfit = is_unfit or any(blame_node(*doubt) for doubt in report.doubts)
@@ -334,6 +352,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         add_report_counts(self._progress, engine.last, report)
         engine.last = report
         for block, write_result in report.committed:
+            # The set-up has now proved to work, so the run waits instead of ending if all suitable nodes become barred.
             record_work_started()
             del engine.blocks[block], self._consecutive_losses[engine.home]
             self._procedure.committed(block, write_result)
@@ -342,6 +361,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             self._kill_engine(engine)
             self._resized = -math.inf
         elif isinstance(report.error, _CannotStaff):
+            # One of the engine's pools cannot get any worker. `seat` is the node on which the last one should have
+            # started, if that is known.
             self._handle_lost_engine(
                 engine, f"cannot work: {report.error}", broken_node=report.error.seat or engine.home
             )
@@ -352,6 +373,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
 
     def _relieve_if_stuck(self, engine: _NodeEngineHandle, report: TurnReport) -> None:
         """Take the blocks away from an engine that has long lacked workers or its storage, if other nodes may do better."""
+        # Other nodes may do better if another engine is well, or if this is the only engine and other nodes have seats.
+        # If all of several engines are waiting, the fault is unlikely to lie with one node.
         is_only_engine_waiting = len(self._engines_by_home) == 1 and len(self._seats[0]) > 1 and engine.is_waiting
         is_stuck = (
             engine.blocks
@@ -410,6 +433,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         """Forget an engine, requeue its blocks, and subtract their progress. Return the engine's record."""
         self._turns = {call: other_engine for call, other_engine in self._turns.items() if other_engine is not engine}
         self._deck.requeue(engine.blocks.items())
+
+        # Tell the procedure that files of these blocks may already exist.
         for block in engine.blocks:
             cast(DelegableProcedure, self._procedure)._reopen(block)
         if engine.last is not None:
@@ -419,6 +444,9 @@ class BlockScheduler(Engine[ItemT, ResultT]):
     def _stop_all_engines(self) -> None:
         """Withdraw the requests for nodes, give the engines time to finish their writes, and then kill them."""
         self._demand.withdraw()
+
+        # Clear the two messages that `faceloom status` shows: the shortage of nodes, and what the engines wait for. The
+        # first argument is only a key.
         set_wait_reason(self, None)
         set_wait_reason(self._deck, None)
         for engine in list(self._engines_by_home.values()):

@@ -53,6 +53,7 @@ def divide_worker_slots(seats: WorkerSlots, current_shares: Mapping[str, WorkerS
         seats: All seats of the cluster.
         current_shares: The present share of each engine, which is empty for a new one.
     """
+    # In the first pool, each engine has all the seats of its home, or one seat if its home has none.
     first_pool_shares = {home: {home: seats[0].get(home, 1)} for home in current_shares}
 
     # A node without an engine stays with the engine that already uses it, or else goes to the one with the fewest
@@ -79,6 +80,8 @@ def _divide_later_pool(
     the same nodes as those. The assigned seats are subtracted from ``free_seats``.
     """
     weights = {home: sum(share.values()) for home, share in first_pool_shares.items()}
+
+    # Counting the keys gives each engine its one guaranteed seat.
     num_missing = Counter(first_pool_shares.keys()) + Counter(
         _apportion(max(0, free_seats.total() - len(first_pool_shares)), weights)
     )
@@ -92,6 +95,8 @@ def _divide_later_pool(
                     shares[home][node] = count
                     num_missing[home] -= count
                     free_seats[node] -= count
+
+    # An engine for which no seat was left gets an extra one on its home.
     return {home: share or {home: 1} for home, share in shares.items()}
 
 

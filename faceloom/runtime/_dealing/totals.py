@@ -13,6 +13,8 @@ from faceloom.runtime.progress import Progress
 
 def add_report_counts(total: Progress, previous_report: TurnReport | None, report: TurnReport) -> None:
     """Add to ``total`` what one node engine has counted since its previous report, or since its start if there is none."""
+    # A report's progress is cumulative since the engine started, while `committed` lists only the blocks of one turn.
+    # `decided` counts the items that have an outcome.
     old_progress = previous_report.progress if previous_report else Progress(0)
     new_progress = report.progress
     total.decided += new_progress.decided - old_progress.decided
@@ -34,6 +36,8 @@ def update_live_progress(total: Progress, pools: Sequence[str], reports: Sequenc
     """Update the worker counts, the slowest item and the rates in ``total``, from the latest report of each node engine."""
     node_progresses = [report.progress for report in reports]
     now = time.monotonic()
+
+    # `in_work` counts each pool's busy workers, and `oldest` is the item that has been running longest.
     total.in_work = {pool: sum(progress.in_work.get(pool, 0) for progress in node_progresses) for pool in pools}
     total.workers = {pool: sum(progress.workers.get(pool, 0) for progress in node_progresses) for pool in pools}
     total.oldest = max(
@@ -41,5 +45,7 @@ def update_live_progress(total: Progress, pools: Sequence[str], reports: Sequenc
         key=lambda oldest: oldest.seconds,
         default=None,
     )
+
+    # Update the estimates of items per second, and of seconds of footage per second.
     total.pace.note(total.decided, now)
     total._footage_pace.note(total._decided_s, now)

@@ -58,6 +58,7 @@ class BarredNodes(dict[str, Bar]):
         super().__init__()
         self.newest_at = -math.inf
         self._lifted: dict[str, Bar] = {}
+        """The last lifted bar of each node, from which the pause of its next bar is derived."""
         _board.put_shared_value("barred", [])
 
     def add(self, node: str, host: str, told: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
@@ -94,6 +95,8 @@ class BarredNodes(dict[str, Bar]):
         now = time.monotonic()
         if is_missed:
             return now - bar.checked_at >= _MIN_RECHECK_S
+
+        # After its pause, a node is checked at intervals of a quarter of its bar's age, within the two limits.
         age_s = now - bar.since
         return age_s >= bar.pause_s and now - bar.checked_at >= min(
             max(age_s / 4, _MIN_RECHECK_S), _MAX_RECHECK_INTERVAL_S

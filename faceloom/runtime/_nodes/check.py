@@ -5,6 +5,9 @@ and the node compares that with its own view. In an output folder, the driver le
 content, so that another folder of the same name cannot pass. A node that reads remote files also needs space in its
 *scratch* folder, where workers keep their downloads.
 
+A requirement has a ``path`` and one of three kinds: a ``source`` is an input file, of which the node may have its own
+copy; a ``folder`` must be shared; and an ``output`` is a shared folder that must also be writable.
+
 Messages about a fault are worded to follow the node's host name. This module does not import Ray.
 """
 
@@ -112,7 +115,10 @@ class ScratchSpace(NamedTuple):
 
 
 def get_code_versions() -> dict[str, str]:
-    """Return the Faceloom version and the revision numbers of this installation, keyed by their names in messages."""
+    """Return the Faceloom version and the revision numbers of this installation, keyed by their names in messages.
+
+    A revision is raised whenever the code produces different content from the same input.
+    """
     revision_numbers = {f"{name.lower()} revision": value for name, value in vars(revisions).items() if name.isupper()}
     return {"Faceloom": faceloom.__version__, **revision_numbers}
 
@@ -124,9 +130,11 @@ def take_path_snapshot(requirement: NodeRequirement) -> PathSnapshot:
     """
     snapshot = PathSnapshot(requirement)
     with suppress(OSError, ValueError, UserError):
+        # Require scratch space on the nodes if a source or an output is remote.
         if is_remote(path := location(requirement.path)) and requirement.kind != "folder":
             snapshot = PathSnapshot(requirement, room=MIN_SCRATCH_BYTES)
         if requirement.kind == "source":
+            # For a member of an archive (`ARCHIVE!/name`), compare the archive itself.
             file = (
                 location(archive_and_member[0]) if (archive_and_member := split_member_path(requirement.path)) else path
             )
@@ -141,6 +149,9 @@ def take_path_snapshot(requirement: NodeRequirement) -> PathSnapshot:
             marker = path / f".check{'' if is_remote(path) else token}{_TEMPORARY_SUFFIX}"
             write_atomic(marker, token.encode())
             return snapshot._replace(file=str(marker), digest=_hash_bytes(token.encode()), is_marked=True)
+
+        # A plain folder is recognised by `dataset.json`, which a dataset's folder contains. If the driver cannot read
+        # that file, the snapshot keeps its name but has no digest.
         snapshot = snapshot._replace(file=str(path / "dataset.json"))
         return _add_file(snapshot, path / "dataset.json")
     return snapshot
@@ -211,6 +222,8 @@ def compare_path_snapshot(snapshot: PathSnapshot, until: float = 0.0) -> str | N
         return _compare_remote(snapshot, file)
     while (message := _compare_local(snapshot)) and time.monotonic() < until and _may_lag(snapshot):
         time.sleep(1)
+
+    # The node sees the output folder, so test that it can also write there.
     if snapshot.is_marked and not message:
         try:
             with tempfile.NamedTemporaryFile(
@@ -230,6 +243,9 @@ def _compare_local(snapshot: PathSnapshot) -> str | None:
     try:
         if snapshot.folder is not None:
             disk = _identify_disk(Path(snapshot.folder))
+
+            # Without a marker, a folder on another local disk than the driver's is only a namesake, and counts as
+            # missing.
             if not snapshot.is_marked and disk and snapshot.disk and disk != snapshot.disk:
                 raise FileNotFoundError
         if snapshot.file and snapshot.digest and _add_file(snapshot, Path(snapshot.file)) != snapshot:
@@ -275,6 +291,9 @@ def measure_scratch_space(root: str | None) -> ScratchSpace:
     try:
         with Scratch(root) as scratch:
             disk = shutil.disk_usage(scratch.folder)
+
+            # The sibling folders belong to this user's other workers. Count by inode, because a download may have
+            # several hard links.
             sizes_by_inode: dict[int, int] = {}
             for folder in scratch.folder.parent.iterdir():
                 with suppress(OSError):  # The folder's worker may have deleted a file or ended.

@@ -20,6 +20,8 @@ def predict_node_resources(address: str | None) -> list[Resources]:
     """
     if ray.is_initialized() or (address or os.environ.get("RAY_ADDRESS") or "local") != "local":
         connect(address)
+
+        # Wait for each node to show that it has this process's code and can see the required files.
         check_nodes(wait=True)
         return list(list_checked_nodes().values())
     # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.

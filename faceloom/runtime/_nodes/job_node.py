@@ -149,5 +149,7 @@ def _kill_descendants() -> None:
 def _choose_temp_folder() -> str:
     """Return the folder for temporary files, or ``/tmp`` if the paths of Ray's sockets would be too long there."""
     folder = tempfile.gettempdir()
+
+    # The digits stand for the eight random characters that `mkdtemp` adds, and the suffix is what Ray appends.
     is_short_enough = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET_PATH_SUFFIX}")) <= MAX_SOCKET_PATH_BYTES
     return folder if is_short_enough else "/tmp"  # noqa: S108 - the node makes a folder of its own there

@@ -54,6 +54,7 @@ def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[Non
     settings = _RAY_SETTINGS | ({_METRICS_VARIABLE: "0"} if without_agent else {})
 
     def start_process(command: list[str], process_type: str, **keywords: Any) -> Any:
+        # The raylet starts the workers, which inherit its environment and its working folder.
         if process_type == "raylet":
             keywords["env_updates"] = {**(keywords.get("env_updates") or {}), **variables}
             # A parent folder may be inaccessible to this user.

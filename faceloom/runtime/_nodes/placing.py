@@ -1,6 +1,7 @@
 """List the nodes of the cluster, tell Ray which one an actor or task prefers, and ask the autoscaler for more.
 
-Ray makes the final decision. A *barred* node is one that is excluded from work, for example because it failed its check.
+Ray makes the final decision. A node's *check* verifies that it has the command's code and can see its files. A *barred*
+node is one that is excluded from work, for example because it failed its check.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -29,7 +30,13 @@ def list_nodes() -> dict[str, Resources]:
 def list_checked_nodes(*pools: Resources, wait_s: float | None = None) -> dict[str, Resources]:
     """Run the node checks that are due, and return the resources of each node that may work, by node id.
 
-    See :func:`check_nodes` for the arguments and errors.
+    Args:
+        pools: The resources that one worker of each pool needs.
+        wait_s: How long to wait while all nodes are barred. By default, the running command's setting applies.
+
+    Raises:
+        UserError: If only barred nodes could do some of the work and the set-up has never worked, or if all nodes stay
+            barred for ``wait_s``.
     """
     nodes = list_nodes()
     unfit_nodes = check_nodes(*pools, wait_s=wait_s)

@@ -1,7 +1,11 @@
 """Decide what happens to an item that has met a full disk on a cluster: is the node too full, or the file too large?
 
 Workers download remote files to their node's *scratch* folder. Depending on the space there and on other nodes, the
-item is retried, waits or fails, and the node may be *barred* (excluded from work).
+item is retried, waits or fails, and the node may be *barred* (excluded from work). The *driver*, the process that runs
+the command, decides.
+
+A node's :class:`ScratchSpace` has three sizes in bytes: ``free`` is what is free now, ``most`` is what would be free
+without the workers' downloads, and ``total`` is the size of the disk.
 """
 
 import errno
@@ -80,6 +84,7 @@ class FullDiskJudge:
 
     def _rule_on(self, event: FullDiskEvent) -> FullDiskRuling:
         """Decide whether one item is retried, waits or fails, and bar its node if that is at fault."""
+        # If the node is already barred or does not answer, simply try the item again.
         if event.node in list_barred_nodes() or not (spaces := self._measure([event.node])):
             return FullDiskRuling("redo")
 
@@ -91,6 +96,8 @@ class FullDiskJudge:
             return FullDiskRuling("redo")
         if space.most >= needed_bytes + MIN_SCRATCH_BYTES and event.waited_s < _MAX_WAIT_FOR_WORKERS_S:
             return FullDiskRuling("wait")
+
+        # If the disk is full even without downloads, or the item has no download of known size, the node is at fault.
         if space.most < MIN_SCRATCH_BYTES or not needed_bytes:
             return self._bar(event.node, space.describe())
 
@@ -115,6 +122,8 @@ class FullDiskJudge:
 
     def _bar(self, node: str, reason: str) -> FullDiskRuling:
         """Bar ``node`` until it has scratch space again, and return the ruling to retry the item."""
+        # `sights` adds conditions to the check that lifts the bar. This one names no real path, and only demands the
+        # free space in `room`.
         bar_node(
             node, reason, sights=[PathSnapshot(NodeRequirement("folder", "its scratch folder"), room=MIN_SCRATCH_BYTES)]
         )
@@ -137,6 +146,7 @@ class FullDiskJudge:
     def _find_size(self, file: str) -> int:
         """Return the bytes that a download of ``file`` takes, or 0 if it is read in place or its size cannot be found."""
         if file not in self._sizes:
+            # `suspend_guard` turns off retries, so that the driver does not wait for the storage here.
             with suppress(Exception), suspend_guard():  # every fsspec backend has its own exceptions
                 self._sizes[file] = path.stat().st_size if is_remote(path := location(file)) else 0
         return self._sizes.get(file, 0)

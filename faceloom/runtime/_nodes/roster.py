@@ -11,6 +11,17 @@ workers and tasks look up their node's result first.
 
 A barred node is checked again from time to time. If only barred nodes are left, a set-up that has never worked is
 refused, and otherwise the run waits.
+
+A need's ``kind`` is ``source`` (an input file), ``folder`` (a shared folder) or ``output`` (a shared, writable folder).
+A *scope* collects the needs of the running command. For a worker or a pool, ``needs`` instead means Ray's resources.
+
+A snapshot's ``digest`` is None if the driver could not read the file, ``is_marked`` says whether a marker was written,
+and ``room`` is the space that the node must have for downloads. A :class:`NodeFault` has a message, ``told``, and the
+snapshot that did not match, ``sight``, if there is one. A bar's ``sights`` are extra snapshots that its node must
+match. Within ``suspend_guard``, a request to remote storage is not retried, and an outage is not waited out.
+
+The key-value store (``_board``) holds ``barred``, the list of barred nodes, which is None if no nodes are checked, and
+``passed/NODE``, which is true while that node may work.
 """
 
 import os
@@ -187,9 +198,12 @@ def _find_roster() -> "_NodeRoster | None":
     """
     scope = find_scope()
     node = global_worker.node
+
+    # `node.head` is true if this process has started the cluster itself.
     if scope is None or node is None or node.head or _board.is_ray_worker() or not (job_id := _board.get_ray_job_id()):
         return None
     with _lock:
+        # A new connection to Ray has a new job id, under which nothing has been published yet.
         if scope.roster is None or scope.roster.job != job_id:
             scope.roster = _NodeRoster(scope, job_id)
             scope.at_end.callback(scope.roster.close)
@@ -226,8 +240,16 @@ class _NodeRoster:
         self._asked: dict[str, tuple[ray.ObjectRef, list[NodeRequirement]]] = {}
         """The running check of each node, and the needs that it covers."""
         self._silent_since: dict[str, float] = {}
+        """For each node whose check has not answered, when that was first noticed."""
         self._seen_problems: set[object] = set()
-        """The keys of problems that have occurred before, to detect a recurrence."""
+        """The keys of problems that have occurred before, to detect a recurrence.
+
+        - A node id: the node failed to match a remote file.
+        - ``(node, *files)``: the node was lost while it was examined for these files.
+        - A tuple of files: an item was redone because one of them seemed to be missing.
+        - ``(node, need)``: the driver itself no longer matched its snapshot of that need.
+        - ``"slow"``: the warning about a slow check was logged.
+        """
 
     def update(self, pools: Sequence[Resources], wait: bool, wait_s: float | None) -> set[str]:
         """Run the due checks, wait while all nodes are barred, and return the nodes that may not work (see
@@ -419,6 +441,8 @@ class _NodeRoster:
             self._handle_unanswered_check(node, reason(error))
         else:
             self._silent_since.pop(node, None)
+
+            # The answer is None for a pass, and otherwise holds the fields of a `NodeFault`.
             if answer is None:
                 self._record_pass(node, checked_needs)
             elif node in self.bars:
@@ -480,7 +504,10 @@ class _NodeRoster:
         Raises:
             UserError: If only barred nodes can do some of the work, and the set-up has never worked.
         """
+        # A caller that names no pools cannot tell which nodes they depend on, so keep the earlier findings then.
         self._indispensable_nodes = self._indispensable_nodes & self.bars.keys() if not pools else set()
+
+        # Consider work that needs a CPU, each pool's workers, and tasks that reserve nothing.
         for needs in (_ANY_CPU, *pools, {}):
             if (barred_nodes := self.list_missed(needs)) and not self._has_worked(needs):
                 raise UserError(f"no node is left for the work: {self.bars.describe(barred_nodes)}")

@@ -55,6 +55,8 @@ def extend_startup_timeouts() -> Iterator[None]:
 def _start_with_ports(start_raylet: Any, *arguments: Any, **keywords: Any) -> Any:
     """Call Ray's function that starts a raylet, with free ports chosen in advance for its agents."""
     bound_arguments = signature(start_raylet).bind(*arguments, **keywords).arguments
+
+    # If too few free ports were found, the remaining arguments keep Ray's values.
     ports = dict(zip(_AGENT_PORT_ARGUMENTS, _find_free_ports(len(_AGENT_PORT_ARGUMENTS)), strict=False))
     if _LISTEN_PORT_ARGUMENT in ports:
         # The node reads this port from the agent's file even if it was passed as an argument.
