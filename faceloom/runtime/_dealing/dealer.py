@@ -339,9 +339,9 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             self._handle_lost_engine(engine, reason(error))
             return
 
-        # Find out whether a node, rather than an item, caused the failures of this turn. `lacks` lists the jobs that met
-        # a full disk, and ruling on them may bar their nodes. `doubts` lists errors such as a missing file, for which
-        # `blame_node` examines the node and returns whether to redo the item.
+        # Find out whether a node, rather than an item, caused the failures of this turn. `lacks` lists the jobs that
+        # met a full disk, and ruling on them may bar their nodes. `doubts` lists errors such as a missing file, for
+        # which `blame_node` examines the node and returns whether to redo the item.
         engine.rulings = self._judge.make_rulings(report.lacks)
         is_unfit = any(event.node in list_barred_nodes() for event in report.lacks)
         is_unfit = is_unfit or any(blame_node(*doubt) for doubt in report.doubts)
