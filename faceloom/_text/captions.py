@@ -105,6 +105,7 @@ def split_cell(cell: object, *, by_form: bool = True) -> list[str]:
     if not isinstance(cell, str):
         return []
 
+    # Remove tokens such as `<video>`, and the apostrophe that keeps a spreadsheet from evaluating a cell (`unguarded`).
     cell = strip_placeholders(cell)
     text = unguarded(
         " ".join(cell.split())
@@ -193,7 +194,7 @@ def choose_headings(
     )
 
     for heading in ranked_headings:
-        if _rank_heading(heading)[1]:
+        if _rank_heading(heading)[1]:  # The heading is vague.
             num_doubtful = sum(_is_doubtful_caption(text, by_form=by_form) for text in texts[heading])
             is_upload_description = plain(heading) == "description" and "title" in normalised_headings
             if (
@@ -203,6 +204,8 @@ def choose_headings(
             ):
                 continue
         caption_headings.append(heading)
+
+    # Move the columns without any text to the end.
     caption_headings.sort(key=lambda heading: not texts[heading])
 
     # Collect the alternatives. An unrecognised heading needs a text with a space or a non-ASCII character.
@@ -222,6 +225,8 @@ def choose_headings(
 
 def _is_doubtful_caption(text: str, *, by_form: bool) -> bool:
     """Return whether a text reads like speech, fails the checks for captions, or has no letters."""
+    # `plainly` requires a clear sign of speech besides pronouns. The 0 below is the video's duration, which skips the
+    # stricter limit on words for long videos.
     is_spoken = by_form and is_likely_transcript(text, plainly=True)
     return is_spoken or bool(find_caption_problem(text, 0, by_form=by_form)) or not any(map(str.isalpha, text))
 

@@ -55,6 +55,9 @@ def split_text_by_video(text: str, videos: int) -> list[str]:
     """
     chunks = [chunk for chunk in _CHUNK_END.split(text) if chunk.strip()]
     num_placeholders = len(_VIDEO_PLACEHOLDER.findall(text))
+
+    # If the text has video placeholders, skip the chunks that have only other special tokens, such as an image's. Join
+    # the rest.
     if videos == 1:
         relevant_chunks = (
             chunk

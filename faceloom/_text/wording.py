@@ -58,8 +58,9 @@ def find_caption_problem(text: str, video_s: float, *, by_form: bool = True) -> 
 
     Args:
         video_s: The duration of the video in seconds.
-        by_form: The setting ``beside.by_form``. If True, dataset annotations are rejected, the labelled fields of a
-            structured caption are recognised, and pronouns alone do not make a text a transcript.
+        by_form: The setting ``beside.by_form``, which is off for datasets that were begun without it. If True, dataset
+            annotations are rejected, the labelled fields of a structured caption are recognised, and pronouns alone do
+            not make a text a transcript.
     """
     line = to_single_line(text)
     text = "\n".join(text.splitlines())

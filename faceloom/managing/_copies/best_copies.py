@@ -6,7 +6,13 @@ regular times, called *looks*. An *alignment* says that two tracks show the same
 
 Tracks form a *family* if they are connected by alignments, or adjoin where a long source was cut into clips. All tracks
 of a source that repeats itself are also in one family. Each family is evaluated independently, and is evaluated again
-only if it gets a new track or has a *replaced* one, whose clip was processed again or removed.
+only if it gets a new track or has a *replaced* one, whose clip was processed again or removed. That saving applies to
+large datasets, whose search remembers its result. A small one is evaluated as a whole.
+
+The table has a row for each sample that has a copy. Tracks that are connected by copies share a ``footage`` number. The
+table also stores its *base*, the checksum of the dataset that it was made for. That checksum changes with the dataset's
+content, as when clips are added or removed, so another base means that the table is out of date. A *repacked* dataset
+was made from the samples of another by ``faceloom shards repack``.
 """
 
 from pathlib import Path
@@ -45,6 +51,9 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         UserError: If the dataset is damaged or in use.
     """
     record = DatasetRecord.load_complete(root)
+
+    # A table that should exist but is missing is made again. A repacked dataset is never searched, so there it is an
+    # error.
     try:
         copies = read_copies(root)
     except LostFile:
@@ -57,6 +66,9 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         or get_base_checksum(copies) == record.checksum
     ):
         return copies
+
+    # The second `command` names the share of the dataset that is locked. Load the record again under the lease, because
+    # the dataset may have changed.
     with lease_for_writing(root, command, command):
         record = DatasetRecord.load_complete(root)
         # If the last change amended the labels, or which rows count, old tracks may count again. No earlier row can
@@ -75,6 +87,9 @@ def _update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
     result = search.find()
     if not len(result.alignments):
         return SCHEMA.empty_table()
+
+    # An earlier search has covered the first `known` tracks, when the dataset had the checksum `result.base`. The
+    # previous rows can be reused only if they were made for that same state.
     num_known_tracks = result.known if result.base and result.base == get_base_checksum(previous_rows) else 0
     # Only sources with an alignment can have families. `pairs` holds the aligned tracks as indices into `tracks`.
     sources = search.tracks["source"]
@@ -83,6 +98,8 @@ def _update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:
     pairs = track_numbers.searchsorted(result.alignments[:, :2])
     family = _find_families(tracks, pairs)
     is_replaced = tracks["replaced"].to_numpy()
+
+    # Evaluate the families that have a new or a replaced track, and at least one alignment.
     needs_update = np.isin(family, family[(track_numbers >= num_known_tracks) | is_replaced]) & np.isin(
         family, family[pairs]
     )
@@ -113,7 +130,8 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     A sample may reach into the next clip of a better source, so a track that adjoins an aligned one joins its family.
 
     Args:
-        tracks: Rows of ``CopySearch.tracks``.
+        tracks: Rows with hashes of the ``source`` and the ``clip``, the length in ``looks``, and ``start_s``, the start
+            in the source, which is NaN if it is unknown.
         pairs: The indices of aligned tracks, ``[M, 2]``. A track that is paired with itself marks a source that repeats
             itself.
     """
@@ -133,9 +151,12 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     edges = [pairs]
     is_aligned = np.isin(np.arange(len(tracks)), pairs)
     sources = factorize(tracks["source"])
+
+    # Link all tracks of a source that repeats itself to its first track.
     recurring_rows = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
     edges.append(np.column_stack([recurring_rows, np.unique(sources, return_index=True)[1][sources[recurring_rows]]]))
 
+    # Link each track to its first, second, ... successor, if that is in another clip and one of the two is aligned.
     for step in range((stop - first).max(initial=0)):
         has_neighbour = first + step < stop
         a = timed_rows[has_neighbour]
@@ -151,7 +172,8 @@ def _evaluate_families(tracks: pa.Table, global_alignments: Ints) -> pa.Table:
 
     Args:
         tracks: The families' tracks, with their signatures and the columns ``number`` and ``replaced``.
-        global_alignments: The alignments among them, ``[N, 4]``, which refer to tracks by their ``number``.
+        global_alignments: The alignments among them, ``[N, 4]``, which refer to tracks by their ``number``. The columns
+            are the two tracks, whether one is mirrored, and the offset in looks.
     """
     local_alignments = np.column_stack(
         [tracks["number"].to_numpy().searchsorted(global_alignments[:, :2]), global_alignments[:, 2:]]
@@ -162,6 +184,9 @@ def _evaluate_families(tracks: pa.Table, global_alignments: Ints) -> pa.Table:
     replaced_rows = set(np.flatnonzero(tracks["replaced"]).tolist())
     parsed_tracks = dict(enumerate(parse_tracks(tracks)))
     rows = list(iter_copy_rows(join_signatures(tracks), alignments, parsed_tracks, replaced_rows)) if alignments else []
+
+    # A track that is aligned with itself marks a source with loops or replays. Leave out the repeats within such
+    # sources too.
     if len(recurring_rows := local_alignments[local_alignments[:, 0] == local_alignments[:, 1], 0]):
         sources = factorize_sources(tracks)
         rows = leave_out_repeats(tracks.filter(np.isin(sources, sources[recurring_rows])), rows)
@@ -174,6 +199,7 @@ def _merge_copy_tables(tables: list[pa.Table]) -> pa.Table:
 
     The footage is numbered again, in the order of the track ids.
     """
+    # Interleave the tables' numbers, so that no two tables share one.
     footage = np.concatenate(
         [table["footage"].to_numpy() * len(tables) + table_index for table_index, table in enumerate(tables)]
     )

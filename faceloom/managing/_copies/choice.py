@@ -32,6 +32,9 @@ def iter_copy_rows(
 ) -> Iterator[dict[str, object]]:
     """Yield the rows of ``copies.parquet`` for the samples of all tracks that have a copy.
 
+    Tracks that are connected by alignments share a ``footage`` number. Only a sample that is left out has
+    ``better_samples``, which replace it, and ``better_source``, the source of the first of them.
+
     Args:
         tracks: All aligned tracks and those that adjoin them, by their index in ``signatures``.
         replaced: The indices of the tracks whose clips were processed again or removed. These are neither better nor
@@ -77,12 +80,15 @@ def list_alignments(
     An alignment is also continued across a seam if the footage still matches there, because the search does not find
     overlaps shorter than 2 s.
     """
+    # Enter each alignment in both directions. Look `t` of track `a` shows the same moment as look `t + offset` of `b`.
     alignment_by_pair = {
         (alignment.a, alignment.b): alignment
         for searched_alignment in alignments
         for alignment in (searched_alignment, searched_alignment.turned())
     }
     seams = _find_seams(tracks)
+
+    # `holds_in` checks that the faces of the two tracks really match within the given looks of `a`.
     for a, b, mirrored, offset in list(alignment_by_pair.values()):
         for adjoining_track, delay in seams[b]:
             continuation = Alignment(a, adjoining_track, mirrored, offset - delay)
@@ -173,11 +179,15 @@ class _CopyChooser:
         """Return the kept samples that replace the sample at ``span``, with the largest overlap first, or an empty list
         if it must be kept.
         """
+        # A look of the sample is covered if a better track has it at all. It is usable if it lies in one of that
+        # track's samples, or in an `unused` span, which fails no filter but is in no sample.
         covered_looks: set[int] = set()
         usable_looks: set[int] = set()
         overlap_by_sample: Counter[str] = Counter()
         for alignment in better_alignments:
             better_track = self._tracks[alignment.b]
+
+            # One of the copies may have been edited, so check that they match during this very sample.
             if not holds_in(self._signatures, alignment, span):
                 continue
             aligned_span = range(span.start + alignment.offset, span.stop + alignment.offset)
@@ -187,6 +197,8 @@ class _CopyChooser:
             for sample, sample_span in better_track.samples.items():
                 # The overlap is negative if the samples are apart.
                 overlap = min(sample_span.stop, aligned_span.stop) - max(sample_span.start, aligned_span.start)
+
+                # If the better sample was itself left out, use those that replace it.
                 for kept_sample in self._replacements_by_track[alignment.b][sample] or [sample]:
                     overlap_by_sample[kept_sample] = max(overlap, overlap_by_sample.get(kept_sample, overlap))
 

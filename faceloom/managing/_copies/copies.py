@@ -3,6 +3,10 @@
 A clip's *signature* samples it at regular times, called *looks*. Each look has a 64-bit perceptual hash of the face,
 and nine motion values for head pose and expression. Clips are identified by their index in the signatures.
 
+The looks of all clips are concatenated in ``signatures.faces`` (the hashes) and ``signatures.motion``, and clip ``n``
+begins at ``signatures.starts[n]``. A look without a face has the hash 0 and the motion :data:`LOST`. Mirroring an image
+flips the hash bits :data:`MIRRORED`, and negates the motion columns :data:`TURNED`, which are yaw and roll.
+
 Comparing each of a million clips with every other one would take weeks, so the search has three stages:
 
 1. Sort all looks by one half of their hash, and then by the other. Two looks *meet* if that half is equal and the other
@@ -218,6 +222,8 @@ def _iter_meetings(
         for near_pairs in islice(
             _iter_near_pairs(codes, first, second), None if pairwise or is_query is not None else _MAX_NEIGHBOURS
         ):
+            # Drop the pairs within one source, and put the clip with the lower index first. A look is flipped if its
+            # code came from its mirror image, so two clips are mirrored if just one of the looks is.
             pairs = near_pairs[:, sources[clips[near_pairs[0]]] != sources[clips[near_pairs[1]]]]
             pairs = np.where(clips[pairs[0]] < clips[pairs[1]], pairs, pairs[::-1])
             is_flipped = _rotate_hashes(signatures.faces[looks[pairs]], half) != codes[pairs]
@@ -226,6 +232,8 @@ def _iter_meetings(
         meetings = np.concatenate(meeting_batches)
 
         a, b, mirrored, look_a, look_b = meetings.T
+
+        # Pack the two clips and the orientation into one number. `bin_key` appends the offset's bin to it, in 12 bits.
         pair_key = (a * len(sources) + b) * 2 + mirrored
         # Test only the middle meeting of each offset bin, because it lies deepest within the footage that the clips
         # share.
@@ -237,6 +245,8 @@ def _iter_meetings(
         scores = _score_meetings(signatures, meetings[candidates])
         candidates = candidates[scores >= _MIN_MOTION_CORRELATION]
         scores = scores[scores >= _MIN_MOTION_CORRELATION]
+
+        # Keep the meeting with the highest score for each pair of clips and orientation.
         ranked_candidates = candidates[np.lexsort((-scores, pair_key[candidates]))]
         _, best = np.unique(pair_key[ranked_candidates], return_index=True)
         yield meetings[ranked_candidates[best]]
@@ -334,6 +344,9 @@ def _compute_correlation(
     variance_a = (weights @ a**2)[..., 0, :] - mean_a**2
     variance_b = (weights @ b**2)[..., 0, :] - mean_b**2
     covariance = (weights @ (a * b))[..., 0, :] - mean_a * mean_b
+
+    # Dividing by the larger variance, and not by both standard deviations, also penalises a difference in amplitude.
+    # The result is a weighted mean over the columns.
     max_variance = np.maximum(variance_a, variance_b)
     scale = np.maximum(max_variance, noise**2)
     return np.asarray((covariance / scale).sum(axis=-1) / np.maximum((max_variance / scale).sum(axis=-1), 1e-9))
@@ -357,6 +370,8 @@ def _select_portion(
     num_portions = -(-len(signatures.faces) // portion_size)
     for start in range(0, len(signatures.faces), portion_size):
         faces = np.asarray(signatures.faces[start : start + portion_size])
+
+        # Take the smaller of the hash and its mirror image, so that a mirrored copy gets the same code.
         code = np.minimum(_rotate_hashes(faces, half), _rotate_hashes(faces ^ MIRRORED, half))
         # A face that does not move has the same hash again and again, and one of these looks is enough.
         is_new = np.append(True, faces[1:] != faces[:-1])
@@ -405,6 +420,8 @@ def _compare_in_detail(
         A mask of the meetings that are copies, and for each meeting the number of looks by which clip ``b`` is later.
     """
     a, b, mirrored, look_a, look_b = meetings[:, :, None].transpose(1, 0, 2)
+
+    # Try each of the lags around the meeting's offset. They are on axis 1 of the following arrays.
     offsets = look_b - look_a + _LAGS
     looks_b = looks[:, None] + offsets[..., None]
     motion_a, in_a = _gather_motion(signatures, a, looks)
@@ -423,6 +440,8 @@ def _compare_in_detail(
     )
     correlation = np.where(has_enough, _compute_correlation(is_similar, motion_a[:, None], motion_b), -1)
     best_lag = np.argmax(correlation, axis=1)[:, None]
+
+    # The halfway lags follow the whole ones on axis 1. The modulo maps each to the whole lag before it.
     offset = np.take_along_axis(offsets, best_lag % len(_LAGS), axis=1)
 
     # At the best lag, also correlate the changes of the hash bits.

@@ -122,6 +122,7 @@ def _send_job_tables(
         if (direct_bytes := direct_bytes - len(addressed_data[1])) >= 0:
             parcels.append(addressed_data)
         else:
+            # `write_rest` consumes all remaining tables, so this also ends the loop.
             write_atomic(root / CATALOGUE_FOLDER / name, partial(write_rest, addressed_data))
     return parcels
 

@@ -7,6 +7,10 @@ A *track* is one face, tracked through one shot, that has samples. Its *signatur
 at regular times, called *looks*. A *passage* is a short run of consecutive looks. Each passage is compared with the
 earlier ones of its source, first by motion and then by hashes. A look's *origin* is the earliest look that shows the
 same moment.
+
+A table of tracks gives each one's ``start_s`` in its source, its number of ``looks``, its ``samples``, and whether its
+clip was ``replaced`` (processed again or removed). ``copies.parquet`` has a row per sample, whose id is ``clip_id``. A
+*worse copy* is left out of training and exports, and its row names the ``better_source`` and the ``better_samples``.
 """
 
 from collections import Counter
@@ -40,7 +44,8 @@ _PASSAGE_BATCH = 64
 def mark_recurring(tracks: pa.Table) -> Ints:
     """Return an alignment of each track with itself if it repeats earlier footage of its source.
 
-    The result is an ``[N, 4]`` array of rows ``(i, i, 0, 0)``, where ``i`` is an index into ``tracks``.
+    The result is an ``[N, 4]`` array of rows ``(i, i, 0, 0)``, where ``i`` is an index into ``tracks``. This is the
+    form in which the search across sources reports copies: two tracks, whether one is mirrored, and their offset.
     """
     recurring_rows = []
     for rows in _iter_source_rows(tracks):
@@ -62,6 +67,9 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
         rows: The rows that the comparison across sources has given. They are changed in place.
     """
     row_by_sample = {row["clip_id"]: row for row in rows}
+
+    # Add rows for the samples that have none. Counting from `len(rows)` gives each track a footage number that is not
+    # in use.
     for footage, track in enumerate(parse_tracks(tracks), len(rows)):
         track_columns = {"part": track.part, "track": track.track_id, "source_key": track.source[1], "footage": footage}
         row_by_sample |= {
@@ -76,6 +84,8 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
         parsed_tracks = list(parse_tracks(source_tracks))
         origins = _trace_origins(source_tracks)
         repeats |= _choose_among_repeats(parsed_tracks, origins, worse_samples)
+
+        # Join the footage number of each look's track with that of its origin's track.
         footage_of_look = np.repeat(
             [row_by_sample[min(track.samples)]["footage"] for track in parsed_tracks], source_tracks["looks"].to_numpy()
         )
@@ -120,7 +130,11 @@ def _trace_origins(tracks: pa.Table) -> Ints:
     signatures = join_signatures(tracks)
     origins = np.arange(len(signatures.faces))
     track_of_look = np.arange(len(tracks)).repeat(tracks["looks"].to_numpy())
+
+    # Convert the consecutive numbers of the looks into times in the source, counted in looks.
     times = origins + (tracks["start_s"].to_numpy() * LOOKS_PER_S - signatures.starts[:-1])[track_of_look]
+
+    # The passages come in order, so the earlier one already points to its own origins.
     for later, earlier in _match_passages(signatures, track_of_look, times):
         origins[later : later + _PASSAGE_LOOKS] = origins[earlier : earlier + _PASSAGE_LOOKS]
     return origins
@@ -162,9 +176,13 @@ def _match_passages(signatures: Signatures, track_of_look: Ints, times: np.ndarr
         times: The time of each look in its source, counted in looks.
     """
     faces = signatures.faces
+
+    # `LOST` is the motion value of a look without a face.
     is_visible = signatures.motion[:, 0] != LOST
     if len(faces) < 2 * _PASSAGE_LOOKS:
         return
+
+    # A passage can start at each look whose track also has the passage's last look.
     passage_starts = np.flatnonzero(track_of_look[: 1 - _PASSAGE_LOOKS] == track_of_look[_PASSAGE_LOOKS - 1 :])
     looks = passage_starts[:, None] + np.arange(_PASSAGE_LOOKS)
     # Where the face is lost for a moment, use the last look in which it was visible.
@@ -174,6 +192,8 @@ def _match_passages(signatures: Signatures, track_of_look: Ints, times: np.ndarr
     looks = looks[is_mostly_visible]
     if not len(passage_starts):
         return
+
+    # Divide each motion value by how much it varies on a still face, so that mere noise gets little weight.
     motion = _standardise(signatures.motion[looks] / _MOTION_NOISE)
     # A repeat's looks may fall halfway between those of the original, so also compare with the mean of two neighbouring
     # passages.

@@ -43,10 +43,15 @@ def _read_sources(root: Path) -> pa.Table:
     The row of a duplicate file has no checksum.
     """
     record = DatasetRecord.load(root)
+
+    # The record lists the blocks only once the dataset is complete. Until then, use those that are committed so far.
     parts = range(len(record.ledger)) or list_committed_parts(root)
     ledgers = [ledger for _, ledger in iter_ledger_fragments(root, _LEDGER_SCHEMA.names, parts)]
     rows = pa.concat_tables([_LEDGER_SCHEMA.empty_table(), *ledgers], promote_options="default")
     stored_checksums = read_stored_checksums(root, parts)
+
+    # `duplicate_of` is set in the row of a duplicate file. `of_clip`, below, is set in the row of a clip's further
+    # sample, and names that clip.
     original_ids = null_unless(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"])
     # Older datasets have checksums only in their stored analysis. A "+" appends that of a separate audio file, which is
     # dropped.
@@ -131,7 +136,8 @@ class SourceRenaming:
     def rename_face_spans(self, places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
         """Return the places under the names that their videos have now.
 
-        A new name is used only if it has a sample at the place. If no name is left, the first one is used.
+        A new name is used only if it has a sample at the place. If that leaves a place without any name, it gets the
+        first of its video's current names.
         """
         renamed_places = []
         for place in places:

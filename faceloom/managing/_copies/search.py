@@ -10,6 +10,8 @@ Terms:
   all blocks, so it does not change when blocks are added.
 - A *look* is one of the regular times at which a track's fingerprint samples it.
 - An *alignment* says that two tracks show the same footage, and at which offset.
+- A *replay* is footage that recurs within one source. It is searched for only with the setting ``edits.replays``.
+- A *parcel* is a table that one task sends to another, if necessary through a temporary file in the dataset.
 - The *catalogue* caches small tables of the blocks, in files called *volumes* that each cover many blocks.
 """
 
@@ -99,10 +101,12 @@ class CopySearch:
         self._root = root.absolute()
         self._checksum = record.checksum
         self._versions = list_versions(root, record)
+        """A string for each block that changes when its results or the size of its fingerprint file do."""
         self._finds_replays = bool(record.config.get("edits", {}).get("replays"))
         self._samples = {shard.part: shard.samples for shard in record.shards}
         """The number of samples in each block."""
-        # With this record, no task has to list a folder or load the list of shards.
+        # The catalogue takes the record's `ledger` as the blocks' versions, by which it tells whether a cached table is
+        # valid. With this record, no task has to list a folder or load the list of shards.
         self._catalogue = Catalogue(self._root, record.model_copy(update={"ledger": self._versions, "shards": ()}))
         self._catalogue.update([TRACKS_TABLE], map_tasks)
         self._parts = range(len(self._versions))
@@ -130,6 +134,8 @@ class CopySearch:
         searched as a whole.
         """
         if self._all_tracks is not None:
+            # Sources are numbered from 0, so `any()` is false if there is only one, and then there is nothing to
+            # compare.
             sources = factorize_sources(self._all_tracks)
             alignments = to_array(find_alignments(join_signatures(self._all_tracks), sources) if sources.any() else [])
             return CopySearchResult(
@@ -140,13 +146,16 @@ class CopySearch:
         old_stripes = list(self._split_into_stripes(self._parts[:num_searched_blocks]))
         new_stripes = list(self._split_into_stripes(self._parts[num_searched_blocks:]))
         stripe_starts = self._block_starts[[stripe.start for stripe in old_stripes + new_stripes]]
-        remove_parcels(self._root)
+        remove_parcels(self._root)  # A killed run may have left some.
         results = StripedSearch(
             self._root, self._catalogue, old_stripes + new_stripes, stripe_starts, len(old_stripes), self._finds_replays
         ).find()
         alignments = np.concatenate([earlier_result.alignments, *results])
         remove_parcels(self._root)
         alignments = alignments[np.lexsort((alignments[:, 1], alignments[:, 0]))]
+
+        # Store with the memo how many blocks it covers, a key of their content, and the checksum of the whole dataset,
+        # which changes when clips are added or removed.
         notes = {
             "blocks": str(len(self._parts)),
             "key": self._fingerprint_blocks(len(self._parts)),

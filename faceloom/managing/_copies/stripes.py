@@ -9,6 +9,9 @@ equal. An *alignment* says that two tracks show the same footage. Tasks send eac
 3. Each stripe sends those tracks to that later stripe, the *host*, as its *guests*.
 4. Each stripe compares its tracks with each other and with its guests.
 
+A look's *code* is its 64-bit hash, or that of its mirror image, with one of the two halves in the high bits. Looks meet
+only if that half is equal. An array of alignments has the columns: two tracks, whether one is mirrored, and the offset.
+
 Tracks whose looks do not meet are never aligned, so the result is the same as that of comparing all pairs.
 """
 
@@ -58,6 +61,7 @@ class StripedSearch:
     """The search for copies in a dataset that is divided into ``S`` stripes.
 
     Attributes:
+        catalogue: The cache of per-block tables from which the tracks are read.
         parts: The blocks of each stripe.
         starts: The number of each stripe's first track, ``[S]``.
         old: The number of leading stripes that an earlier run has already compared with each other.
@@ -77,6 +81,8 @@ class StripedSearch:
         """
         stripes = range(len(self.parts))
         guests = {}
+
+        # There are no guests if there is only one stripe, or no new one.
         if len(stripes) > max(1, self.old):
             looks = send_parcels(self.root, self._send_looks, stripes, "stripe")
             guest_requests = send_parcels(self.root, self._find_guests, list(looks.values()), "partition")
@@ -89,6 +95,8 @@ class StripedSearch:
         """Run round 1: yield the hash codes and track numbers of a stripe's looks, divided into partitions."""
         signatures = join_signatures(read_tracks(self.catalogue, _SIGNATURE_COLUMNS, self.parts[stripe]))
         for half in (0, 1):
+            # Ask for portion 0 of a size that holds all looks. This skips only those without a face, and repeats of the
+            # previous hash.
             codes, looks = _select_portion(signatures, half, 0, max(1, len(signatures.faces)))
             tracks = self.starts[stripe] + np.searchsorted(signatures.starts, looks, "right") - 1
 
@@ -116,6 +124,9 @@ class StripedSearch:
         new_looks = np.flatnonzero(stripes >= self.old)
         visits = [np.zeros(0, np.int64)]
         num_pending = 0
+
+        # Compare each look of a new stripe with the looks of earlier stripes that share its half. A visit packs the
+        # guest's track and the host's stripe into one number.
         for host, guest in _iter_near_pairs(codes, new_looks, keys.searchsorted(keys[new_looks], "right")):
             visits.append(tracks[guest].astype(np.int64) * num_stripes + stripes[host])
             # Remove duplicates from time to time, because a common face meets the same stripe again and again.
@@ -149,6 +160,7 @@ class StripedSearch:
 
     def _read_stripe(self, stripe: int) -> pa.Table:
         """Return the tracks of a stripe with their sources, their signatures, and their ``number`` in the dataset."""
+        # Only the search for replays needs the tracks' start times and samples.
         columns = [*SOURCE_COLUMNS, *_SIGNATURE_COLUMNS, *("start_s", "samples") * self.replays]
         tracks = read_tracks(self.catalogue, columns, self.parts[stripe])
         return tracks.append_column("number", [self.starts[stripe] + np.arange(len(tracks))])
@@ -180,8 +192,13 @@ def _align_tracks(guests: Sequence[pa.Table], host_tracks: pa.Table, replays: bo
     tracks = pa.concat_tables([*guests, host_tracks])
     is_host = np.arange(len(tracks)) >= len(tracks) - len(host_tracks) if guests else None
     sources = factorize_sources(tracks)
+
+    # With `is_host`, only pairs of a guest and a host are compared. `pairwise` makes each pair's result independent of
+    # the other tracks, and thus of the division into stripes.
     alignments = to_array(find_alignments(join_signatures(tracks), sources, is_host, pairwise=True))
     if replays:
+        # With guests, search only the sources that have tracks on both sides. The others are covered by the call
+        # without guests.
         shared_sources = sources if is_host is None else np.intersect1d(sources[is_host], sources[~is_host])
         rows = np.flatnonzero(np.isin(sources, shared_sources))
         marks = mark_recurring(tracks.take(rows))

@@ -7,6 +7,10 @@ checksum, which is called ``file`` here. Other copies are found by the signature
 A *track* is one face, tracked through one shot, that has samples. Its *signature* is a fingerprint that samples it at
 regular times, called *looks*. A place is *pinned* if it stores the checksum of a video that no longer has that name. It
 then applies only to the samples of that video.
+
+A place has its source's ``dataset`` and key (``source``), the id of the ``sample`` that the reviewer saw, and, if it is
+pinned, the checksum ``file``. A decision's action may ``drop`` or ``keep`` footage, give it a ``caption``, or ``cut`` a
+new clip from it, which replaces the clip at the decision's ``others``.
 """
 
 from collections import defaultdict
@@ -64,6 +68,11 @@ class DecisionTracer:
 
     A place without a time, or in a video without a known checksum, is left as it is.
 
+    Args:
+        renaming: Describes the two sides, which are two datasets, or the old and the new blocks of one. ``earlier`` and
+            ``dataset`` are their folders, and ``old`` and ``new`` their per-clip rows. ``before`` and ``sources`` map
+            the old and the current sources to their checksums, and ``by_file`` maps a checksum to the new sources.
+
     Raises:
         UserError: If a dataset is damaged.
     """
@@ -80,6 +89,7 @@ class DecisionTracer:
             for rows in (self._old_rows, renaming.new.filter(is_reviewed_source))
         )
         self._is_inherited = renaming.earlier != renaming.dataset
+        """Whether the decisions come from another dataset, in which a sample id may stand for other footage."""
         checksum_by_sample = old_checksums if self._is_inherited else old_checksums | self._new_checksums
         self._checksum_by_sample = checksum_by_sample
         self._files = dict[FaceSpan, str]()
@@ -125,6 +135,9 @@ class DecisionTracer:
         current_checksums = self._renaming.sources
         is_unchanged = not place.file and current_checksums.get(source) == checksum
         other_names = [name for name in self._renaming.by_file.get(checksum, ()) if name != source or not is_unchanged]
+
+        # The place stays if its video is unchanged, if it is already pinned, or if neither its video nor its name is
+        # there now. Otherwise the video was renamed or overwritten, and the place is pinned.
         if is_unchanged and self._is_inherited and self._new_checksums.get(place.sample) != checksum:
             # Forget the sample's id, because this dataset may use it for other footage.
             yield place.model_copy(update={"sample": None})
@@ -153,6 +166,9 @@ class DecisionTracer:
         The decision thus still applies to those samples if they are restored.
         """
         samples, index = self._old_samples
+
+        # A caption goes only to the samples of which the place covers more than half. For other actions, any overlap
+        # counts.
         sample_ids = (
             samples["clip_id"]
             .take(index.find_overlapping(place, 0.5 if decision.action == "caption" else 0.0))
@@ -194,6 +210,9 @@ class DecisionTracer:
         index = FaceSpanIndex(old_tracks)
         checksums = old_tracks["file"].to_pylist()
         places_by_track = defaultdict(list)
+
+        # Clear `file` and `sample`, because the index would look a pinned place up by its sample id and not by its
+        # time.
         for place, checksum in self._files.items():
             for row in index.find_overlapping(place.model_copy(update={"file": None, "sample": None})).tolist():
                 if checksums[row] == checksum:
@@ -213,6 +232,9 @@ def _iter_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
     """
     record = DatasetRecord.load(root)
     parts = rows["part"].unique().to_pylist()
+
+    # The catalogue caches each block's table of tracks. It takes the record's `ledger` as the versions by which it
+    # tells whether a cached table is valid.
     catalogue = Catalogue(root, record.model_copy(update={"ledger": list_versions(root, record)}))
     for batch_parts in (
         parts[start : start + VOLUME_BLOCKS] for start in range(0, len(parts) * record.complete, VOLUME_BLOCKS)
@@ -242,6 +264,9 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
     """
     signatures = join_signatures(tracks)
     file_codes = factorize(tracks["file"])
+
+    # Compare only reviewed tracks with new ones, and never two of the same file. In an alignment, look `t` of track `a`
+    # shows the same moment as look `t + offset` of track `b`.
     if not (
         alignments := find_alignments(signatures, file_codes, np.arange(len(tracks)) >= len(places), pairwise=True)
     ):
@@ -249,6 +274,9 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
     # Use the checksum as the dataset's name, because only clips of the same file may count as adjoining.
     parsed_tracks = dict(enumerate(parse_tracks(with_columns(tracks, dataset=tracks["file"]))))
     rows = tracks.select(["dataset", "source_key", "t0_s", "t1_s", "face", "looks"]).to_pylist()
+
+    # `list_alignments` gives each alignment in both directions, and continues it into adjoining clips. Only the
+    # direction from a reviewed track to a new one is used below.
     for alignment in (
         alignment
         for track_alignments in list_alignments(signatures, alignments, parsed_tracks).values()
@@ -261,12 +289,16 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
             old_track["face"] or 0, new_track["face"] or 0, atol=_MAX_FRAMING_SHIFT
         )
         for place in places[alignment.a] if alignment.a < len(places) <= alignment.b else ():
+            # Shift the place to the new file's time, and trim it to what both tracks cover. Then check that the faces
+            # match in just that span, because a copy may have been edited.
             t0_s, t1_s = (time_s + offset_s for time_s in place.span_s)
             t0_s = max(t0_s, new_track["t0_s"], old_track["t0_s"] + offset_s)
             t1_s = min(t1_s, new_track["t1_s"], old_track["t1_s"] + offset_s)
             looks = range(*(round((time_s - offset_s - old_track["t0_s"]) * LOOKS_PER_S) for time_s in (t0_s, t1_s)))
             if looks and holds_in(signatures, alignment, looks):
                 is_whole = t1_s - t0_s >= place.span_s[1] - place.span_s[0] - 1 / LOOKS_PER_S
+
+                # A place without a face box means everybody in the frame, and its copy gets no box either.
                 copy_place = get_face_span(
                     new_track | {"t0_s": t0_s, "t1_s": t1_s, "face": place.face and new_track["face"]}
                 )

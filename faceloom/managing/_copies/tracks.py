@@ -6,7 +6,8 @@ Terms:
 - A *track* is one face, tracked through one shot, that has samples.
 - Its *signature* is a fingerprint that samples it at regular times, called *looks*.
 - The *ledger* is the table of per-clip results. It divides each tracked face (*lane*) into *stretches*, which are time
-  spans with one outcome.
+  spans with one outcome. A clip's further samples have rows of their own, in which ``of_clip`` names the clip.
+- A block's *fragment* is its file of the ledger.
 - A *block* is a run of clips that are committed together. Its number is called ``part``.
 - The *catalogue* caches small tables of all blocks in a few files.
 """
@@ -84,7 +85,9 @@ class SignatureTrack:
     """The frame rate, not counting repeated frames."""
     sharpness: float
     clear_px: float | None = None
-    """The mean of the samples' ``picture_clear_px``, or None if the measure ``picture`` has given none."""
+    """The mean of the samples' ``picture_clear_px``, or None if that was not measured. It is the detail that the
+    picture really has, in pixels, discounted for compression.
+    """
 
 
 def list_versions(root: Path, record: DatasetRecord) -> tuple[str, ...]:
@@ -113,6 +116,8 @@ def _extract_block_tracks(root: Path, part: int, version: str) -> pa.Table:
     rows_by_track: dict[str, list[dict[str, Any]]] = {}
     for track, row in zip(get_track_ids(kept_rows).to_pylist(), kept_rows.to_pylist(), strict=True):
         rows_by_track.setdefault(track, []).append(row)
+
+    # A signature is stored under the id of its track, in a column that is named `clip_id`.
     track_rows = [
         _build_track_row(signature, part, rows, stretches_by_sample.get(rows[0]["clip_id"], []))
         for signature in signatures.to_pylist()
@@ -122,6 +127,9 @@ def _extract_block_tracks(root: Path, part: int, version: str) -> pa.Table:
 
 
 TRACKS_TABLE = CatalogueTable("tracks", 1, _extract_block_tracks)
+"""How the catalogue makes and caches a block's tracks. The number is a revision, to be raised when the rows change in
+meaning.
+"""
 
 
 def read_tracks(catalogue: Catalogue, columns: Sequence[str], parts: Sequence[int]) -> pa.Table:
@@ -172,6 +180,8 @@ def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
         rates = list(itertools.chain.from_iterable(map_parts(root, read_part_rates, first_samples_by_part)))
     except (DamageError, OSError) as error:
         raise UserError(f"{error}; see what is damaged: faceloom verify {quote_path(root)}") from None
+
+    # A sample that stores no such rate has infinity here, so that the source's own frame rate applies.
     return tracks.append_column("pictures_per_s", [np.minimum(tracks["source_fps"].to_numpy(), rates)])
 
 
@@ -225,6 +235,8 @@ def _build_track_row(
     """
     first_row = rows[0]
     start_s = None
+
+    # Each look has a hash of 8 bytes.
     num_looks = len(signature["faces"]) // 8
     span_by_sample = {row["clip_id"]: [0, num_looks] for row in rows}
     unused_spans = []

@@ -26,7 +26,11 @@ _CROWD_EXPONENT = 16
 def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], limit: float) -> Floats:
     """Return, for each lane, the distance limit for joining two sources within its cluster.
 
+    The limit is at most :data:`SURE_LIMIT_FRACTION` of ``limit``, the distance up to which a lane counts as surely
+    belonging to its cluster. It is less for a cluster with many others nearby.
+
     Args:
+        clusters: The lanes, clustered by their face embeddings. A cluster has the number of one of its lanes.
         is_good: A mask of the good lanes. A cluster without one does not count as a stranger.
         limit: The distance limit with which the clusters were made.
     """
@@ -35,6 +39,8 @@ def compute_narrow_limits(clusters: LaneClusters, is_good: NDArray[np.bool_], li
     people = np.unique(cluster_of_lane[is_good])
     limits = np.full(len(cluster_of_lane), max_limit, np.float32)
     if len(people) > _NUM_STRANGERS:
+        # A cluster with a single lane has nothing to join. For each other one, take the distance of the farthest of its
+        # nearest strangers, which is infinite if too few are near enough to narrow the limit.
         multi_lane_people = people[clusters.sizes[people] > 1]
         crowd_radii = clusters.find_nearest(
             multi_lane_people, people, _NUM_STRANGERS, max_limit / _CROWD_RADIUS_FRACTION

@@ -1,8 +1,12 @@
 """Assess for each lane whether its person is certain, and who else it may show.
 
-A *lane* is one face tracked through one shot. A *good* lane shows its face well enough to decide on identity, and a
-*mixed* one seems to show somebody else in some frames. The *limit* is the largest distance between face embeddings at
-which clusters are merged into one person.
+A *lane* is one face tracked through one shot. A *good* lane shows its face well enough to decide on identity. A *mixed*
+one seems to show somebody else, a *stranger*, in some frames, as after a missed cut. The *limit* is the largest
+distance between face embeddings at which clusters are merged into one person. A cluster's *rivals* are the other
+clusters nearest to it.
+
+A cluster has the number of one of its lanes. It is summarised by its mean embedding and its *spread*, the mean squared
+distance of its lanes from that mean. Distances to a cluster are root mean squares over its lanes.
 """
 
 from typing import NamedTuple
@@ -54,6 +58,9 @@ def find_doubts(
     """
     embeddings = lane_embeddings.embeddings
     cluster_of_lane = clusters.get_lane_clusters()
+
+    # This matrix marks the pairs of clusters that are seen at the same time, and so are different people.
+    # `are_exclusive` below says the same of clusters that the user's list of clips names differently.
     apart = clusters.build_apart_matrix()
     people, person_of_lane = np.unique(cluster_of_lane, return_inverse=True)
     # Search a wider radius, because a lane may be within reach of somebody whom its cluster as a whole is not.
@@ -68,6 +75,8 @@ def find_doubts(
         lanes = np.arange(start, min(start + _CHUNK_LANES, len(cluster_of_lane)))
         faces = embeddings[lanes].astype(np.float32)
         sizes = clusters.sizes[cluster_of_lane[lanes]]
+
+        # Pair each lane with each rival of its cluster. The lists of rivals are padded with -1.
         row, column = np.nonzero(rivals[person_of_lane[lanes]] >= 0)
         if not len(row):
             continue
@@ -83,9 +92,14 @@ def find_doubts(
             | clusters.are_exclusive(own_cluster, rival)
             | (_FRAGMENT_SIZE_RATIO * clusters.sizes[rival] <= sizes[row])
         )
+
+        # Up to this distance, a rival is nearly as close as the lane's own cluster. A lane that is alone has no
+        # distance from its own cluster, so the limit applies.
         tie_distance = np.where(
             sizes[row] > 1, np.minimum(own_distances[lane] + _CLEAR_MARGIN_FRACTION * limit, limit), limit
         )
+
+        # A cluster without a good lane casts no doubt on a good lane.
         may_be = (distance <= np.where(is_unlikely, tie_distance, _DOUBT_LIMIT_FACTOR * limit)) & (
             has_good_lane[rival] | ~is_good[lane]
         )
@@ -117,6 +131,8 @@ def measure_own_cluster_distances(embeddings: NDArray[np.floating], clusters: La
         squares[chunk] = _compute_mean_squared_distances(
             embeddings[chunk].astype(np.float32), clusters, cluster_of_lane[chunk]
         )
+
+    # The mean includes the lane's distance of 0 from itself. The factor n / (n - 1) takes that out.
     return np.asarray(
         np.sqrt(squares * clusters.sizes[cluster_of_lane] / (clusters.sizes[cluster_of_lane] - 1).clip(1))
     )
@@ -137,6 +153,8 @@ def _match_strangers(lane_embeddings: LaneEmbeddings, clusters: LaneClusters, pe
     Args:
         people: The numbers of all clusters.
     """
+    # To reuse the search for neighbours, make a temporary clustering without constraints. It has a point for each real
+    # cluster, followed by one for each stranger.
     num_points = len(people) + len(lane_embeddings.mixed)
     people_and_strangers = LaneClusters(
         np.concatenate([clusters.means[people], lane_embeddings.strangers]),

@@ -1,7 +1,13 @@
 """Collect what tells people apart besides their faces: names, being seen at the same time, and how well a face is seen.
 
 A *lane* is one face tracked through one shot. It is *good* if it shows the face well enough to decide on identity. The
-*limit* is the largest distance between face embeddings within one person.
+*limit* is the largest distance between face embeddings within one person. A *double* is a pair of very similar faces
+that are seen at the same time.
+
+A lane's row names its source (a video or photo) by ``dataset``, the corpus that it comes from, and ``source_key``.
+``face`` is its box as x0, y0, x1, y1, and ``lane`` its number within the shot. The lane of a photo lasts from 0 to
+:data:`PHOTO_DURATION_S`. The column ``replaced_in`` exists only if clips were processed again or removed. It has the
+number of the revision that replaced the lane's clip, or 0, and so tells the versions of a source apart.
 """
 
 import numpy as np
@@ -31,7 +37,11 @@ _CHUNK_PAIRS = 65_536
 
 
 def collect_identity_evidence(lanes: LaneEmbeddings, limit: float) -> tuple[NDArray[np.bool_], ClusterConstraints]:
-    """Return a mask of the good lanes, and the constraints on which lanes must or must not be the same person."""
+    """Return a mask of the good lanes, and the constraints on which lanes must or must not be the same person.
+
+    The constraints are the pairs of lanes that are one person, the pairs that are not, and the corpus of each named
+    lane (or -1). Named lanes of one corpus are different people, unless the first pairs join them.
+    """
     rows = lanes.rows
     num_frames, height, turn, is_poster_or_mirror = (
         rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside")
@@ -76,6 +86,8 @@ def _find_reprocessed_pairs(lanes: LaneEmbeddings) -> Ints:
         revised_keys = rows["source_key"].filter(pc.greater(rows[REPLACED_IN_COLUMN], 0))
         lane_indices = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised_keys))
         places = rows.select(["dataset", "source_key", "lane", "t0_s"]).filter(is_revised).to_pylist()
+
+        # Two lanes are the same if they agree in source, lane number and start, and their embeddings are identical.
         for lane_index, place in zip(lane_indices.tolist(), places, strict=True):
             if (
                 twin := first_lane_by_key.setdefault(
@@ -104,6 +116,8 @@ def seen_at_once(rows: pa.Table) -> Ints:
     rows = rows.select(["t0_s", "t1_s", "face"]).take(lanes_with_box)
     t0_s = rows["t0_s"].to_numpy()
     t1_s = rows["t1_s"].to_numpy()
+
+    # Lengthen the lanes of a photo, so that its faces overlap for long enough to count as simultaneous.
     t1_s = np.where(t1_s == PHOTO_DURATION_S, _MIN_OVERLAP_S, t1_s)
     boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)
     centres = boxes.mean(axis=1)

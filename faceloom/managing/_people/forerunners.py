@@ -1,8 +1,11 @@
 """Match the lanes of a build with ``--reuse`` to the lanes of the earlier build, even where their ids have changed.
 
+``--reuse`` builds a new dataset with results of an earlier one. Through the matches, its people inherit their ids.
+
 A *lane* is one face tracked through one shot. Its id changes with the source's name, or with another *census* (sparse
 face detection). Lanes are matched by id, then by their time and position in the same video, and last by their time and
-face embedding.
+face embedding. In a lane's row, ``face`` is the face box, ``source_key`` names the video, and ``part`` is the block of
+clips in which the lane is stored.
 """
 
 import numpy as np
@@ -28,6 +31,8 @@ def match_earlier_lanes(renaming: SourceRenaming, old: pa.Table, new: pa.Table, 
     """Return, for each new lane, the row of its counterpart among the old lanes, or -1.
 
     Args:
+        renaming: Describes both builds. ``earlier`` and ``dataset`` are the folders of the old and the new one. ``old``
+            and ``new`` have a row for each of their clips, with the checksum of its video as ``file``.
         old: The earlier build's lanes, with their ``person``. A lane whose ``lane_id`` is null is never matched.
         new: The new build's lanes, with their ``person``.
         limit: The largest distance between embeddings within one person.
@@ -59,11 +64,15 @@ def _match_places(old: pa.Table, new: pa.Table) -> Ints:
     Each of the two lanes must mostly overlap lanes of the other's person, because one analysis may have missed a cut
     between two people.
     """
+    # In each pair, `first` is a row of `new` and `second` a row of `old`. `start_ms` and `stop_ms` bound their overlap.
     pairs = pair_lanes(new, old, "file")
+
+    # A crossing lane shares its time and position with another lane of its clip, so a position does not identify it.
     is_usable = ~find_crossing_lanes(old) & np.asarray(old["lane_id"].is_valid(), bool)
     pairs = pairs.select(is_usable[pairs.second] & ~find_crossing_lanes(new)[pairs.first])
     new_rows = pairs.first
     old_rows = pairs.second
+    # `sum_seconds` gives, for each pair, the total time for which the lane overlaps any lanes of its partner's person.
     pairs = pairs.select(
         (pairs.sum_seconds(new_rows, factorize(old["person"])[old_rows]) > compute_lane_durations_s(new)[new_rows] / 2)
         & (
@@ -72,6 +81,8 @@ def _match_places(old: pa.Table, new: pa.Table) -> Ints:
         )
     )
     matches = np.full(len(new), -1)
+
+    # The cost is the negated length of the overlap, so the longest overlap wins.
     best_pairs = _choose_cheapest_pairs(pairs.first, pairs.start_ms - pairs.stop_ms)
     matches[pairs.first[best_pairs]] = pairs.second[best_pairs]
     return matches
@@ -85,6 +96,8 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
         The rows of the matched new lanes, and those of their old lanes. Both are empty if the builds have different
         recognition models.
     """
+    # The candidates are the lanes that overlap in time, wherever their faces are, in videos with the same checksum or
+    # the same name.
     new_rows, old_rows = np.hstack([pair_lanes(new, old, by, anywhere=True)[:2] for by in ("file", "source_key")])
     roots = renaming.dataset, renaming.earlier
     if not len(new_rows) or not have_same_embedder(*(DatasetRecord.load(root).config for root in roots)):
@@ -92,6 +105,9 @@ def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: 
     faces = []
     embedding_rows = []
     distances = np.full(len(new_rows), np.inf)
+
+    # Read the embeddings of the new build, and then those of the old one. For each side, `embedding_rows` gives every
+    # pair's row in `faces`, or -1 if its lane has no stored embedding.
     for root, table, paired_rows in zip(roots, (new, old), (new_rows, old_rows), strict=True):
         lanes = read_lanes(root, table["part"].take(paired_rows).unique().to_pylist(), skip_damaged=True)
         lane_rows = pc.index_in(table["lane_id"], lanes.rows["lane_id"])

@@ -4,6 +4,9 @@ A *lane* is one face tracked through one shot. *Good* lanes are clustered by ave
 between their face embeddings. A cluster with a good lane is *firm*, and one without is *poor*. A poor cluster then
 joins the person whom it clearly shows, so it can never connect two people. The remaining poor clusters are clustered
 among themselves.
+
+:class:`LaneClusters` starts with one cluster per lane, and a cluster has the number of one of its lanes.
+:func:`run_average_linkage` merges some of them in place, and returns the numbers of those that remain.
 """
 
 from dataclasses import dataclass
@@ -88,6 +91,9 @@ def cluster_incrementally(
     is_deciding[constraints.same] = True
     core_lanes = np.flatnonzero(~is_new & is_deciding)
     carried_lanes = np.flatnonzero(~is_new & ~is_deciding)
+
+    # A person's founder is their first core lane, to which their other lanes are joined. `assign_lanes` makes a lane a
+    # member without changing the cluster's mean or size.
     founder = np.full(known_person.max() + 1, len(known_person))
     np.minimum.at(founder, known_person[core_lanes], core_lanes)
     _merge_linked_lanes(
@@ -104,6 +110,7 @@ def cluster_incrementally(
         ]
         return np.union1d(queries, neighbours[neighbours >= 0])
 
+    # Follow the steps of `cluster_by_identity`, but only for the new clusters and their nearest neighbours.
     firm_clusters = list_clusters(is_good)
     new_clusters = list_clusters(is_new | needs_recheck)
     poor_clusters = np.setdiff1d(list_clusters(~is_good), firm_clusters, assume_unique=True)
@@ -125,6 +132,7 @@ def cluster_incrementally(
         _POOR_LIMIT_FRACTION * limit,
     )
 
+    # Finally, count the carried lanes in the statistics of their clusters.
     cluster_of_lane = clusters.get_lane_clusters()
     members = np.concatenate([np.unique(cluster_of_lane[carried_lanes]), carried_lanes])
     merge_clusters(clusters, members, cluster_of_lane[members])
@@ -150,10 +158,16 @@ def _attach_poor_clusters(clusters: LaneClusters, poor_clusters: Ints, people: I
     apart = clusters.build_apart_matrix()
     target_of_cluster = np.arange(len(clusters.sizes))
     named_by_person: dict[int, list[int]] = {}
+
+    # A cluster is exclusive with itself exactly if it has a named lane. `named_by_person` collects the named clusters
+    # that each person is about to get, because the merges happen only at the end.
     has_name = clusters.are_exclusive(poor_clusters, poor_clusters)
     # Handle the closest matches first, because two faces that are seen at the same time may both match one person.
     for row in np.argsort(distances[:, 0], kind="stable")[: (distances[:, 0] <= limit).sum()].tolist():
         cluster = poor_clusters[row]
+
+        # Rule out -1, which pads the neighbours, and the clusters that this one must stay apart from, or the people
+        # whom those have joined. The slice is this cluster's row of the sparse matrix.
         barred_people = {
             -1,
             *target_of_cluster[apart.indices[apart.indptr[cluster] : apart.indptr[cluster + 1]]].tolist(),
@@ -169,6 +183,8 @@ def _attach_poor_clusters(clusters: LaneClusters, poor_clusters: Ints, people: I
             for choice in zip(distances[row].tolist(), neighbours[row].tolist(), strict=True)
             if choice[1] not in barred_people
         ]
+
+        # Pad the choices, so that there are always two to compare.
         (nearest, person), (second_nearest, _), *_ = *choices, (np.inf, -1), (np.inf, -1)
         if nearest <= limit and second_nearest - nearest >= _CLEAR_MARGIN_FRACTION * limit:
             target_of_cluster[cluster] = person
@@ -190,6 +206,8 @@ def merge_clusters(clusters: LaneClusters, members: Ints, labels: Ints) -> None:
     _, first_of_label, labels = np.unique(labels[order], return_index=True, return_inverse=True)
     for start in range(0, len(members), _MERGE_CHUNK):
         positions = np.arange(start, min(start + _MERGE_CHUNK, len(members)))
+
+        # If a label began in an earlier chunk, put its first cluster in front, so that the rest joins that one.
         if first_of_label[labels[start]] < start:
             positions = np.append(first_of_label[labels[start]], positions)
         clusters.merge(members[positions], labels[positions])

@@ -99,6 +99,9 @@ class LaneClusters:
         sizes = np.bincount(labels, self.sizes[clusters])
         fractions = (self.sizes[clusters] / sizes[labels]).astype(np.float32)
         weights = scipy.sparse.csr_array((fractions, (labels, np.arange(len(clusters)))))
+
+        # The new mean is weighted by size. The new spread is the weighted mean of each part's own spread plus its
+        # squared distance from the new mean.
         offsets = self.means[clusters]
         means = weights @ offsets
         offsets -= means[labels]
@@ -154,6 +157,9 @@ class LaneClusters:
         nearest = _NeighbourSearch(self.means, self.spreads, queries, count, reach)
         is_exact = len(targets) <= CELL
         largest = targets[np.argsort(-self.sizes[targets], kind="stable")[:_NUM_LARGEST_TARGETS]]
+
+        # If the targets fit into one cell, compare them all. Otherwise compare only the largest here, and search the
+        # trees for the rest.
         for start in range(0, len(queries) if len(targets) else 0, CELL):
             nearest.compare(queries[start : start + CELL], targets if is_exact else largest)
 
@@ -162,6 +168,7 @@ class LaneClusters:
             seeds
             and len(involved := np.flatnonzero(np.bincount(np.append(queries, targets)))) >= _MIN_CLUSTERS_FOR_TASKS
         ):
+            # Send the tasks only the clusters that are involved, numbered by their positions in `involved`.
             query_positions = involved.searchsorted(queries)
             target_positions = involved.searchsorted(targets)
             tasks_per_tree = min(_MAX_TASKS_PER_TREE, 1 + len(queries) // _SHARED_FROM)
@@ -251,6 +258,9 @@ class _NeighbourSearch:
             & (self._queries[query_rows] != neighbours)
             & (best_neighbours[query_rows] != neighbours[:, None]).all(axis=1)
         )
+
+        # Pool the better candidates with the present neighbours of their queries, sort by query and distance, and keep
+        # the first `count` of each query.
         changed_rows = np.unique(query_rows[is_better])
         query_rows = np.concatenate([query_rows[is_better], changed_rows.repeat(count)])
         neighbours = np.concatenate([neighbours[is_better], best_neighbours[changed_rows].ravel()])

@@ -37,6 +37,8 @@ def assign_person_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table
     Returns:
         The id of each person, and a map from each earlier id that still has lanes to the person who has most of them.
     """
+    # Count the lanes that each earlier id shares with each present person, and hand out the ids from the largest count
+    # down.
     earlier_ids = earlier["person"].take(pc.index_in(lane_ids, earlier["lane_id"].combine_chunks()))
     shared_counts = (
         pa.table({"was": earlier_ids, "now": person})
@@ -68,7 +70,7 @@ def make_person_id(seed: str, taken_ids: Collection[str]) -> str:
     """Return a new id that is derived from ``seed``, and is not among ``taken_ids``.
 
     It is a hash and not a counter, so that the people of two datasets differ, and nobody gets the id of a person who
-    was taken down.
+    was taken down (removed from the dataset).
     """
     for attempt in itertools.count():
         digest = hashlib.blake2b(f"{seed} {attempt}".encode(), digest_size=_ID_LENGTH).digest()

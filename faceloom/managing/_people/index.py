@@ -82,6 +82,7 @@ def _fit_centres(points: Floats, rows: Ints, rng: np.random.Generator) -> Floats
 
 def _assign_to_centres(points: Floats, centres: Floats) -> NDArray[np.uint8]:
     """Return the index of each point's nearest centre."""
+    # The nearest centre c has the largest p·c - |c|² / 2, because |p|² is the same for all centres.
     scores = points @ centres.T
     scores -= np.square(centres).sum(axis=1) / 2
     return np.asarray(scores.argmax(axis=1), np.uint8)

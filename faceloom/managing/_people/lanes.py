@@ -8,6 +8,9 @@ Terms:
 - The *ledger* is the table of per-clip results. It divides each lane into *stretches*, which are time spans with one
   outcome.
 - A *block* is a run of clips that are committed together. Its number is called ``part``.
+- A block's *fragment* is its file of the ledger. It has a row for each clip, and one for each further sample of a clip.
+  A stretch names its ``lane``, and the ``sample`` that it became or the ``rule`` that rejected it.
+- A *takedown* removes footage from the dataset, and marks its stretches with :data:`TAKEN_DOWN_RULE`.
 - The *catalogue* caches small tables of all blocks in a few files.
 - A *replaced* row belongs to a clip that was processed again or removed from its list. A *restored* one counts again.
 """
@@ -57,15 +60,20 @@ LANES_SCHEMA = pa.schema(
     ]
 )
 """The row of a lane. ``person_id`` is null unless the user's list of clips names this very face. ``aside`` marks a
-poster or a mirror image.
+poster or a mirror image. ``track`` is the id that the lane's samples share, or null if it has none. ``frames`` is the
+number of frames that were embedded, and ``best_s`` and ``best_box`` are the time and the face box of the best one.
 """
 REPLACED_IN_COLUMN = "replaced_in"
-"""A further column that exists if any row was replaced. It has the result of :meth:`ReplacedRows.find_revisions`."""
+"""A further column that exists if any row was replaced. It has the number of the revision (a run that processed clips
+again, or removed them) that replaced the lane's clip, counted from 1, or 0 if none did.
+"""
 
 _CATALOGUE_SCHEMA = pa.schema(
     [*LANES_SCHEMA, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())]
 )
-"""The row of a lane in the catalogue. ``embedding`` and ``stranger`` are the bytes of float16 vectors."""
+"""The row of a lane in the catalogue. ``embedding`` and ``stranger`` are the bytes of float16 vectors. ``stranger`` is
+null unless some frames seem to show somebody else. ``network`` names the recognition model.
+"""
 _LEDGER_COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "person_id", "outcome", "stretches"]
 _ASIDE_RULES = ("poster", "mirror")
 """The rules that reject a face because it is only an image of a person."""
@@ -128,6 +136,8 @@ def read_lanes(
     record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
     parts = range(record.manifest.blocks) if parts is None else sorted(parts)
     get_analysed_parts = cache(lambda: set(list_analysed_parts(root)))
+
+    # If an unfinished run is adding clips, `in_work` returns that run's record, so that its replacements count too.
     replaced = ReplacedRows(root, record.in_work(root))
 
     def read_directly(batch: Sequence[int]) -> list[pa.Table]:
@@ -135,6 +145,7 @@ def read_lanes(
             root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(get_analysed_parts() & set(batch))
         )
 
+    # Take the blocks from the catalogue. `read_directly` reads those that it does not supply from the analysis.
     blocks = iter_with_progress(
         Catalogue(root, record).read_blocks(LANES_CATALOGUE_TABLE, parts, None, read_directly), len(parts), "block"
     )
@@ -171,6 +182,8 @@ def read_lanes(
         start += len(chunk)
     mixed = np.flatnonzero(lanes["stranger"].is_valid())
     rows = lanes.select(LANES_SCHEMA.names)
+
+    # `replaced` is true if any row is replaced now.
     if replaced or replaced.restored:
         # Forget the name of a replaced lane, because its file may have been replaced for showing somebody other than
         # the list says.
@@ -197,6 +210,10 @@ def _extract_block_lanes(root: Path, part: int, version: str) -> pa.Table:
 
 
 LANES_CATALOGUE_TABLE = CatalogueTable("lanes", 1, _extract_block_lanes, partial(list_versions, EMBEDDINGS_TABLE))
+"""How the catalogue makes and caches a block's lanes. The number is a revision, to be raised when the rows change in
+meaning. The last argument lists a version for each block, which changes with its ledger fragment or the size of its
+embeddings' file.
+"""
 
 
 def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Table:
@@ -267,6 +284,8 @@ def _join_with_ledger(embedding_rows: Sequence[Row], fragment: pa.Table, part: i
             stretches_by_lane[stretch["lane"]].append(stretch)
         for lane_id, index in lanes.items():
             row = embedding_rows[index]
+
+            # Lane numbers restart with each shot, so the stretches must also match in time.
             lane_stretches = [
                 lane_stretch for lane_stretch in stretches_by_lane[row["lane"]] if _is_within_lane(lane_stretch, row)
             ]

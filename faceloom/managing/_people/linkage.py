@@ -3,6 +3,10 @@
 The distance limit is raised in steps. Each step divides the clusters into small *cells* with a new tree of k-means over
 their means, and merges the clusters within each cell that are close enough. So a thousand nearly equal *lanes* (faces
 tracked through one shot) soon become one point, and do not hide the next video of their person.
+
+A cell has at most :data:`CELL` clusters, so a search among no more than that is exact. A cluster has the number of one
+of its lanes, and the distance between two is the root mean square over all pairs of their lanes. Two *constraints* bar
+a merge: clusters are *apart* if they are seen at the same time, and *exclusive* if the user has named them differently.
 """
 
 from copy import deepcopy
@@ -54,6 +58,7 @@ def _merge_within_tree(clusters: LaneClusters, candidates: Ints, seed: int, max_
             _merge_within_cell(clusters, cell, apart, max_squared_distance)
         return
 
+    # Each task gets a copy of the clusters of some cells. It returns its merges, which are then repeated in `clusters`.
     def make_job(cells: list[Ints]) -> tuple[LaneClusters, Ints, list[Ints]]:
         rows = np.sort(np.concatenate(cells))  # Keep the clusters in ascending order, because their order decides ties.
         return clusters.copy_subset(rows, _find_barred_pairs(apart, rows).T), rows, cells
@@ -86,6 +91,8 @@ def _merge_into_largest(clusters: LaneClusters, candidates: Ints, limit: float) 
     This is needed because a frequent person's videos may fill many cells, while their cluster is in only one.
     """
     largest = np.sort(candidates[np.argsort(-clusters.sizes[candidates], kind="stable")[:_NUM_LARGEST_CLUSTERS]])
+
+    # The neighbours are the other candidates that have one of the largest clusters within the limit.
     neighbours = np.setdiff1d(candidates[clusters.find_nearest(candidates, largest, 1, limit)[0][:, 0] >= 0], largest)
     rows = np.union1d(largest, neighbours)
     subset = clusters.copy_subset(rows, _find_barred_pairs(clusters.build_apart_matrix(), rows).T)
@@ -130,6 +137,8 @@ def _merge_within_cell(
     barred_pairs = _find_barred_pairs(apart, cell)
     while len(cell) > 1:
         squares = clusters.compute_squared_distances(cell, cell).clip(0)
+
+        # Move the pairs that must not be merged out of reach.
         squares[*barred_pairs] = 2 * max_squared_distance
         squares[clusters.are_exclusive(cell[:, None], cell)] = 2 * max_squared_distance
         # Each pass uses complete linkage, which needs no sizes, and never merges what average linkage or a barred pair

@@ -1,5 +1,9 @@
 """Summarise ``people.parquet``, which has one row per *lane* (a face tracked through one shot), into one entry per
 person.
+
+A lane is ``sure`` if it clearly shows its person and no other, and its ``track`` is the id that its samples share.
+``chosen`` is False for a person whom ``--person`` keeps out of exports and training. In a summary, ``seen_s`` is the
+total duration of the person's lanes, and ``kept_s`` that of their samples.
 """
 
 from typing import Any
@@ -29,6 +33,8 @@ def list_people(people: pa.Table, tracks: pa.Array, seconds: NDArray[np.float64]
     aggregations = [("kept_s", "sum"), ("seen_s", "sum"), ("source", "distinct"), ("sure", "sum"), ([], "count_all")]
     totals = lanes.group_by("person", use_threads=False).aggregate(aggregations)
     totals = totals.sort_by([("kept_s_sum", "descending"), ("seen_s_sum", "descending"), ("person", "ascending")])
+
+    # Sort the best lanes to the front, because `index_in` finds each person's first row.
     lanes = lanes.sort_by([(name, "descending") for name in ("sure", "kept_s", "seen_s", "lane_id")])
     best_lanes = lanes.take(pc.index_in(totals["person"], lanes["person"].combine_chunks()))
     return [

@@ -2,7 +2,8 @@
 
 The photos are compared with each person's mean embedding, which is more reliable than any single face. A *lane* is one
 face tracked through one shot. The *limit* is the largest distance between embeddings within one person. The clustering
-may have split one real person into several, so the photos may match more than one.
+may have split one real person into several, so the photos may match more than one. A lane is *good* if it shows the
+face well enough to decide on identity, and *poor* otherwise.
 """
 
 from dataclasses import dataclass
@@ -79,6 +80,9 @@ class PhotoMatcher:
             np.array(people_rows["person"].to_pylist(), str), return_index=True, return_inverse=True
         )
         self._names = people_rows["person_name"].take(first_lanes).to_pylist()
+
+        # For each person, whether a reviewer has named, merged or split them. Only a table with such edits has the
+        # column.
         self._reviewed = (
             people_rows[REVIEWED_COLUMN].to_numpy()[first_lanes]
             if is_reviewed(people_rows)
@@ -122,6 +126,8 @@ class PhotoMatcher:
             (distances[person] for person in candidates if self._is_in_video[person] and distances[person] <= limit),
             best_distance,
         )
+
+        # If the best match is accepted, also accept the clusters that are nearly as close, as parts of the same person.
         for person in (
             nearby_people[
                 distances[nearby_people] <= min(limit, reference_distance + _SAME_PERSON_MARGIN * limit)
@@ -136,6 +142,8 @@ class PhotoMatcher:
         close_seconds = [
             person for person in remaining if distances[person] <= best_distance + _CLOSE_SECOND_MARGIN * limit
         ]
+
+        # If somebody else is almost as close as the best match, accept nobody, and leave the choice to the user.
         if close_seconds or not accepted:
             others = [*accepted, *close_seconds]
             accepted = []
@@ -175,6 +183,9 @@ class PhotoMatcher:
         # A reviewer has left these two apart, so only an equal name makes them one person.
         if self._reviewed[[first, second]].all():
             return bool(not all(names) or names[0] != names[1])
+
+        # A name from the user's list of clips has the form `dataset/name`. Two such names prove a difference only
+        # within one dataset.
         if all(names) and names[0] != names[1] and names[0].partition("/")[0] == names[1].partition("/")[0]:
             return True
         return bool(

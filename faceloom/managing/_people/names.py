@@ -56,11 +56,13 @@ def find_people_by_name(people: pa.Table, who: str, *, formerly: bool = True) ->
     """Return the sorted ids of the people whose id or name is ``who``.
 
     Args:
-        people: ``people.parquet``, with all its columns.
+        people: ``people.parquet``, with all its columns. It has a row for each *lane* (a face tracked through one
+            shot), with the id of its ``person`` and the ``person_name``.
         who: An id or a name. A name from the user's list of clips may be given without its prefix ``dataset/``.
         formerly: If nobody has this id or name now, return the people who had it before a reviewer merged or renamed
             them.
     """
+    # This is the table as it was before any reviewer's decision, so its names all come from the user's list.
     unreviewed = revert_review(people)
     listed_names = [
         person_name
@@ -73,6 +75,9 @@ def find_people_by_name(people: pa.Table, who: str, *, formerly: bool = True) ->
         return pc.or_(pc.equal(table["person"], who), pc.is_in(table["person_name"], names))
 
     ids = people["person"].filter(is_match(people)).unique().to_pylist()
+
+    # Find who now has the lanes that matched before the review. Skip those that a reviewer has split off, because they
+    # show somebody else.
     if not ids and formerly and is_reviewed(people):
         ids = people["person"].filter(pc.and_not(is_match(unreviewed), people[SPLIT_OFF_COLUMN])).unique().to_pylist()
     return sorted(ids)

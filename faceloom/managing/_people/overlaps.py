@@ -49,6 +49,8 @@ class LaneOverlaps(NamedTuple):
             lanes: A lane number for each pair.
             people: A person number for each pair. By default, pairs are grouped by lane alone.
         """
+        # Give each combination of lane and person its own slot on one time axis. Then delay each start to the latest
+        # earlier stop, which removes the moments that are already counted.
         group = np.unique((lanes << 32) + people, return_inverse=True)[1]
         order = np.lexsort((self.start_ms, group))
         start, stop = ((group * _VIDEO_SPACING_MS + times_ms)[order] for times_ms in (self.start_ms, self.stop_ms))
@@ -64,6 +66,7 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
         by: The column that identifies the video. A null matches nothing.
         anywhere: Ignore the positions of the faces.
     """
+    # The slots for unknown videos, -1 and -2, differ between the tables, so that such lanes never meet.
     videos = second[by].drop_null().unique()
     start, stop = _place_on_shared_axis(first, by, videos, -1)
     starts, stops = _place_on_shared_axis(second, by, videos, -2)
@@ -76,6 +79,8 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
     counts = (starts[order].searchsorted(stop) - first_candidate).clip(0)
     chunks = []
     for rows in np.array_split(np.arange(len(first)), len(first) // _LANES_PER_STEP + 1):
+        # Repeat each lane once per candidate. A position minus that of the lane's first repeat counts 0, 1, 2, ...
+        # through its run of candidates.
         first_rows = np.repeat(rows, counts[rows])
         second_rows = order[
             first_candidate[first_rows] + np.arange(len(first_rows)) - first_rows.searchsorted(first_rows)
@@ -83,6 +88,9 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
         begin = np.maximum(start[first_rows], starts[second_rows])
         end = np.minimum(stop[first_rows], stops[second_rows])
         shorter_duration = np.minimum(stop[first_rows] - start[first_rows], stops[second_rows] - starts[second_rows])
+
+        # Spans that overlap by no more than the tolerance only touch. For a very short lane, more than half of it is
+        # enough.
         is_match = end - begin > np.minimum(1000 * OVERLAP_TOLERANCE_S, shorter_duration / 2)
         is_match &= anywhere or _are_at_same_position(first_faces[first_rows], second_faces[second_rows])
         chunks.append(
@@ -95,7 +103,7 @@ def find_crossing_lanes(lanes: pa.Table) -> NDArray[np.bool_]:
     """Return a mask of the lanes that share their time and position with another lane of their clip, so that a position
     does not identify them.
 
-    The table also needs the columns ``clip_id`` and ``lane``.
+    The table also needs the columns ``clip_id`` and ``lane``, the lane's number within its shot.
     """
     pairs = pair_lanes(lanes, lanes, "clip_id")
     lane_numbers = factorize(lanes["lane"])

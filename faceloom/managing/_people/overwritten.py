@@ -2,6 +2,10 @@
 
 A *lane* is one face tracked through one shot. Its id derives from its file's name. So if the file was overwritten, the
 new build may give the ids of the old lanes and their samples to other footage.
+
+``--reuse`` builds a new dataset with results of an earlier one. A *source* is a video, named by the columns ``dataset``
+and ``source_key``. If the earlier dataset was itself updated after a file changed, it keeps the old rows of that
+file's clips, marked as *replaced* by a *revision*. Clips that were removed from their list count as replaced too.
 """
 
 from collections import defaultdict
@@ -27,6 +31,8 @@ def find_overwritten_lanes(renaming: SourceRenaming, people: pa.Table, limit: fl
     """Return a mask of the earlier build's lanes whose video was overwritten with footage that lacks their person.
 
     Args:
+        renaming: Describes both builds. ``earlier`` and ``dataset`` are the folders of the old and the new one. ``old``
+            and ``new`` have a row for each of their clips, with the ``part`` (block of clips) that stores it.
         people: The earlier build's ``people.parquet``, with at least :data:`COLUMNS`.
         limit: The largest distance between embeddings within one person.
     """
@@ -41,6 +47,8 @@ def _find_overwritten_by_faces(renaming: SourceRenaming, people: pa.Table, limit
 
     The earlier build has not seen these videos, so only the embeddings can tell.
     """
+    # Of the earlier build's sources (`before`), select those whose name now belongs to a video with another checksum,
+    # and whose own video has not just been renamed.
     if not (overwritten_sources := set(filter(renaming.is_other_video, renaming.before))):
         return np.zeros(len(people), bool)
     is_overwritten_key = pc.field("source_key").isin([key for _, key in overwritten_sources])
@@ -52,6 +60,9 @@ def _find_overwritten_by_faces(renaming: SourceRenaming, people: pa.Table, limit
     surviving_lane_ids = set()
     for source, face in zip(_iter_sources(new_lanes.rows), new_lanes.embeddings.astype(np.float32), strict=True):
         new_faces_by_source[source].append(face)
+
+    # An old lane survives if any face in the new video is near it. Embeddings of different lengths come from different
+    # models, and never match.
     for lane_id, source, face in zip(
         old_lanes.rows["lane_id"].to_pylist(), _iter_sources(old_lanes.rows), old_lanes.embeddings, strict=True
     ):

@@ -45,7 +45,8 @@ def split_clusters_strictly(
     Args:
         cluster_of_lane: The cluster of each lane, as found with the wide ``limit``.
         narrow_limits: For each lane, the narrow limit of its cluster.
-        doubts: The doubts about those clusters.
+        doubts: The doubts about those clusters. ``clear`` masks the lanes that show one face well and have no other
+            cluster nearly as close as their own. ``may_be`` pairs lanes with other clusters that they may show.
         same_pairs: Pairs of lanes that are known to be one person, ``[P, 2]``.
         known_person: The earlier person of each lane, or -1. Lanes of a cluster that were one person stay so.
 
@@ -54,6 +55,9 @@ def split_clusters_strictly(
     """
     num_lanes = len(cluster_of_lane)
     clear_lanes = np.flatnonzero(doubts.clear)
+
+    # Form the pieces: link the lanes that are known to be one person, and those of a cluster that share a source or an
+    # earlier person.
     pairs = np.concatenate(
         [
             same_pairs,
@@ -66,16 +70,22 @@ def split_clusters_strictly(
     # Only the clear lanes of a piece count for its distances. The others follow them.
     parts = LaneClusters(lanes.embeddings, NO_PAIRS, np.full(num_lanes, -1))
     merge_clusters(parts, clear_lanes, piece_of_lane[clear_lanes])
+
+    # From here on, `pieces` has one clear lane for each piece that has any, which stands for it in `parts`.
     pieces = parts.filter_remaining(clear_lanes)
     pieces = pieces[np.argsort(cluster_of_lane[pieces], kind="stable")]
     is_small = ~np.isin(
         piece_of_lane[pieces], piece_of_lane[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_FACE_PX)]
     )
+
+    # The test d² + (1 - f²) L² <= L² is the same as d <= f L, for the fraction f and the narrow limit L.
     handicap = is_small * (1 - _SMALL_FACE_LIMIT_FRACTION**2) * np.square(narrow_limits[pieces])
     original_spreads = parts.spreads.copy()
     # A larger spread adds to each squared distance of the piece, which narrows its limit.
     parts.spreads[pieces] += handicap
 
+    # Merge the pieces within each cluster, in tasks that each get some whole clusters. A cluster with one piece is
+    # skipped.
     target_of_piece = np.arange(num_lanes)
     starts = np.flatnonzero(np.diff(cluster_of_lane[pieces], prepend=-1, append=-1))
     bundles = map(np.concatenate, bundle_for_tasks(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
@@ -86,6 +96,7 @@ def split_clusters_strictly(
     for piece_numbers, target_pieces in map_tasks(_merge_pieces_by_cluster, jobs, None, count_bundles(len(pieces))):
         target_of_piece[piece_numbers] = target_pieces
 
+    # Remove the handicap and carry out the merges, now including the lanes that are not clear.
     parts.spreads = original_spreads
     members = parts.filter_remaining(np.arange(num_lanes))
     merge_clusters(parts, members, target_of_piece[piece_of_lane[members]])
@@ -148,11 +159,14 @@ def _list_doubtful_parts(person: Ints, cluster_of_lane: Ints, may_be: Ints) -> I
 
     These people are the largest parts of the lane's own cluster, and of the clusters that ``may_be`` pairs it with.
     """
+    # Sort the people by cluster, with the largest first, and keep the first few of each cluster.
     people, sizes = np.unique(person, return_counts=True)
     people = people[np.lexsort((-sizes, cluster_of_lane[people]))]
     people = people[
         np.arange(len(people)) - cluster_of_lane[people].searchsorted(cluster_of_lane[people]) < _MAX_NAMED_PARTS
     ]
+
+    # The product of two sparse matrices leads from each lane through its clusters to their people.
     lanes, clusters = np.concatenate([may_be, np.column_stack([np.arange(len(cluster_of_lane)), cluster_of_lane])]).T
     lane_to_cluster, cluster_to_person = (
         scipy.sparse.csr_array((np.ones(len(rows), bool), (rows, columns)), (len(cluster_of_lane),) * 2)

@@ -25,7 +25,7 @@ from faceloom.weights.models import model_path, to_fetch
 from faceloom.weights.node_models import bring_to_node
 
 SUFFIXES = (*OF_PHOTOS, ".gif")
-"""The extensions of the files that count as photos in a folder."""
+"""The extensions of the files that count as photos in a folder: those that a build takes as photos, and ``.gif``."""
 _OPTION = "--person"
 """The command-line option that messages name."""
 _MAX_SIDE_PX = 2048
@@ -90,13 +90,18 @@ def read_photos(paths: Sequence[Path], model: str) -> tuple[list[EmbeddedPhoto],
     Raises:
         UserError: If a photo cannot be read, or does not show exactly one usable face. The message names these photos.
     """
+    # Download the weights that this machine lacks.
     bring_to_node(_list_needed_weights(model))
     embedder = Embedder(model)
     task_file = model_path("face_landmarker", _OPTION)
+
+    # The landmark model's file also holds a neutral 3D face, against which the turn of the head is measured.
     canonical_face = read_geometry(task_file)
     photos = []
     problems = []
     with ExitStack() as stack:
+        # With 0 tiles, the detector makes its default search. A finder's `census` returns all faces that it finds in an
+        # image.
         finders = [
             stack.enter_context(closing(FaceFinder(task_file, CensusConfig(tiles=num_tiles))))
             for num_tiles in (0, _SMALL_FACE_TILES)

@@ -2,6 +2,13 @@
 
 The table has one row per *lane*, a face tracked through one shot. Reviewers can name, merge and split people. These
 edits are always replayed from the result of the automatic clustering, which the table keeps in separate columns.
+
+Reviewers can also *drop* a person, which keeps their samples out of exports and training, or *keep* them again. A
+decision identifies its person by ``places``, the times and positions of a few of their faces. A later split may move
+those very lanes to somebody else. So the table's metadata records which person each such drop or keep now applies to.
+
+:class:`PeopleEditor` replays the edits. It numbers people by their position in its ``ids``. Its ``person`` is the
+present person of each lane, and ``found_person`` the one before any decision.
 """
 
 import hashlib
@@ -48,6 +55,9 @@ def apply_people_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]
         return unreviewed
     editor = PeopleEditor(unreviewed)
     marks = {}
+
+    # A decision that is not an edit is a drop or a keep. Its mark follows the person through the later merges and
+    # splits.
     for decision in relevant_decisions:
         if decision.action in _EDIT_ACTIONS:
             editor.apply(decision)
@@ -64,6 +74,8 @@ def apply_people_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]
         ),
         chosen=pa.array(editor.list_chosen_flags()).take(editor.person),
     )
+
+    # Keep the unreviewed columns, and flag the lanes whose person was edited and those that a split has moved.
     for column_name, pre_review_name in PRE_REVIEW_COLUMNS.items():
         people = people.append_column(SCHEMA.field(column_name).with_name(pre_review_name), unreviewed[column_name])
     people = people.append_column(REVIEWED_COLUMN, [editor.reviewed]).append_column(
@@ -104,6 +116,8 @@ def remap_may_be(
     other_person = pc.index_in(pc.list_flatten(may_be), ids)
     lane = np.asarray(pc.list_parent_indices(may_be).filter(other_person.is_valid()), np.int64)
     num_people = len(ids)
+
+    # Encode each pair of a lane and a successor as one number, which `unique` sorts by lane and frees of duplicates.
     lane, heir = np.divmod(np.unique(lane * num_people + heirs[np.asarray(other_person.drop_null())]), num_people)
     barred_keys = [first * num_people + second for pair in parted for first, second in (pair, pair[::-1])]
     is_kept = (heir != person_of_lane[lane]) & ~np.isin(person_of_lane[lane] * num_people + heir, barred_keys)
@@ -147,6 +161,8 @@ def _find_heirs(editor: PeopleEditor) -> RowIndices:
     pairs, lane_counts = np.unique(
         editor.found_person[has_lost_person] * num_people + editor.person[has_lost_person], return_counts=True
     )
+
+    # The counts ascend, so the successor with the most lanes is written last.
     for pair in pairs[np.argsort(lane_counts, kind="stable")].tolist():
         heirs[pair // num_people] = pair % num_people
     return heirs

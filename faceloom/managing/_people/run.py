@@ -9,6 +9,12 @@ Other terms:
 - The *choice* is the set of people that ``--person`` has selected for exports and training.
 - The *card* is the dataset's generated description.
 - A *block* is a run of clips that are committed together. Its number is called ``part``.
+- The table's *base* is the checksum that the dataset had when its faces were clustered. The checksum changes with the
+  dataset's content, as when clips are added or removed, so another base means that the table is out of date.
+- The *inventory* lists the extra files that a dataset must have. The table is *lost* if it is listed there but missing.
+- A *repacked* dataset was made from the samples of another by ``faceloom shards repack``.
+- A lane is *reviewed* if a reviewer has named, merged or split its person. The table then also keeps the result of the
+  automatic clustering, to which :func:`revert_review` returns.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -124,12 +130,17 @@ def find_people(
     del people
     with lease_people_table(root, command) as lease:
         record = DatasetRecord.load_complete(root)
+
+        # For a large dataset on a cluster, the update runs as a Ray task that reserves its memory. It may take long, so
+        # check afterwards that the lease is still held.
         work = partial(_make_update, record, command, [reused_root.absolute() for reused_root in reused], columns)
         encoded, people, is_first, changes_card = offload_if_large(work, root, record, _BYTES_PER_SAMPLE)
         lease.check()
         if is_first and PEOPLE_NAME in (inventory := read_inventory(root)).files:
             # The table was lost. Write it at once, because updating the card reads it.
             write_people(root, pq.read_table(pa.BufferReader(encoded)))
+
+            # The inventory remembers whether the lost table had a choice. None means that this is unknown.
             if inventory.chosen is not False:
                 who = "nobody" if inventory.chosen else "everybody"
                 logger.warning("%s was lost, so %s is chosen now; give `build` any --person again", PEOPLE_NAME, who)
@@ -150,6 +161,7 @@ def _make_update(
     people = previous
     base = get_base_checksum(previous) or ""
     if is_outdated := _is_outdated(previous, record):
+        # Refresh the cache of the blocks' lanes in parallel tasks, so that `read_lanes` has few files to read.
         Catalogue(root, record).update([LANES_CATALOGUE_TABLE], map_tasks)
         lanes = read_lanes(root)
         rows = lanes.rows
@@ -238,6 +250,8 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
     passes that person's id to nobody, but the id stays taken.
     """
     people = read_people(reused_root)
+
+    # This tells by checksums which videos the two builds share, even under other names.
     renaming = SourceRenaming(reused_root, root)
     people = with_columns(
         people, lane_id=null_where(find_overwritten_lanes(renaming, people, limit), people["lane_id"])
@@ -245,6 +259,8 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
     earlier = _select_inherited_columns(people)
     old_rows = match_earlier_lanes(renaming, people, lanes, limit)
     matched_rows = with_columns(earlier.take(old_rows[old_rows >= 0]), lane_id=lanes["lane_id"].filter(old_rows >= 0))
+
+    # The unmatched old lanes follow under their old ids, so that their people's ids stay taken too.
     return pa.concat_tables(
         [matched_rows, earlier.filter(np.bincount(old_rows[old_rows >= 0], minlength=len(earlier)) == 0)]
     )
@@ -277,6 +293,8 @@ def cluster_lanes(
         For each lane: the number of its person, counting from 0; whether that is sure; and the numbers of the other
         people whom it may show.
     """
+    # A good lane shows its face well enough to decide on identity. The constraints say which lanes must or must not be
+    # one person, by their names and by being seen at the same time.
     is_good, constraints = collect_identity_evidence(lanes, limit)
     known_person = np.full(len(is_good), -1)
     had_doubts = np.zeros(len(is_good), bool)
@@ -298,12 +316,17 @@ def cluster_lanes(
         clusters = cluster_by_identity(lanes.embeddings, is_good, constraints, limit)
     cluster_of_lane = clusters.get_lane_clusters()
     doubts = find_doubts(lanes, is_good, clusters, limit)
+
+    # Split each cluster into parts that are surely one person. The more lookalikes a cluster has, the narrower its
+    # limit.
     if strict and len(cluster_of_lane):
         narrow_limits = compute_narrow_limits(clusters, is_good, limit)
         del clusters  # Free the clusters, which take as much memory as all embeddings.
         cluster_of_lane, doubts = split_clusters_strictly(
             lanes, cluster_of_lane, narrow_limits, doubts, constraints.same, known_person, limit
         )
+
+    # Number the people from 0, and turn the sorted pairs of a lane and a doubt into one list per lane.
     (people, person) = np.unique(cluster_of_lane, return_inverse=True)
     (is_sure, may_be, _) = doubts
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
@@ -341,6 +364,9 @@ def _build_people_table(
         new_columns |= _preserve_reviewed_people(
             rows["lane_id"], new_columns["person"], _as_array(new_columns["may_be"]), earlier
         )
+
+    # Keep the previous lanes that were not clustered. Unless their person was reviewed, they follow the heir of their
+    # old id, the person who now has most of its lanes.
     vanished_lanes = previous.filter(np.bincount(old_rows.drop_null().to_numpy(), minlength=len(previous)) == 0)
     vanished_lanes = _rename_people(
         vanished_lanes, {name: assigned_ids[number] for name, number in heirs.items() if name not in reviewed_ids}
@@ -371,6 +397,8 @@ def _preserve_reviewed_people(
     """
     earlier_rows = earlier.take(pc.index_in(lane_ids, earlier["lane_id"].combine_chunks()))
     final_person = _as_array(pc.if_else(earlier_rows[REVIEWED_COLUMN].fill_null(False), earlier_rows["person"], person))
+
+    # If a cluster has lost all its lanes to reviewed people, doubts that named it now name one of those people.
     encoded = pc.dictionary_encode(pa.concat_arrays([person, final_person]))
     clustered_codes, final_codes = np.asarray(encoded.indices, np.intp).reshape(2, -1)
     heirs = np.arange(len(encoded.dictionary))

@@ -2,7 +2,11 @@
 
 A *lane* is one face tracked through one shot. A decision identifies people by *places*, the time spans and positions of
 their faces in the sources, which are also called *anchors*. A person is *chosen* if their samples may reach exports and
-training.
+training. Everybody is, until the user makes a *choice* with ``--person``.
+
+The action ``name`` gives the person at the decision's ``places`` its ``text`` as a name, or takes the name back if the
+text is empty. ``merge`` joins the person at ``others`` to the one at ``places``. ``split`` moves the lanes at
+``places`` to a new person.
 """
 
 from collections import Counter, defaultdict
@@ -69,6 +73,9 @@ class PeopleEditor:
         self._chosen: list[bool] = first_rows["chosen"].to_pylist()
         self._has_choice = has_person_choice(unreviewed)
         self._chosen_splits = get_chosen_split_ids(unreviewed)
+        """The ids of the people who exist only through a split, and whom the user has chosen. The unreviewed rows
+        cannot say so, so the table's metadata does.
+        """
         self._merged_choices: list[PersonMark] = []
         """Marks of the chosen people who were merged into another person, who then counts as chosen too."""
         self._marks: defaultdict[int, list[PersonMark]] = defaultdict(list)
@@ -177,6 +184,8 @@ class PeopleEditor:
             self.parted.append((person, new_person))
             if names:
                 names -= {self.listed[person], *self._collect_listed_names(self.get_person_lanes(person))}
+
+            # A mark moves to the new person only if none of its lanes has stayed, and some have gone there.
             for mark in self._marks.pop(person, ()):
                 current_people = self.person[mark.lanes]
                 if not (current_people == person).any() and (current_people == new_person).any():

@@ -16,11 +16,15 @@ from faceloom.shards._side_tables.people import COLUMNS, join_people_columns, re
 
 
 def list_sample_people(root: Path, clips: pa.Table) -> pa.Table:
-    """Return the ``source``, the ``person`` id and the ``name`` for each row of ``clips``, which come from
-    :func:`kept_clips`.
+    """Return the ``source``, the ``person`` id from the clustering, and the ``name`` for each row of ``clips``.
 
-    If the list only says that a track may show somebody, that name is ignored where the clustering has identified the
-    face.
+    The name is the one from the user's list, or else that of the clustered person. If the list only says that a track
+    may show somebody, that name is ignored where the clustering has identified the face.
+
+    Args:
+        clips: The result of :func:`kept_clips`, with one row per track. ``may_show`` names somebody who is in the
+            source, but need not be this face. ``person`` is the name that the list gives this face, or else
+            ``may_show``.
     """
     clustered = join_people_columns(clips.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))
     is_overruled = pc.and_(

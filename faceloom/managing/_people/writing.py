@@ -18,9 +18,13 @@ def lease_people_table(root: Path, command: str) -> Lease:
     A review takes the lease for a moment after each decision, and must not make a build fail. So if either ``command``
     or the present holder is a review, this first waits up to about 30 s for the lease to become free.
     """
+    # The last argument names what is written. Commands that write other parts of the dataset are not kept out.
     lease = lease_for_writing(root, command, "people")
     for _ in range(_MAX_WAIT_ATTEMPTS):
         holder = read_holder(lease.path)
+
+        # `doing` is the holder's command. `alive` is None if that cannot be told, as on another machine, and the holder
+        # then counts as running.
         if holder is None or holder.alive is False or _REVIEW_COMMAND not in (command, holder.doing):
             break
         sleep(_WAIT_INTERVAL_S)

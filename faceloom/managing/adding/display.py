@@ -1,7 +1,8 @@
 """Format what ``faceloom add`` prints before it begins.
 
 That command adds a *layer* (a group of fields with its own tars) to a finished dataset, one *part* (block of clips) at
-a time.
+a time. The layer holds either optical flow or *face tokens*, SigLIP's encoding of the face. The settings ``run.flow``
+configure the workers for both. A layer's *fingerprint* is a hash of the settings and the model that make it.
 """
 
 from collections.abc import Mapping

@@ -4,6 +4,10 @@ The command adds optical flow or face tokens to a finished dataset, as a *layer*
 The *base* is the dataset without its added layers. A layer is committed one *part* (block of clips) at a time. Its
 record holds a fingerprint of the settings, so that a resumed run cannot mix different ones. The work is done by a
 *pool* of Ray workers, which is configured by ``run.flow``.
+
+*Face tokens* are SigLIP's encoding of a sample's face. Flow is computed by RAFT. *Curation* is the run that made the
+base from footage, and a *build* is curation with settings that are chosen for the hardware. To save time, a build may
+let RAFT see only every few frames (``flow.every``), use its small model, and refine the flow less (``flow.coarse``).
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -96,6 +100,9 @@ def prepare(
     # downloaded and loaded.
     recorded_settings = recorded_config({"flow": (existing_layer or base).config.get("flow", {})})
     _refuse_unused_overrides(overrides)
+
+    # `existing_layer` is the record that an earlier run has left, or None. Its settings are fixed once a part is
+    # committed.
     is_fixed = existing_layer is not None and has_parts(dataset, layer)
     defaults = _choose_flow_defaults(layer, source, overrides, recorded_settings, is_fixed, _fit_flow)
     config = _load_layer_config(layer, source, overrides, defaults)
@@ -107,6 +114,8 @@ def prepare(
         layer_config = {"flow": config.flow.model_dump(mode="json", exclude={"device"})}
         layer_fingerprint = fingerprints["flow"]
     else:
+        # `per` and `open_eyes` have no effect here: each sample gets its own tokens, from the frame that it already has.
+        # `flow.threads` is torch's number of threads in the worker, which also runs the face encoder.
         layer_config = {
             "face": config.face.model_dump(mode="json", exclude={"device", "per", "open_eyes"}),
             "flow": {"threads": config.flow.threads},
@@ -123,6 +132,8 @@ def prepare(
 
     # Face tokens in the base do not count if the samples of a shot share them.
     base_shares_tokens = layer != FLOW_LAYER and base.config.get("face", {}).get("per") == "shot"
+
+    # The base has the same data if its fingerprints include the one for these settings.
     in_base = existing_layer is None and not base_shares_tokens and fingerprints.items() <= base.fingerprints.items()
     plan = AddPlan(config, dataset, base, record, done_parts, in_base)
 
@@ -207,6 +218,8 @@ def _choose_flow_defaults(
     if layer != FLOW_LAYER:
         return [] if source else defaults
 
+    # If no flow is recorded, drop the model "none", and go on to a new flow. Without `--config`, start from the
+    # recorded flow. With it, the recorded flow applies if the layer is fixed, or if the file asks for the same.
     if recorded_flow.model == "none":
         non_default_settings.pop("model")
     elif not source:

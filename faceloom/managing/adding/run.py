@@ -1,6 +1,8 @@
-"""Run ``faceloom add``: a pool of Ray workers, like curation's flow pool, computes one layer of a finished dataset.
+"""Run ``faceloom add``: a pool of Ray workers computes one layer of a finished dataset.
 
-A *layer* is a group of fields with its own tars, here optical flow or face tokens.
+A *layer* is a group of fields with its own tars, here optical flow or face tokens (SigLIP's encoding of the face). For
+both, the pool is configured by ``run.flow``, like the one that computes them while a dataset is first made. A *block*
+is a group of samples whose results are committed together.
 """
 
 from functools import partial
@@ -25,7 +27,11 @@ _REMEDIES = {
 
 
 class AddRunner(LayerRunner[AddPlan]):
-    """Carries out an :class:`AddPlan` on a Ray cluster."""
+    """Carries out an :class:`AddPlan` on a Ray cluster.
+
+    The base class runs the engine that :meth:`_engine` creates, and commits its results. It also provides ``_plan``,
+    and ``_workers``, the initial number of workers.
+    """
 
     _command = "add"
     _remedies = _REMEDIES
@@ -38,7 +44,13 @@ class AddRunner(LayerRunner[AddPlan]):
         # These are computed outside the lambda, so that the configuration goes into Ray's object store only once.
         dataset_path = str(plan.dataset.absolute())
         config_ref = ray.put(plan.config)
+
+        # The workers check their SigLIP against this fingerprint. It is None for a layer of flow.
         encoder_fingerprint = plan.record.config.get("encoder_fingerprint")
+
+        # "add" is the worker's method. A worker is replaced after `recycle_after` samples, and `held_mib` limits the
+        # memory of results that are not written yet. A deputy is a copy of this runner that handles some blocks on
+        # another node.
         return self._make_single_pool_engine(
             plan.record.layer,
             plan.blocks_left(),

@@ -36,8 +36,11 @@ class AddWork:
 
         Returns:
             The sample's outcome, and its encoded fields by name. If the sample fails, the outcome holds the error, and
-            the fields are None.
+            the fields are None. Otherwise, the outcome's ``worn`` asks for this worker to be replaced if it uses too
+            much memory.
         """
+        # `stage` names the current step for the report of a failure. Of the tools, `estimator` computes flow and
+        # `encoder` face tokens. The one that this layer does not need is None.
         stage = "read"
         tools = self._tools
         fields: dict[str, bytes] = {}

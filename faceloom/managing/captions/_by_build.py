@@ -1,4 +1,8 @@
-"""The values of the column ``caption_from`` that mark a caption as made by a build, which may therefore make it again."""
+"""The values of the column ``caption_from`` that mark a caption as made by a build, which may therefore make it again.
+
+That column names the *source* of each stored caption. A *build* is a run of ``faceloom build``, which turns footage
+into a dataset, and its *captioner* is the vision-language model that it asks for captions.
+"""
 
 BUILD_SOURCE_PREFIX = "build:"
 """The prefix of all these values. It is followed by the name of the captioner, or by one of the endings below."""

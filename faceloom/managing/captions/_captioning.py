@@ -3,6 +3,11 @@
 A *source* gives captions: a model, a user's table, or a sentence generated from measurements. Each stored caption
 records the name of its source. A dataset is captioned one *part* at a time, which is a numbered group of clips that are
 stored together. A clip's *labels* come with the user's list of clips, and may include a caption.
+
+A source's name is that of a model, ``table``, ``measured``, ``label``, or ``file`` for a text file beside the video.
+Names that start with ``build:`` mark captions that ``faceloom build`` made. Of these, the measured sentences and the
+text of its ``--caption`` are *placeholders*. A *replacement* is a run with ``--replace``, which asks for every caption
+again. A *refusal* is an answer in which a model declines to describe a sample.
 """
 
 from collections import Counter
@@ -190,6 +195,8 @@ class DatasetCaptioning:
             return source in ("table", "measured", CAPTION_FROM_LABEL, FROM_FILE) or source.startswith(
                 BUILD_SOURCE_PREFIX
             )
+
+        # Any other source replaces only placeholders. The measured sentences do not, because they are no better.
         return self._name != "measured" and is_placeholder_source(source)
 
     def take(self, answer: CaptionAnswer) -> None:
@@ -212,6 +219,8 @@ class DatasetCaptioning:
         new_captions = {
             clip_id: Caption(self._texts.pop(clip_id), self._name) for clip_id in part.asked if clip_id in self._texts
         }
+
+        # The file thus also takes in the captions from labels, and loses those that cleaning has rejected.
         captions = {**part.known, **new_captions}
         if captions != part.before:
             write_captions(self._root, number, captions)
@@ -221,7 +230,7 @@ class DatasetCaptioning:
         self._counts_by_part[number][""] = len(set(part.asked) - captions.keys())
 
     def finish(self) -> Counter[str]:
-        """End the run, and update the dataset's inventory of files.
+        """End the run, and update the dataset's inventory, the list of files that it must have.
 
         Returns:
             The number of samples by the source of their caption. The key "" counts those without a caption.
@@ -254,6 +263,9 @@ def iter_kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tu
     """Yield each kept sample of a part, with its labels as JSON or None. Samples that were taken down are left out.
 
     A sample reads its fields on demand, so it is small enough to be sent to a worker.
+
+    Args:
+        taken_down: Identifies the footage that was removed from the dataset by a takedown, and must stay out of it.
     """
     rows = next(ClipTable(root, [part]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
     entries_by_clip: dict[str, dict[str, Entry]] = {}

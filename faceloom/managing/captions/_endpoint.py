@@ -102,6 +102,9 @@ class ChatEndpoint:
         self._url = f"{url.rstrip('/')}/chat/completions"
         self._headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._options: Mapping[str, Any] = {"model": model, "temperature": 0, "max_tokens": None}
+        """The options of a request. The token limit is filled in for each request, under whichever name the model
+        accepts.
+        """
         self._token_limits = limits
         self._local = threading.local()
         self.stopping = threading.Event()

@@ -2,6 +2,9 @@
 
 The *driver*, the process that runs the command, hands out the samples and stores the answers. It does so one *part* at
 a time, which is a numbered group of clips that are stored together, and which the Ray engine calls a block.
+
+A *workload* supplies the samples of each part, holds the answers that it is given, and saves them part by part. Its
+``open`` parts have been handed out, but are not saved yet.
 """
 
 from collections import Counter
@@ -26,6 +29,7 @@ from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards.dataset import DatasetRecord
 
 _REMEDIES = {"": "use a smaller model, or fix the machine, and run the same command again"}
+"""The advice for a sample that was given up, by the name of the error. The empty name stands for all errors."""
 
 _PROMPT_TOKENS = 1400
 """The approximate length of a prompt, for estimating the time: four 480×720 frames at 32×32 px per token, as in Qwen3-VL.
@@ -51,6 +55,10 @@ _CaptionWorker: Any = make_gpu_actor(_CaptionActor)
 class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
     """Captions the samples of a dataset with a model on the Ray cluster to which this process is connected.
 
+    The base class creates the engine, which calls :meth:`decided` with each answer, and ``write`` for each finished
+    part. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`_commit`. The base's
+    ``_watch`` is the context that holds this lease, and its ``_output`` is the dataset's folder.
+
     Args:
         root: The folder of the dataset.
         model: A folder that all nodes have, or the id of a model on the Hugging Face hub.
@@ -62,6 +70,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
     """
 
     _label = "captioned"
+    """The outcome under which the progress counts successful samples."""
     _remedies = _REMEDIES
     _work: CaptionWorkload
 
@@ -70,10 +79,12 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
     ) -> None:
         self._samples = {file.part: file.samples for file in DatasetRecord.load_complete(root).shards}
         """The number of samples in each part."""
+        # The arguments are the command's name, and the share of the dataset that is locked.
         lease = lease_for_writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
         self._name, self._folder = _find_model(model)
-        self._watch._needs = [NodeRequirement.from_path("folder", root)]  # Only the driver writes.
+        # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is enough.
+        self._watch._needs = [NodeRequirement.from_path("folder", root)]
         self._prompt = prompt
         self._actor_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
@@ -108,6 +119,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         # Estimate the size of the model from its files, assuming 16 bits per parameter.
         num_parameters = sum(file.stat().st_size for file in Path(self._folder).glob("*.safetensors")) / 2
         if not pool.gpus and num_parameters >= LARGE_MODEL_PARAMETERS:
+            # Reading the prompt takes about two operations per parameter and token.
             warn_about_cpu_time(f"each caption by {self._name}", 2 * num_parameters * _PROMPT_TOKENS, pool.cpus)
 
         def start_worker() -> Any:
@@ -116,6 +128,8 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
             )
 
         get_pool_size = partial(pool_size, pool, worker="a caption worker", section="run")
+
+        # The first "caption" names the pool, and the second the actor's method.
         try:
             self._make_single_pool_engine(
                 "caption", self._blocks(), start_worker, "caption", pool, get_pool_size, wait_s=pool.wait_s

@@ -24,6 +24,9 @@ class ReplacementProgress:
 
     def __init__(self, root: Path, name: str, question: str) -> None:
         self._folder = root / PROGRESS_FOLDER
+
+        # The default prompt is hashed in its earlier wording, so that progress which was saved with that wording still
+        # counts.
         self._metadata = {b"by": fingerprint(name=name, question=_ORIGINAL_PROMPTS.get(question, question)).encode()}
         """The Parquet metadata that identifies the source and the question."""
 

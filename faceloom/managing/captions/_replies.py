@@ -72,7 +72,8 @@ def clean_stored_caption(text: str, source: str) -> str:
     anywhere. Those from any other source keep their markup, and are dropped only if they begin with a refusal.
 
     Args:
-        source: The name of the source that is stored with the caption.
+        source: The name of the source that is stored with the caption. It starts with ``build:`` if ``faceloom build``
+            made the caption, either with its captioner (a model), or as a placeholder that no model wrote.
     """
     if source in _NON_MODEL_SOURCES or is_placeholder_source(source):
         return text

@@ -2,7 +2,8 @@
 effect.
 
 An *entry* is a row of the table that has a caption. It names a sample, a clip or a whole video, and is matched against
-the *ledger*, the dataset's table of per-clip results.
+the *ledger*, the dataset's table of per-clip results. An entry's ``value`` is its caption, and ``line`` its line in the
+file. It is *outranked* for a sample that keeps a caption from another source, such as a model or a reviewer.
 """
 
 from collections import Counter
@@ -58,6 +59,9 @@ class CaptionTableMatch:
         outranked_lines = dict[tuple[str, int], None]()
         left_out_by_line: dict[int, str] = {}
         columns = ["clip_id", "source_key", "caption", "caption_from", "left_out"]
+
+        # The scope "stored" includes the samples that training does not get, and `left_out` then gives the reason.
+        # `caption_from` names the source of the caption that is in effect.
         for rows in SampleTable(self.dataset).iter_batches(columns, "stored"):
             for clip_id, source_key, text, caption_source, left_out in zip(*rows.to_pydict().values(), strict=True):
                 if (entry := self.entries.get(clip_id)) is None:
@@ -67,6 +71,7 @@ class CaptionTableMatch:
                     continue
                 num_changed += caption_source == "table" and text != self.before.get(clip_id)
                 if left_out:
+                    # If the sample is left out as a worse copy, the reason names the video with the better one.
                     advice = "; name that video instead" * left_out.startswith(COPY_REASON_PREFIX)
                     left_out_by_line.setdefault(entry.line, f"{source_key!r} {left_out}{advice}")
                 else:
@@ -101,6 +106,8 @@ def read_caption_table(path: Path) -> tuple[list[UserTableRow], list[str]]:
         UserError: If the table cannot be read, if a row names no clip, or if two rows with the same names have
             different captions.
     """
+    # With `given`, a column whose heading suggests captions is used even if its texts do not look like them.
+    # `table.captions` has the caption columns, best first, and `passed_over` the others that may hold captions.
     table = CaptionTable(path, given=True)
     entries = list[UserTableRow]()
     num_empty = 0
@@ -139,6 +146,9 @@ def match_caption_table(
     """
     parts = range(DatasetRecord.load_complete(dataset).manifest.blocks)
     entries, notes = read or read_caption_table(path)
+
+    # The first of the columns that matching needs is `clip_id`, which `read` adds itself. `entry_of` has, for each
+    # ledger row, the index of its entry, or -1. A row is a sample if its outcome is "kept".
     ledger = ClipTable(dataset, parts).read(COLUMNS[1:])
     matches = match_rows(path, entries, ledger, "caption")
     has_entry = matches.entry_of >= 0

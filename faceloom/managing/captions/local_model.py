@@ -61,10 +61,14 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
     processor_options = _disable_tiling(processor)
     eos_token_ids = np.atleast_1d(vlm.generation_config.eos_token_id).tolist()
     end_of_reasoning_id = processor.tokenizer.get_vocab().get("</think>")
+
+    # A chat template with `<think>` marks a reasoning model, which gets the highest of the default limits.
     token_limit = max_tokens or (_TOKEN_LIMITS[-1] if "<think>" in str(processor.chat_template) else MOST_TOKENS)
 
     @torch.inference_mode()
     def caption_sample(sample: Sample) -> str:
+        # A sample may bring its own images instead of its frames. `_question` then puts their accompanying text before
+        # the prompt.
         image_parts = [{"type": "image", "image": image} for image in pictures_of(sample)]
         with _report_out_of_memory(model):
             inputs = processor.apply_chat_template(
@@ -81,10 +85,13 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
         # Remove the reasoning before decoding. If its end marker is a special token, the decoded text will not show it.
         while end_of_reasoning_id in answer_tokens:
             del answer_tokens[: answer_tokens.index(end_of_reasoning_id) + 1]
+
+        # This strips markup, and raises `UserError` if the answer is cut off, empty or a refusal.
         return caption_in(
             processor.decode(answer_tokens, skip_special_tokens=True), cut_at=token_limit if is_cut_off else None
         )
 
+    # The source records the prompt, because an interrupted `--replace` resumes only with the same one.
     return CaptionSource(name, caption_sample, question=prompt)
 
 

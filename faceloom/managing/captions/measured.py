@@ -59,6 +59,8 @@ class _FaceMotion(NamedTuple):
         blendshapes, pose = (
             np.asarray(field(name)[:num_valid_frames], np.float64) for name in ("blendshapes.npy", "pose.npy")
         )
+
+        # The landmarks are stored as 16-bit codes for fractions of the source frame's width and height.
         points = dequantise(field("landmarks.u16.npy")[:num_valid_frames])[..., :2] * meta["source_wh"]
         return cls(points, blendshapes, pose, float(meta["fps"]))
 
@@ -111,8 +113,12 @@ def describe(field: Callable[[str], Any]) -> str:
     statistics = meta["statistics"]
     blendshapes = motion.blendshapes
     fps = motion.fps
+
+    # A growing yaw turns the nose to the image's right, and a growing pitch lowers the head.
     yaw, pitch, _ = (smooth_by_median(angle, fps) for angle in head_pose_deg(motion.pose).T)
     smile, blink = (blendshapes[:, pair].mean(axis=1) for pair in (SMILE_BLENDSHAPES, BLINK_BLENDSHAPES))
+
+    # If speech was not measured, the lips alone decide.
     has_speech = statistics.get("speech_share", 1.0) >= _MIN_SPEECH_FRACTION
 
     actions = [

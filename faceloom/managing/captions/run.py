@@ -2,6 +2,9 @@
 
 The dataset is captioned one *part* at a time, which is a numbered group of clips that are stored together. An
 interrupted run keeps the answers that it has received. A *lease* is the lock file that keeps other writers out.
+
+A *source* gives captions: a model, a user's table, or sentences that are generated from measurements. A *workload*
+lists the samples of each part that need a caption, and stores the answers. A *takedown* removes footage from a dataset.
 """
 
 from collections import Counter
@@ -43,13 +46,19 @@ def give_captions(
     """
     root = find_dataset(root)
     DatasetRecord.load_complete(root)  # Check first, so that no lease is written into a folder that is not a dataset.
+
+    # Only a table has `_match`. Its rows may name whole clips or videos, so resolve them to this dataset's samples
+    # first.
     if table_match := source._match and source._match(root):
         source = _make_table_source(table_match.texts)
 
+    # The arguments are the command's name, and the share of the dataset that is locked.
     with lease_for_writing(root, "captions", "captions") as lease:
         work = DatasetCaptioning(root, source.name, source.question, replace=replace)
         _request_captions(source, work, lease, report)
         counts = work.finish()
+
+    # The second result of `summarise_effect` holds notes on the rows of the table that have no effect on training.
     for note in table_match.summarise_effect()[1] if table_match else ():
         logger.warning("%s", note)
     return counts
@@ -59,6 +68,8 @@ def _request_captions(
     source: CaptionSource, work: CaptionWorkload, lease: Lease, report: Callable[[int, int], None]
 ) -> None:
     """Ask a source for the captions of a workload in threads, and save each part, even if it is interrupted."""
+    # Setting this event ends the calls that are waiting for a model's endpoint. It is set whenever a part ends, so that
+    # an error or Ctrl-C need not wait for them. It is cleared for the next part once the pool's threads have finished.
     stopping = source._stopping or Event()
     for part, samples in work.parts():
         # Use threads rather than Ray, because these sources take milliseconds, or only wait for a server.

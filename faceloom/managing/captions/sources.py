@@ -71,7 +71,7 @@ class Sample:
     source_key: str
     field: Callable[[str], Any]
     _shown: _CaptionImages | None = None
-    """Images that replace the frames of the sample's video, if any."""
+    """Images that replace the frames of the sample's video, if any, as when a still picture is captioned."""
 
     def _question(self, prompt: str) -> str:
         """Return the prompt for this sample, preceded by the text that comes with its replacement images, if any."""
@@ -92,7 +92,8 @@ class CaptionSource:
     caption: Callable[[Sample], str | None]
     at_once: int = 1
     question: str = ""
-    """What determines the captions besides ``name``, such as the prompt. A replacement resumes only if this is unchanged.
+    """What determines the captions besides ``name``, such as the prompt. An interrupted run with ``--replace`` resumes
+    only if this is unchanged.
     """
     _stopping: threading.Event | None = None
     """An event that, when set, ends the calls of ``caption`` that are waiting."""

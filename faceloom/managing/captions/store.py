@@ -39,8 +39,10 @@ FROM_FILE = "file"
 
 
 def trigger_of(root: AnyPath) -> str | None:
-    """Return the word of ``build --trigger``, which :func:`caption_texts` puts into every caption, or None if there is
-    none.
+    """Return the word of ``build --trigger``, or None if there is none.
+
+    The trigger is the word that calls up the trained person or style. :func:`caption_texts` adds it to each caption
+    that lacks it.
     """
     record = read_prompts(location(root))
     return None if record is None else record.trigger
