@@ -152,6 +152,8 @@ class ShardCache:
         """
         descriptor = os.open(self.folder / (sha256 + _RANGES_SUFFIX), os.O_RDWR | os.O_CREAT, 0o644)
         try:
+            # A sparse copy gets its full size only once there is room for it. The first result of `_make_room` is the
+            # number of bytes by which the cache would exceed its limit.
             if os.fstat(descriptor).st_size != size:
                 with self._lock_folder():
                     if self._make_room(descriptor, size)[0] > 0:
@@ -277,6 +279,9 @@ class ShardCache:
         if 0 < nbytes == os.fstat(descriptor).st_size:  # An earlier attempt has reserved it.
             return
         deadline = time.monotonic() + _READER_TIMEOUT_S
+
+        # Under the folder's lock, evict what can be evicted. Allocate if that is enough, or if nothing is worth waiting
+        # for. A full disk is an error only in the second case, and is otherwise waited out too.
         while True:
             with self._lock_folder():
                 excess_bytes, busy_suffixes = self._make_room(descriptor, nbytes)
@@ -312,6 +317,8 @@ class ShardCache:
             suffixes of the non-empty files that were locked: ``.part`` for a download, and ``""`` for a copy that is
             being read.
         """
+        # A small file needs no scan while it fits into the budget that the last scan has left (see
+        # `_UNCOUNTED_FRACTION`).
         if 0 < nbytes <= min(self._uncounted_budget_bytes, self._get_usable_disk_bytes()):
             self._uncounted_budget_bytes -= nbytes
             return 0, set()
@@ -319,6 +326,9 @@ class ShardCache:
         # Scan the folder. Files are keyed by inode, because one that is being renamed may be listed under both names.
         target_status = os.fstat(descriptor)
         files_by_inode = {}
+
+        # Record each file's time of last use, size, path and allocated bytes; the time comes first, for sorting. A
+        # `.part` file that has vanished is looked for under its finished name.
         for path in filter(_is_cache_file, self.folder.iterdir()):
             for candidate_path in (path, path.with_name(path.name.removesuffix(_PART_SUFFIX))):
                 with contextlib.suppress(FileNotFoundError):  # It was renamed or removed after the listing.
@@ -337,6 +347,8 @@ class ShardCache:
         excess_bytes = sum(size for _, size, _, _ in files) + nbytes - self.max_bytes
         disk_shortfall_bytes = nbytes - target_status.st_size - self._get_usable_disk_bytes()
         busy_suffixes = set()
+
+        # A sparse copy counts towards the limit in full, but deleting it frees only its allocated blocks on the disk.
         for _, size, path, allocated_bytes in sorted(files):
             if max(excess_bytes, disk_shortfall_bytes) <= 0:
                 break

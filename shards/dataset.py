@@ -9,6 +9,13 @@ Terms:
 - A *revision* processes some clips again, and its new ledger rows *replace* their old ones.
 - A *takedown* removes footage or a person from a finished dataset.
 - A *repack* copies the samples of a dataset into new tars.
+
+The record's ``checksum`` is a hash of its content, so it changes with every change to a complete dataset, such as added
+clips or a takedown. Other layers and training runs name their dataset by this checksum. The record therefore keeps its
+earlier checksums, by which they still recognise it.
+
+Such a change may have to replace several files at once. They are first *prepared* in the folder ``next/``, and then
+moved into place. Any process that loads the record finishes an interrupted move.
 """
 
 import hashlib
@@ -130,6 +137,8 @@ class ManifestSummary(Record):
         """The number of blocks that follows from the row counts. In a valid record it equals ``blocks``."""
         if self.sizes:
             return len(self.earlier) + len(self.sizes)
+
+        # `-(-a // b)` divides and rounds up.
         return len(self.earlier) + -(-(self.clips - sum(self.earlier)) // self.block_clips)
 
     def block_rows(self, block: int) -> int:
@@ -170,6 +179,15 @@ class _Revision(Record):
 
 
 _Cause = Literal["growth", "revision", "cut", "takedown", "repair", "labels", "rows"]
+"""Why a complete dataset has changed.
+
+- ``growth``: clips were added.
+- ``revision``: clips were processed again. It is ``cut`` if only the windows that reviewers chose by hand have changed.
+- ``takedown``: footage or a person was removed.
+- ``repair``: damaged blocks were repaired.
+- ``labels``: labels in the ledger, such as the licence or the person's name, were rewritten.
+- ``rows``: only the set of ledger rows that count has changed, through ``unlisted`` or ``restored``.
+"""
 
 
 class _Change(Record):
@@ -228,6 +246,8 @@ class DatasetRecord(SealedRecord):
         complete: Whether the run that makes the dataset has finished.
         fingerprints: Maps a group of sample fields to a sha256 that identifies the weights, the configuration and the
             revision of the code (:mod:`faceloom.revisions`) that made them.
+        config: The curation settings. A repack adds the key ``repacked_from``, and ``faceloom apply`` adds
+            ``redecided_from``.
         shards: The tars of the base layer.
     """
 
@@ -272,6 +292,8 @@ class DatasetRecord(SealedRecord):
     @property
     def _checksum_before_history(self) -> str | None:
         """The checksum that the dataset had before the first change in ``history``, or None if no change is recorded."""
+        # Each change appends to both tuples, but `continues` may reach further back, because released versions kept no
+        # history. So the position is counted from the end.
         return self.continues[-len(self.history) :][0] if self.history and self.continues else None
 
     @property
@@ -303,6 +325,8 @@ class DatasetRecord(SealedRecord):
     @property
     def _has_labels(self) -> bool:
         """Whether this dataset descends from a repack for training, which stores captions and people in the tars."""
+        # `repacked_from` holds the options of the latest repack, and nests those of an earlier one under the same key.
+        # Its `scope` is `training` if the repack took only the samples that training gets.
         origin = self.config.get("repacked_from")
         while origin and origin.get("scope") != "training":
             origin = origin.get("repacked_from")
@@ -319,6 +343,8 @@ class DatasetRecord(SealedRecord):
         """
         self.model_copy(update={"has_next": True}).save(root)
         put_in_place(root, RECORD_NAME)
+
+        # Remove the empty folders that are left in `next/`.
         discard_prepared(root)
 
     def in_work(self, root: AnyPath) -> "DatasetRecord":
@@ -374,6 +400,9 @@ class DatasetRecord(SealedRecord):
         record = record.model_copy(update=deepcopy({"config": record.config, "fingerprints": record.fingerprints}))
         if not record.has_next:
             return record
+
+        # The prepared files include the new record, which is moved last. If the record is still the same afterwards,
+        # they were lost.
         put_in_place(root, RECORD_NAME)
         if read_bytes(path) == data:
             raise UnfinishedReplacement(f"{root} lacks the files that were to replace others; restore it from a backup")

@@ -8,6 +8,9 @@ writes the *base* layer, and adding another layer never changes it. Besides its 
 - ``layers/<layer>/part-NNNNN.parquet`` is a *ledger fragment*, which says for each sample of a part whether it was
   encoded. It is written last, and commits the part.
 
+``faceloom add`` makes the :data:`ADDED_LAYERS`, optical flow and face tokens, which have fixed names and supply or
+replace fields of the base. ``faceloom encode`` makes the layers of latents, whose names the user can vary.
+
 Samples that could not be encoded are in none of the layer's tars. The others keep the order of the base.
 """
 
@@ -84,6 +87,9 @@ def amended_meta(meta: Mapping[str, Any], flow: Mapping[str, Any] | None, tokens
     amended_fields = dict(meta)
     if flow is not None:
         amended_fields |= {"flow": flow["flow"], "statistics": meta["statistics"] | flow["statistics"]}
+
+    # The added tokens are always SigLIP's. Each is computed for its own sample, so the key that names another sample as
+    # their source no longer applies.
     if tokens:
         amended_fields["face_encoder"] = "siglip"
         amended_fields.pop(_TOKENS_FROM_KEY, None)
@@ -148,6 +154,9 @@ class LayerRecord(SealedRecord):
         record = cls.from_bytes(data, path, remedy)
         if record.layer != layer:
             raise UserError(f"{path} is the record of layer {record.layer!r}; {remedy}")
+
+        # A dataset's checksum changes when it grows. `continues` lists its earlier checksums, so this layer belongs to
+        # the dataset, but may lack the newer parts.
         if record.base in base.continues:
             if may_lag:
                 return record

@@ -59,6 +59,8 @@ def resume(state: Mapping[str, Any], plan: Plan) -> int:
     Raises:
         UserError: If the plan has other datasets, other weights or another seed than the run.
     """
+    # The digest depends on how many shards are shuffled together, so the plan must take over the run's choice before it
+    # is compared.
     plan._adopt_window_mode(state["digest"])
     digest_explanation = (
         ", because other datasets are given, or clips were added, left out or taken down (to go on after that, give the "
@@ -123,6 +125,10 @@ class Loader:
         self._check_fields(datasets)
         self._arrays = _list_nonempty_datasets(datasets)[0].arrays
         self._datasets = tuple(datasets)
+
+        # The samples that the datasets skip, such as those dropped in review, by dataset checksum and then by tar. They
+        # go into the state, so that a resumed run skips the same ones and keeps its numbering, whatever is decided
+        # later.
         self._left_out = {
             checksum: parts for dataset in datasets for checksum, parts in dataset._serialise_left_out().items()
         }
@@ -167,6 +173,9 @@ class Loader:
                 # Check for takedowns last, because the batch may have waited in the queue for any length of time.
                 if self._gaps == self._poll_gaps():
                     break
+
+                # A takedown has changed a dataset. This batch and the queued ones may hold removed samples, so read
+                # them all again.
                 self._rewind(self._consumed)
             self._limit.count(len(pending.rows), damages)
         except BaseException:
@@ -288,8 +297,13 @@ class Loader:
         for step in range(len(self._datasets)):
             if (dataset_index := (planned_draw.dataset + step) % len(self._datasets)) in self._emptied_datasets:
                 continue
+
+            # Try the planned sample, if this is its dataset, and then the dataset's other samples in an order that is
+            # fixed for this position.
             for draw in chain([] if step else [planned_draw], self._plan._draw_replacements(position, dataset_index)):
                 dataset = self._datasets[draw.dataset]
+
+                # Bypass the substitute that the dataset would choose for a removed sample, so that the plan chooses it.
                 try:
                     dataset._read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, buffers, row))
                     return damages
@@ -301,6 +315,8 @@ class Loader:
                         raise DamageError(
                             f"{len(damages)} samples in a row are damaged; {error}; for details, run: faceloom verify"
                         ) from None
+
+            # The dataset is exhausted. If none of its samples was damaged, all were taken down.
             if damages:
                 raise DamageError(f"all {len(damages)} samples of a dataset are damaged: {damages[0]}")
             self._emptied_datasets.add(dataset_index)
@@ -315,6 +331,8 @@ class Loader:
             rows: For each array field, the memory of its batch tensor as ``[B, bytes per row]``.
         """
         batch["__key__"][row] = dataset.key(sample)
+
+        # For a remote dataset, this fetches all fields together, in few requests.
         with dataset._prefetch_sample(sample):
             for name in dataset.fields:
                 if name in rows:
@@ -370,6 +388,7 @@ class _BatchMemory:
 
 def _list_nonempty_datasets(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
     """Return the datasets that had a sample left when they were opened. Raise :class:`UserError` if there is none."""
+    # The length would not tell, because it includes the gaps. `sample_nbytes` is 0 if there are only gaps.
     if not (nonempty_datasets := [dataset for dataset in datasets if dataset.sample_nbytes]):
         raise _make_all_taken_down_error(datasets)
     return nonempty_datasets
@@ -396,6 +415,7 @@ def _check_ranks_agree(plan: Plan, positions: range, global_batch: int, rank: in
     Raises:
         UserError: In every process, if they disagree, or if their ranks are not exactly 0 to ``world - 1``.
     """
+    # The first value of `batch` is where the global batch starts, which must be the same on all ranks.
     local_report = {
         "rank": rank,
         "plan": [plan.digest, plan.seed],
@@ -408,6 +428,8 @@ def _check_ranks_agree(plan: Plan, positions: range, global_batch: int, rank: in
         distinct_values = sorted({json.dumps(report[name]) for report in reports})
         if len(distinct_values) > 1:
             raise UserError(f"the ranks do not follow the same plan; their {meaning} are: {'; '.join(distinct_values)}")
+
+    # Processes that share a model have the same rank, and count once.
     draws_by_rank = {report["rank"]: report["draws"] for report in reports}
     if sorted(draws_by_rank) != list(range(world)):
         raise UserError(

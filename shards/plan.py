@@ -130,6 +130,9 @@ class Plan:
             [shape.digest, [int(size) for size in shape.shard_sizes], quota]
             for shape, quota in zip(self.datasets, self._quotas, strict=True)
         ]
+
+        # Only the resulting window sizes are hashed, so both values of `fixed_windows` give the same digest if they
+        # give the same order.
         widths = [order.width for order in self._orders]
         text = json.dumps(
             [_ORDER_VERSION, WINDOW_SHARDS if set(widths) == {WINDOW_SHARDS} else widths, PERIOD, dataset_entries]
@@ -141,6 +144,9 @@ class Plan:
         if position < 0:
             raise IndexError(f"position {position}: positions start at 0")
         period, slot = divmod(position, PERIOD)
+
+        # A slot's rank is the number of earlier slots in the period that have the same dataset. It has nothing to do
+        # with the rank of a process.
         slot_datasets, slot_ranks = self._slots(period)
         dataset = int(slot_datasets[slot])
         epoch, sample = self._orders[dataset].at(period * self._quotas[dataset] + int(slot_ranks[slot]))
@@ -176,6 +182,7 @@ class Plan:
             The dataset of each slot, and the number of earlier slots in the period with the same dataset. Both are
             ``[PERIOD]``.
         """
+        # List each dataset as often as its quota says, and shuffle the list.
         slot_datasets = np.repeat(np.arange(len(self._quotas)), self._quotas)[
             permutation(PERIOD, "slots", self.seed, period)
         ]
@@ -281,6 +288,9 @@ def _compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
     total_weight = sum(Fraction(shape.weight) for shape in datasets)
     exact_quotas = [Fraction(shape.weight) * PERIOD / total_weight for shape in datasets]
     quotas = [int(share) for share in exact_quotas]
+
+    # The slots that rounding down has left go to the largest remainders. The key is the negated remainder, so these
+    # come first.
     by_remainder = sorted(range(len(exact_quotas)), key=lambda index: (quotas[index] - exact_quotas[index], index))
     for index in by_remainder[: PERIOD - sum(quotas)]:
         quotas[index] += 1

@@ -5,6 +5,11 @@ block of consecutive clips, with one tar per layer. In this module, a *shard* is
 layers. A *takedown* removes footage or a person, possibly while the dataset is open. Each removed sample leaves a
 *gap*, so that the other samples keep their numbers.
 
+Two helpers hold the state of a dataset. The :class:`Join` lists the parts, their tars and their sample counts as they
+were when the run began; a dataset's checksum changes when it grows or has a takedown, and ``Join.base`` is the one it
+had then. The :class:`TakedownWatcher` looks for takedowns once a minute and after a failed read. Its ``gaps`` say which
+samples are gone and which tars have replaced the listed ones, and become a new object whenever that changes.
+
 The index of a tar says where each member is. One positioned read per field puts the values of an array in place
 (``preadv``; the header of the array's file goes to a scratch buffer). Fields that were not requested are not read.
 Every member is checked against its crc32c, and every index against the sha256 in the dataset's record. Of a remote tar,
@@ -74,6 +79,7 @@ _MAX_NAMED_SAMPLES = 20
 """How many excluded samples a warning names."""
 _T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
+"""The field of the added flow layer with the values that replace those about flow in ``meta.json``."""
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("bool", "uint16", "float16", "bfloat16", "float32")}
 
 
@@ -99,6 +105,7 @@ class ShardedDataset:
             ``latents/video_moments.safetensors``.
         expect: Maps a layer to the fingerprint that it must have. For ``base``, this is the fingerprint of its
             configuration.
+        cache: The local cache through which the files are read. With one, the dataset counts as remote.
         ignore: Layers of ``faceloom add`` that should not override the base.
         leave_out: Also skip the other samples that ``faceloom train`` skips: worse copies of the same footage, and
             people who were not chosen.
@@ -122,24 +129,40 @@ class ShardedDataset:
         resuming: Mapping[str, Any] | None = None,
     ) -> None:
         files = DatasetFiles(root, cache)
+
+        # Find the layer that each field is read from. Flow and face tokens go to an added layer, if there is one.
         self._names = {field: FieldName._resolve(field, files.has_layer, ignore) for field in fields}
         self._fields = tuple(self._names)
         if not self._names:
             raise UserError(f"no fields to read from {root}; name one or more")
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
+
+        # `meta.json` must describe the flow that is read with it, so this field is needed although it was not
+        # requested.
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
 
         # A resumed run sees the dataset as it was when the run began, and skips the samples that it skipped then.
         saved_skips = None if resuming is None else resuming.get(skipped.LEFT_OUT_KEY, {})
         loaded_at = time.time()
+
+        # The keys of `saved_skips` are the checksums that the run's datasets had when it began. `UNNAMED` stands for
+        # that of a dataset which the state does not name, because it had no recorded changes then.
         join = Join.load(files, layers, expect or {}, [*(saved_skips or ()), UNNAMED] if resuming else ())
+
+        # `join.latest` is the dataset's checksum now, which differs from `join.base` if it has changed since the run
+        # began.
         self._watch = TakedownWatcher(
             files.root, join.base, seen=join.latest, gaps=join.gaps, looked=loaded_at, cache=cache
         )
         self._join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
+
+        # Without the name, a resumed run would work out anew which samples training leaves out, and would take the
+        # dataset as it was before its first recorded change. `has_history` says that the run began after such a change.
         self._is_named = leave_out or join.has_history
         """Whether a loader's state must name this dataset's checksum even if no sample is skipped."""
+        # A build marks its dataset as complete before it adds captions and finds people and copies. Warn if it has
+        # stopped in between.
         warn_of_missing_steps(files.root, join.latest)
         self._initialise_reading()
 
@@ -285,6 +308,8 @@ class ShardedDataset:
         Raises:
             UserError: If all samples were taken down.
         """
+        # `_read_without_fallback` sets this flag while it runs, so this is a nested call, and the outer one handles
+        # takedowns.
         if hasattr(self._thread, "is_reading"):
             return read(i)
         for number in chain([i], self._draw_stand_ins(i)):
@@ -347,6 +372,8 @@ class ShardedDataset:
             return shard.fields[field].read(
                 row, target, partial(_fill_from_tar, shard.local[self._names[field].layer]())
             )
+
+        # Use what `_prefetch_sample` has fetched for this thread, or else fetch this field alone.
         fetched_members = self._fetched.get((threading.get_ident(), i)) or self._fetch_members(i, [field])
         return shard.fields[field].read(
             row, target, lambda buffers, _: _fill_from_bytes(fetched_members[field], buffers)
@@ -373,6 +400,8 @@ class ShardedDataset:
         """
         shard, row = self._locate(i)
         members_by_field = {field: (self._names[field].layer, shard.fields[field].member(row)) for field in fields}
+
+        # Each request is a layer and a run of neighbouring members in its tar.
         requests = [
             (layer, run)
             for layer in shard.remote
@@ -381,6 +410,9 @@ class ShardedDataset:
             )
         ]
         data_by_layer: dict[str, dict[TarMember, bytes]] = {layer: {} for layer in shard.remote}
+
+        # The threads of `map_ahead` keep the order of the requests. A tar that a takedown is still moving into place
+        # has two possible paths, which are tried in turn.
         try:
             responses = map_ahead(
                 lambda request: read_first_available(shard.remote[request[0]], lambda tar: tar.fetch(request[1])),
@@ -465,6 +497,9 @@ class ShardedDataset:
             layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files
         }
         rows_by_layer = {layer: join.rows(file, fields_by_layer[layer]) for layer, file in part.files.items()}
+
+        # These are the samples that all layers have and that are not skipped. A sample that was taken down keeps its
+        # place under a placeholder key, so the count must equal the listed one.
         keys = join.list_samples(part, rows_by_layer)
         if len(keys) != self.shard_sizes[number]:
             names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
@@ -483,6 +518,8 @@ class ShardedDataset:
             number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
         )
 
+        # `part.files` lists the tars as they were when the run began. `locate` gives the present version of one, once
+        # for each path that it may have while a takedown moves it into place. Its final path comes last.
         for layer, file in part.files.items():
             current_files = join.gaps.locate(file)
             if files.cache is None:
@@ -550,6 +587,8 @@ class ShardedDataset:
         self._lock = threading.Lock()
         self._opening = [threading.Lock() for _ in range(_NUM_OPENING_LOCKS)]
         self._close_shards()
+
+        # The size of all requested tars, which decides whether fetched members are worth caching.
         self._nbytes = sum(self.shard_bytes)
         self._fetched: dict[tuple[int, int], dict[str, bytes]] = {}  # Keyed by thread id and sample number.
         # This must come last: from here on, other threads assume that the locks above belong to this process.

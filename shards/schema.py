@@ -6,6 +6,20 @@ of a sample's members. To add a field, add a row. ``docs/reference/format.md`` s
 A *layer* is a group of fields with its own tars, and the *base* is the layer that curation writes. Encoding again with
 another model makes another layer of the same kind, whose name continues after a hyphen: ``latents``, ``latents-fp32``.
 Flow and face tokens are fields of the base, but may also come later, in the :data:`ADDED_LAYERS`.
+
+The less obvious fields are:
+
+- ``landmarks.u16.npy``, ``blendshapes.npy`` and ``pose.npy``: MediaPipe's face landmarks, its expression coefficients,
+  and the transform from head space to camera space, for each frame.
+- ``smirk*.npy``: the parameters of the 3D head model FLAME that the network SMIRK predicts, and the affine map from
+  SMIRK's crop to source pixels.
+- ``flow.npy``: the foreground optical flow in pixels per frame, averaged over each latent cell. ``flow_pairs.npy`` has,
+  for each pair of frames, the foreground threshold, the mean foreground flow, the 99.5th percentile and the maximum.
+- ``face.jpg`` and ``face_tokens.npy``: the aligned face of one frame, and an image encoder's tokens for an aligned
+  face.
+- ``reference.jpg``: the frame of the video that serves as the reference image.
+- ``*_moments.safetensors``: the VAE's means, followed by its log-variances, along the first axis. A codec without
+  variance stores only the first half. ``landmark_latents.safetensors`` encodes drawings of the landmarks.
 """
 
 import io
@@ -154,6 +168,8 @@ def layer_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
     """
     if layer in ADDED_LAYERS:
         return tuple(field for field in _FIELD_TABLE if field.name in ADDED_LAYERS[layer] or field.layer == layer)
+
+    # An added layer has no variants with a suffix, so a name such as `flow-x` is refused below.
     kind = layer.partition("-")[0]
     fields = tuple(field for field in _FIELD_TABLE if field.layer == kind)
     if not fields or kind in ADDED_LAYERS or not LAYER_NAME.fullmatch(layer):
@@ -168,6 +184,8 @@ def stored_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
     The result is that of :func:`layer_fields`, except that a tar of the base may lack all flow fields.
     """
     fields = layer_fields(layer, present)
+
+    # A dataset that was curated with `flow.model=none` has no flow in its base.
     flow_fields = ADDED_LAYERS[FLOW_LAYER]
     if layer != BASE_LAYER or any(name in present for name in flow_fields):
         return fields
@@ -269,6 +287,8 @@ def _write_bfloat16(bits: np.ndarray) -> bytes:
     # Written by hand, because the arguments of safetensors.serialize differ between versions.
     tensor = {"dtype": "BF16", "shape": bits.shape, "data_offsets": [0, bits.nbytes]}
     header = json.dumps({_TENSOR_NAME: tensor}, separators=(",", ":")).encode()
+
+    # The file is the header's length, the header padded to a multiple of 8 bytes, and the values.
     header += b" " * (-len(header) % 8)
     return len(header).to_bytes(8, "little") + header + bits.tobytes()
 
@@ -282,6 +302,8 @@ def _read_bfloat16(name: str, data: bytes) -> np.ndarray:
             raise ValueError(f"expected one tensor {_TENSOR_NAME!r} of BF16")
     except (safetensors.SafetensorError, KeyError, ValueError) as error:
         raise ValueError(f"{name}: not a usable .safetensors file: {error}") from None
+
+    # The values are the last bytes of the file, so they can be viewed in place.
     nbytes = len(tensor["data"])
     return np.frombuffer(data, np.uint16, offset=len(data) - nbytes).reshape(tensor["shape"])
 

@@ -71,25 +71,36 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     except UserError as error:
         return [Problem(RECORD_NAME, None, str(error))]
     manifest = record.manifest
+
+    # A clip with a sample in the tar has the outcome `kept` in the ledger of the base.
     base = _LayerChecker(dataset_dir, BASE_LAYER, RECORD_NAME, record, "kept", _get_base_remedy(record))
     layers, problems = _load_layers(dataset_dir, record)
+
+    # `manifest` summarises the list of input clips. Its stated number of blocks must be the one that follows from its
+    # row counts.
     if manifest.block_clips < 1 or manifest.blocks != manifest.blocks_of_clips:
         message = f"{manifest.clips} clips do not make {manifest.blocks} blocks of {manifest.block_clips}"
         problems.append(Problem(RECORD_NAME, None, message))
     for layer in (base, *layers):
         problems += layer.check_record(manifest.blocks)
+
+    # Check the parts, on a Ray cluster if one is allowed. Their total size decides whether that is worth it.
     parts = range(manifest.blocks)
     nbytes = sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
     for part_problems in map_large_parts(
         [dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes
     ):
         problems += part_problems
-    # A run that adds clips may have written some of their blocks.
+    # An unfinished run that adds clips may have written some of their blocks, which are not stray files. `in_work`
+    # returns the record of that run, or else `record` itself.
     num_blocks = manifest.blocks
     try:
         num_blocks = record.in_work(dataset_dir).manifest.blocks
     except UserError as error:
         problems.append(Problem(NEXT_RECORD_NAME, None, str(error)))
+
+    # Check the rest: the analysis (intermediate results of curation), the other side files, the catalogue (a cache of
+    # small tables), and files that should not be there.
     problems += [*check_analysis(dataset_dir, record, base.remedy), *_check_side_files(dataset_dir, record)]
     return [
         *problems,
@@ -103,6 +114,10 @@ def _check_part(
 ) -> list[Problem]:
     """Check one part in all layers, and return its problems. This may run on any node of the cluster."""
     fragment, problems = base.check_part(part)
+
+    # A block has one row for each clip of the manifest (the list of input clips), plus its further windows. A *repack*
+    # copies samples into new parts, possibly filtered and shuffled. There, every row counts, and a further window need
+    # not follow its clip.
     expected_clips = record.manifest.block_rows(part)
     num_clips = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
     if fragment and num_clips != expected_clips:
@@ -111,6 +126,8 @@ def _check_part(
     if fragment and not record.repacked and fragment.first_misplaced_window:
         message = f"the row of {fragment.first_misplaced_window}, a further window, does not follow the row of its clip"
         problems.append(Problem(base.fragment_file(part), None, message))
+
+    # The ledger of a further layer has one row for each sample of the base, whether it was encoded or not.
     for layer in layers:
         layer_fragment, layer_problems = layer.check_part(part)
         problems += layer_problems
@@ -277,6 +294,8 @@ class _LayerChecker:
             problems.append(Problem(file, None, f"has {len(clips)} rows, but its metadata says {stated_rows}"))
         if len(set(clips)) != len(clips):
             problems.append(Problem(file, None, "lists a clip more than once"))
+
+        # `shard_sample` is the position of a row's sample in the tar.
         sample_rows = [row for row, outcome in enumerate(outcomes) if outcome == self.done]
         if [positions[row] for row in sample_rows] != list(range(len(sample_rows))):
             problems.append(Problem(file, None, f"the {self.done} clips are not numbered 0, 1, 2, … in shard_sample"))
@@ -301,11 +320,16 @@ def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_LayerChecker], 
 def _check_side_files(root: Path, record: DatasetRecord) -> list[Problem]:
     """Return the problems of the files beside the tars and the ledger, such as captions, people and review decisions."""
     problems = []
+
+    # A file is lost if it is missing although `inventory.json` lists it. `command` and `advice` say how to make it
+    # again.
     with suppress(UserError):  # The check of the unreadable file reports this error below.
         problems += [
             Problem(file, None, str(LostFile.of(root, file, kind.command, kind.advice)))
             for kind, file in find_lost_files(root)
         ]
+
+    # `kind.check` is not a function if the files are checked elsewhere in this module, or not at all.
     for kind in DATASET_FILE_KINDS:
         try:
             kind_problems = list(kind.check(root, kind.name, record)) if callable(kind.check) else []
@@ -324,6 +348,8 @@ def _check_side_files(root: Path, record: DatasetRecord) -> list[Problem]:
 
 def _get_base_remedy(record: DatasetRecord) -> str:
     """Return the advice to run the command that made this dataset again."""
+    # Two commands make a dataset from another, and note that in its configuration. `shards repack` sets what `repacked`
+    # tests, and `apply` sets `redecided_from`.
     command = "curate"
     if record.repacked:
         command = "shards repack"
@@ -340,6 +366,8 @@ def _check_stray_files(
     A folder that cannot be listed is reported too, unless the dataset has no blocks.
     """
     known_paths = base.list_known_files(num_blocks).union(*(layer.list_known_files(num_blocks) for layer in layers))
+
+    # This file declares the samples' format to Hugging Face's `datasets`.
     known_paths.add(root / SHARD_FOLDER / SHARDS_CARD_NAME)
     # If the record of a layer cannot be trusted, its files are not known, so none of them can be called unexpected.
     untrusted_layers = set(layer_names(root)) - {layer.name for layer in layers}
@@ -348,6 +376,9 @@ def _check_stray_files(
         known_paths |= {layer_record_path(root, name) for name in layer_names(root)}
         known_paths |= {root / LAYERS_FOLDER / name for name in layer_names(root)}
         folders += [root / LAYERS_FOLDER, *(root / LAYERS_FOLDER / layer.name for layer in layers)]
+
+    # In the dataset folder itself, only leftovers are reported. The files that file browsers create are ignored
+    # everywhere.
     for folder in (root, *folders):
         try:
             paths = sorted(path for path in folder.iterdir() if path.name not in FILE_BROWSER_FILES)

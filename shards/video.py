@@ -77,6 +77,8 @@ def _decode_audio(video: bytes, rate: int) -> np.ndarray:
         if container.streams.audio:
             resampler = av.AudioResampler("fltp", rate=rate)
             num_written = 0
+
+            # The final None flushes the resampler.
             for frame in itertools.chain(container.decode(audio=0), [None]):
                 for block in resampler.resample(frame):
                     mono = block.to_ndarray().mean(0)[: len(audio) - num_written]

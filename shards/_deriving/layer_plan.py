@@ -119,6 +119,9 @@ def resumed(
             f"layer {layer!r} was encoded with other settings; {remedy}, or undo the changes:\n"
             + "\n".join(f"  {change}" for change in changes)
         )
+
+    # A layer's `base` is the checksum of the dataset that it was made from, which changes when clips are added. After
+    # that, the layer is no longer complete.
     if before is not None and before.base == base.checksum:
         record = record.model_copy(
             update={"complete": before.complete, "shards": before.shards, "ledger": before.ledger}
@@ -126,7 +129,8 @@ def resumed(
     done_parts = frozenset(
         part for part in range(base.manifest.blocks) if layer_ledger_path(dataset, layer, part).is_file()
     )
-    # What was made before clips were added to the base is still valid.
+    # A fragment stores `run`, a hash of the settings' fingerprint and the dataset's checksum. What was made before
+    # clips were added is still valid, so the earlier checksums in `continues` are accepted too.
     valid_runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
     for part in sorted(done_parts):
         if fragment_run(dataset, layer, part) not in valid_runs:

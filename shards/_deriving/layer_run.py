@@ -6,7 +6,11 @@ keeps other drivers from writing the same layer.
 
 Each sample goes to a worker. When all samples of a part are done or have failed, the run writes the part's tar and then
 its *ledger fragment*, the table of outcomes, which commits the part. :mod:`faceloom.runtime.engine` handles calls, lost
-workers and memory.
+workers and memory. It calls back into the runner for an item's id, the outcome of a failed item, and the writing of a
+part.
+
+A layer's *record* is the JSON file that lists its tars, with the *fingerprint* of its settings. The dataset's own
+record has a checksum that changes when clips are added, or removed by a *takedown*.
 """
 
 import hashlib
@@ -41,11 +45,21 @@ AGAIN = "delete the ledger fragment of its part and run the same command again"
 
 
 class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
-    """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to."""
+    """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to.
+
+    The base class provides ``_output``, which is the dataset folder, and ``_watch``, a context manager that holds the
+    lease.
+
+    Args:
+        plan: The dataset, the new layer's ``record``, and the parts that are already ``done``.
+        workers: The initial number of workers, which a subclass uses in :meth:`_engine`.
+        report: Called to display the progress.
+    """
 
     _command: str
     """The name of the command, for the lease, the log and the metrics."""
     _label = "encoded"
+    """The outcome under which successful samples are counted."""
 
     def __init__(self, plan: PlanT, workers: int, report: Callable[[Progress], None]) -> None:
         lease = lease_for_writing(plan.dataset, self._command, plan.record.layer)
@@ -91,6 +105,8 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
 
         if len(plan.done) < len(plan.parts):
             self._engine().run()
+
+        # Raise if the lease was lost meanwhile, because another driver may then be writing this layer.
         self._watch.check()
         self._remove_temporaries()  # A writer may have died with its node.
         self._complete_record()
@@ -107,6 +123,8 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
         root = str(self._output.absolute())
         record = self._plan.record
+
+        # `apply_placement` keeps the task off barred nodes, and on the preferred node if there is one.
         return apply_placement(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
 
     def _make_deputy(self) -> Self:
@@ -153,6 +171,7 @@ def _write_part(
         payloads: A reference to the encoded fields of each sample that did not fail. They are fetched one at a time.
         run: Identifies the settings and the base, for the fragment's metadata.
     """
+    # Write nothing from a node that has not yet passed the check of what the run needs, such as access to the dataset.
     refuse_unchecked_node()
     encoded_ids = [result.clip_id for result in results if result.failure is None]
     folder = location(root)

@@ -67,5 +67,8 @@ def failed(root: Path, sample: BaseSample, stage: str, error: Exception) -> Enco
     """
     # Leave out the path of the dataset, which changes when the dataset is copied.
     message = message_of(error).replace(f"{root}/", "")
+
+    # `of_item` says that the sample is certainly to blame, and not the worker. That holds for damaged bytes and for a
+    # video that cannot be decoded.
     failure = Failure.of(error, stage, message, of_item=isinstance(error, DamageError | av.FFmpegError))
     return Encoded(sample.clip_id, failure)

@@ -70,6 +70,8 @@ class DatasetFiles:
                 f"`faceloom shards repack {quote_path(root)} --out DIR`, or in Python give "
                 "the dataset a cache (a folder and a size)"
             )
+
+        # The output folder of `faceloom build` has its dataset in a subfolder.
         if is_build(self.root):
             self.root = self.name(DATASET_FOLDER)
 
@@ -98,6 +100,9 @@ class DatasetFiles:
     def has_ranges(self) -> bool:
         """Whether the storage supports range requests. Some web servers do not, which is logged as a warning."""
         system, path = file_system(self.name(self._record))
+
+        # Only web servers are probed, by asking for one byte. fsspec's file system for them lists both `http` and
+        # `https`.
         if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=0, end=1)) == 1:
             return True
         logger.warning(
@@ -182,6 +187,10 @@ class DatasetFiles:
         """
         if not (others or replaced or (dropped and self._may_be_reviewed())):
             return {}
+
+        # `read_left_out` returns the samples outside a *scope*. `not_dropped` lacks the replaced samples, the dropped
+        # ones and their worse copies. `training` also lacks the others. With `reviewed=False`, drops do not count in
+        # either.
         rows = SampleTable(location(self.root), reviewed=dropped).read_left_out("training" if others else "not_dropped")
         return group_ids_by_part(rows)
 
@@ -192,6 +201,9 @@ class DatasetFiles:
         """
         if "://" not in self.root or self._has_remote_file(DECISIONS_NAME):
             return True
+
+        # The inventory lists the files that a dataset must have. If it names the decisions, they are lost, which the
+        # full reader reports.
         system, path = file_system(self.root)
         return self._has_remote_file(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch_bytes(
             system, f"{path}/{INVENTORY_NAME}"
@@ -229,6 +241,9 @@ def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
         None if there is no such checksum, or if ``begun`` has the current one.
     """
     candidates = [*begun, base._checksum_before_history] if UNNAMED in begun else begun
+
+    # `begun` may also have the checksums of the run's other datasets. The keys of `grown_from` are those earlier
+    # versions of this one that a reader can still reconstruct.
     earlier_checksum = next((checksum for checksum in candidates if checksum in base.grown_from), None)
     return None if earlier_checksum is None or base.checksum in begun else earlier_checksum
 
@@ -259,6 +274,9 @@ def load_records(
             record, is_moving = origin.read_record(root)
         except Exception:  # every fsspec backend has its own exceptions
             raise error from None
+
+        # `removals` lists the dataset's takedowns. `has_next` is still set only if the prepared record could not be
+        # read from `next/`, in which case another attempt would not help.
         if not record.removals or record.has_next:
             raise
         return *_load_from_root(root, layers, begun, is_moving=is_moving), is_moving
@@ -285,6 +303,8 @@ def _load_from_root(
                 continue  # It is reported below, as for a local dataset.
             except Exception as error:  # every fsspec backend has its own exceptions
                 raise UserError(f"cannot read {root.rstrip('/')}/{file}: {error}") from error
+        # `UnfinishedReplacement` means that the copied record announces prepared files in `next/`, which the temporary
+        # folder does not have.
         try:
             return _load_in_folder(folder, layers, begun)
         except UnfinishedReplacement:

@@ -6,6 +6,15 @@ positions of the removed samples. From these, a reader reconstructs the dataset 
 
 A takedown prepares its files in the folder ``next/``, and then moves them into place. Until it has finished, a tar may
 be in either location.
+
+Each takedown in the record has these fields:
+
+- ``base`` is the dataset's checksum before the takedown, which changed it.
+- ``rewritten`` has an entry for each rewritten *layer* (group of sample fields) of a *part* (block of clips). Its
+  ``tars`` are the old and the new tar, or empty if the tar lost no sample. Its ``rows`` map the hashed id of each
+  removed sample to its position in the old tar. Its ``ledger`` is the former sha256 of the part's table of per-clip
+  results.
+- ``doubtful`` has the hashed ids of samples that stay in the tars, but may show the removed person.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -65,6 +74,8 @@ class TakedownGaps:
         """Return the record of ``layer`` with the tars and ledger checksums that it listed before the takedowns."""
         shards = {file.part: file for file in record.shards}
         ledger = dict(enumerate(record.ledger))
+
+        # Undo the rewrites, the latest first. Those of parts that `record` does not list are ignored.
         for rewrite in reversed(self._rewritten):
             if rewrite.layer == layer and rewrite.part in ledger:
                 ledger[rewrite.part] = rewrite.ledger
@@ -77,6 +88,7 @@ class TakedownGaps:
 
         The path in ``next/`` comes first if the tar may still be there. Pass the result to :func:`read_first_available`.
         """
+        # A tar may have been rewritten several times.
         while file in self._rewrite_by_old_tar:
             file = self._rewrite_by_old_tar[file].tars[1]
         if file not in self.moving:
@@ -94,6 +106,9 @@ class TakedownGaps:
         while file in self._rewrite_by_old_tar:
             rewrites.append(self._rewrite_by_old_tar[file])
             file = rewrites[-1].tars[1]
+
+        # Undo the rewrites, the latest first. Positions refer to the old tar, so they must be inserted in ascending
+        # order.
         for rewrite in reversed(rewrites):
             for id_hash in sorted(rewrite.rows, key=rewrite.rows.__getitem__):
                 restored_keys.insert(rewrite.rows[id_hash], GAP + id_hash)
@@ -102,6 +117,7 @@ class TakedownGaps:
 
 def list_removals(record: DatasetRecord, since: str) -> list[_TakedownEntry]:
     """Return the takedowns since the dataset had the checksum ``since``. The list is empty if it never had that checksum."""
+    # `continues` lists the dataset's earlier checksums, oldest first.
     later_checksums = set(record.continues[record.continues.index(since) :]) if since in record.continues else set()
     return [removal for removal in record.removals if removal.base in later_checksums]
 

@@ -3,7 +3,11 @@
 A *layer* is a group of sample fields with its own tars. Curation writes the *base* layer, and other layers may lack
 some of its samples. A *part* is a block of consecutive clips, with one tar per layer. A *record* is the JSON file that
 lists the tars of a layer. A *takedown* removes samples from a dataset, and leaves *gaps* in the numbering of readers
-that began earlier.
+that began earlier. A gap has a placeholder key instead of a clip id.
+
+A dataset's checksum changes when clips are added or taken down. A resumed run must keep its numbering, so it sees the
+dataset as it was at the checksum that it began with. A *fingerprint* is a hash of the settings and weights that made a
+layer.
 """
 
 import hashlib
@@ -134,6 +138,8 @@ class Join:
                 the expected fingerprint.
             DamageError: If an index that is needed is not as it was written.
         """
+        # `is_moving` says that a takedown is still moving its new tars into place. Copies of the tars that takedowns
+        # have replaced must not stay in the cache.
         base, layer_records, is_moving = load_records(files.root, layers, begun)
         evict_replaced_files(files.cache, base.removals)
         if not base.complete:
@@ -164,6 +170,8 @@ class Join:
         latest = base.checksum
         checksum = find_earlier(base, begun) or latest
         gaps = TakedownGaps.find(base, checksum, is_moving=is_moving)
+
+        # `grown_from` maps earlier checksums to the number of blocks at that time. It does not have the current one.
         if (num_blocks := base.grown_from.get(checksum)) is not None:
             base = gaps.restore_record(base.model_copy(update={"shards": base.shards[:num_blocks]}), BASE_LAYER)
             for name, layer_record in layer_records.items():
@@ -178,8 +186,13 @@ class Join:
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in layer_records.items())]).encode()
         ).hexdigest()
+
+        # `_replacements` lists the sets of clips that were processed again or left the input list.
+        # `_checksum_before_history` is the checksum before the first recorded change, or None if there is none.
         is_revised = bool(base._replacements)
         has_history = base._checksum_before_history not in (None, checksum)
+
+        # `sizes` starts empty, and is filled in by `_with_part_sizes`.
         return cls(
             files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history
         )._with_part_sizes()
@@ -226,6 +239,8 @@ class Join:
             DamageError: If the index is not as it was written.
             UserError: If the tar lacks one of the fields.
         """
+        # A takedown may have rewritten the tar. `locate` gives its present version once for each path that it may have,
+        # with the final path last.
         current_files = self.gaps.locate(file)
         data = read_first_available(current_files, self.files.read_index)
         file = current_files[-1]

@@ -53,6 +53,8 @@ def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
     names = _list_files(url, wanted)
     file_cache = shared_cache()
     logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, file_cache.folder)
+
+    # `file()` only picks an unused path in the scratch space. The folder below it keeps the name of the remote one.
     folder = _get_process_scratch().file() / PurePosixPath(url).name
     _link_cached_copies(url, names, folder, file_cache, _pinned_descriptors)
     return folder

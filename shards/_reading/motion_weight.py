@@ -62,6 +62,8 @@ def motion_weight(
         F8 = F
     else:
         peak = F.max(axis=(1, 2), keepdims=True) if variant == "norm_frame" else max(p995, 1.0)
+
+        # The maximum of a frame without any flow is 0, so cells without flow are divided by 1 instead.
         F8 = 255 * np.minimum(F / np.where(F > 0, peak, 1), 1)
     weights: Weights = np.clip(F8 / 255 + np.float32(delta), 1, 1 + np.float32(delta)).astype(np.float32)
     if variant == "face":

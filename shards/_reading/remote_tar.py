@@ -18,6 +18,8 @@ class RemoteTar:
     """One remote tar, from which members are fetched.
 
     Args:
+        files: The access to the dataset's storage.
+        file: The dataset's entry for the tar, with its relative path (``file``), its size and its sha256.
         keep: Whether to store fetched ranges in the cache, for later epochs.
     """
 

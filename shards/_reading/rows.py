@@ -1,5 +1,8 @@
 """Parse the index of one tar into compact arrays that say where the requested fields are.
 
+The index is a Parquet table with one row per tar member, which is one field of one sample. ``key`` is the sample's clip
+id, and ``dtype`` and ``shape`` are null unless the field is an array.
+
 The arrays take a few dozen bytes per sample and field. A dataset of 10⁵ tars has gigabytes of indexes, and an epoch
 visits each tar once. So a reader parses the index of a tar when it gets to it (2 ms for 256 samples of 16 fields), and
 keeps only the indexes that it has used recently.
@@ -75,6 +78,9 @@ def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
         rows = table.filter(pc.equal(field_names, name)).combine_chunks()
         if len(rows) != len(sample_rows):
             raise KeyError(name)
+
+        # An empty tar has no row to take the type from, so it comes from the schema. `reshape` cannot infer a length
+        # for it either.
         shape = None
         dtype = rows.column("dtype")[0].as_py() if len(rows) else FIELDS[name].dtype
         if dtype is not None:

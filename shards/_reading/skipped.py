@@ -3,6 +3,9 @@
 A reader skips the samples that a reviewer has *dropped*, and those that were *replaced* because their clip was
 processed again. Training also leaves out worse copies of the same footage, and people who were not chosen. A run stores
 the list, because the dataset may be reviewed before the run has ended. A *part* is a block of consecutive clips.
+
+A dataset's checksum changes when clips are added, or removed by a *takedown*. A :class:`Join` is a reader's view of the
+dataset. Its ``base`` is the checksum at the start of the run, and ``latest`` is the one when the dataset was opened.
 """
 
 from collections.abc import Mapping
@@ -27,6 +30,8 @@ def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples |
     """
     if begun is not None and join.base in begun:
         return {int(part): clips for part, clips in begun[join.base].items()}
+
+    # The dataset is unchanged, so its present tables apply. `is_revised` says whether it has any replaced samples.
     if join.base == join.latest:
         return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
     # The dataset has changed since the run began. Ignore the new blocks, and the samples that are left out only since a

@@ -1,8 +1,11 @@
 """Notice takedowns while a dataset is being read, and clear the removed data from the reader's cache.
 
 A *takedown* removes footage or a person from a dataset, by rewriting the affected tars. The removed samples leave
-*gaps* in the reader's numbering. The watcher polls the checksum of ``dataset.json``, and also checks it when a read
-fails.
+*gaps* in the reader's numbering. The watcher polls the checksum of ``dataset.json``, which every takedown changes, and
+also checks it when a read fails.
+
+:class:`TakedownGaps` is immutable. Its ``removals`` are the takedowns since the run began, oldest first, and its
+``hashes`` identify the samples to skip. ``moving`` has the new tars that a takedown is still moving into place.
 """
 
 import logging
@@ -61,6 +64,7 @@ class TakedownWatcher:
 
     def poll_gaps(self) -> TakedownGaps:
         """Return the gaps, after checking the dataset if the last check is at least :data:`LOOK_S` old."""
+        # A negative age means that the clock was set back, which also causes a check.
         if not 0 <= time() - self._looked < LOOK_S:
             self._refresh_if_stale(time() - LOOK_S)
         return self.gaps
@@ -75,6 +79,8 @@ class TakedownWatcher:
             try:
                 return read(gaps)
             except (DamageError, UserError, OSError) as error:
+                # Check for a takedown at once, unless another thread has just found one or this error is known. If the
+                # gaps are still the same object afterwards, the error is real. Otherwise the loop reads again.
                 if self.gaps is gaps and str(error) not in self._faults:
                     self._refresh_if_stale(time())
                 with self._locks[os.getpid()]:
@@ -103,6 +109,7 @@ class TakedownWatcher:
 
     def _update(self) -> None:
         """Read the dataset's record if it may have changed, add new takedowns to the gaps, and evict the replaced files."""
+        # The end of a move does not change the checksum, so the whole record is read while one is under way.
         if not self.gaps.moving and origin.has_checksum(self._root, self._seen):
             return
         record, is_moving = origin.read_record(self._root)
@@ -131,6 +138,8 @@ def evict_replaced_files(cache: ShardCache | None, removals: Iterable[_TakedownE
     replaced.
     """
     if cache is not None and (rewrites := [rewrite for removal in removals for rewrite in removal.rewritten]):
+        # Cached copies are named by their sha256. `tars` is the old and the new tar, or empty, and `ledger` is the
+        # digest of the old fragment (the table of a block's per-clip results).
         old_digests = {
             sha256 for rewrite in rewrites for tar in rewrite.tars[:1] for sha256 in (tar.sha256, tar.index_sha256)
         }

@@ -30,8 +30,8 @@ from faceloom.storage._whole_files import file_names, file_sizes, make_folder, r
 
 ANALYSIS_FOLDER = "analysis"
 VERSION = 1
-"""The version of the folder's layout. A table that changes increases its own revision instead, which is part of the key
-of its rows.
+"""The version of the folder's layout. It does not change with the content of a table, because the code that makes a
+table puts its own revision number into the key of the rows.
 """
 EXPORT_TABLE = "export"
 """The table with the checksums of exported files. It is written after its block is committed, so no record lists it. It
@@ -353,6 +353,8 @@ class BlockAnalysis:
                 continue
             buffer = pa.BufferOutputStream()
             with _open_writer(buffer, file.schema_arrow) as writer:
+                # Write what the table's function has left of a row group. Without a function, write the whole group
+                # unless its clip is removed.
                 for group in groups:
                     if len(rows := filtered_groups.get(group, () if group in removed_groups else read_group(group))):
                         writer.write_table(rows)

@@ -3,6 +3,10 @@
 The analysis has several tables and one record for each *block*, a run of clips that is committed by writing its
 fragment of the ledger (the table of per-clip results). A block's number is called ``part``. A block without any
 analysis is fine, but one with an incomplete analysis is a problem.
+
+The records lie directly in the folder ``analysis``, and each table has a subfolder. A record lists the sha256 of its
+block's tables and ledger fragment. The *export table*, with the checksums of exported files, is written after its block
+is committed, so no record lists it.
 """
 
 from collections.abc import Iterator
@@ -62,6 +66,7 @@ def _iter_faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tu
         yield from faults
 
     # Look for files that should not be there.
+    # `folders[0]` holds the records, and each of the others is named after its table.
     for folder in folders:
         for path in (folder / name for name in sorted(file_names(folder))):
             if is_temporary(path):

@@ -3,6 +3,9 @@
 There is one file per *part*, a block of clips that are committed together. Its columns are joined by clip id to the
 *ledger*, the table of per-clip results. ``faceloom captions`` writes these files beside finished shards. When samples
 are copied into new shards, the captions also go into their ``meta.json``.
+
+The *catalogue* caches the small tables of many parts in a few files. It knows that its copy is current by a *version*
+string for each part. The *inventory* lists the files that a dataset must have, so that their loss is noticed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -110,6 +113,8 @@ class StoredCaptions:
             tables = self._catalogue.read_blocks(CAPTIONS, parts, otherwise=self._read_files)
         else:
             tables = self._read_files(parts)
+
+        # Both routes mark a part without a file by a table that has only the column `clip_id`.
         return (table if "caption" in table.column_names else None for table in tables)
 
     @cached_property
@@ -121,6 +126,7 @@ class StoredCaptions:
         """Yield the table of each part from its own file. A part without a file gives an empty table with only
         ``clip_id``.
         """
+        # Read as many parts at a time as one file of the catalogue holds, so that not all tables are in memory at once.
         for start in range(0, len(parts), VOLUME_BLOCKS):
             yield from map_parts(
                 self._root, partial(_make_part_table, self._root), parts[start : start + VOLUME_BLOCKS]
@@ -172,7 +178,7 @@ def _list_versions(root: Path, record: DatasetRecord) -> list[str]:
 
 
 CAPTIONS = CatalogueTable("captions", 1, _make_part_table, _list_versions)
-"""Declares how the catalogue caches the captions."""
+"""Declares how the catalogue caches the captions. The 1 is a revision, to be increased if the cached rows change."""
 
 
 def with_caption(meta: bytes, caption: Caption) -> bytes:

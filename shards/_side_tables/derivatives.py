@@ -68,6 +68,8 @@ class Derivative(SealedRecord):
     @property
     def name(self) -> str:
         """The name of the entry's file in ``derivatives/``."""
+        # An entry with the same identity replaces the old one. That of a repack includes the dataset's id, so a new
+        # repack at the same path gets an entry of its own.
         identity = os.fsencode(
             f"{self.kind} {self.relative or self.path} {self.dataset_id if self.kind == 'repack' else ''}{self.through or ''}"
         )
@@ -91,6 +93,7 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
     """
     file = root / DERIVATIVES_FOLDER / derivative.name
     try:
+        # Keep an existing entry if it is equal, or must not be replaced.
         with suppress(FileNotFoundError, PermissionError):
             if read_bytes(file) == derivative.to_bytes() or not replaces:
                 return

@@ -10,6 +10,10 @@ names nothing to import.
 
 The parts of ``measures/search`` also hold an embedding vector for each sample. Each saved search *phrase* is a column
 that is computed from these vectors when it is read.
+
+A dataset's record, passed as ``base``, has a checksum that changes when clips are added or removed, and lists its
+earlier checksums in ``continues``. The *catalogue* caches the small tables of many parts in a few files. It notices a
+change to a part by a *version* string, which here is the sha256 of the part's file.
 """
 
 import hashlib
@@ -153,6 +157,8 @@ class MeasureRecord(SealedRecord):
             changes: Maps the name of a column to its new phrase, or to None to remove it.
         """
         phrases = {name: phrase for name, phrase in sorted({**self.phrases, **changes}.items()) if phrase}
+
+        # The columns of all phrases are declared anew, and come before the stored columns.
         columns = [
             MeasureColumn(
                 name=name, kind="number", unit="log-odds", meaning=f'how well the picture fits "{phrase.text}"'
@@ -207,6 +213,8 @@ class MeasureRecord(SealedRecord):
         name = f"{MEASURES_FOLDER}/{self.name}"
         resume_advice = "run the same `faceloom measure` command again"
         replace_advice = f"{resume_advice}, with --replace"
+
+        # The search vectors are made by another command.
         if self.has_vectors:
             resume_advice = replace_advice = f"run `faceloom add DATASET {SEARCH_MEASURE}` again"
         if not self.complete:
@@ -320,6 +328,9 @@ def _declare_vectors_table(record: MeasureRecord) -> CatalogueTable:
     It is separate from the table of values, whose readers would otherwise have to fetch a hundred times as much.
     """
     name = f"vectors_{record.name}"
+
+    # The arguments are the name, the revision of the cached rows, the function that reads one part, and the function
+    # that lists the parts' versions.
     return CatalogueTable(name, 1, lambda folder, part, _: _read_file(folder, record, part), lambda *_: record.parts)
 
 
@@ -329,7 +340,11 @@ def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, Catal
     The catalogue omits the blocks that were added after the measure ran.
     """
     base = DatasetRecord.load(root)
+
+    # The catalogue takes the number of blocks from `ledger`, which has one checksum per block.
     measured_base = base.model_copy(update={"ledger": base.ledger[: len(record.parts)]})
+
+    # The cached values include the scores of the phrases, so the versions must change with the phrases too.
     phrases_hash = fingerprint(**record.model_dump(mode="json", include={"phrases"})) if record.phrases else ""
     versions = [sha256 + phrases_hash for sha256 in record.parts]
     extract = CatalogueTable(
@@ -397,6 +412,8 @@ def join_measure_values(rows: pa.Table, values: pa.Table) -> pa.Table:
     An existing column of the same name is replaced.
     """
     value_indices = pc.index_in(rows["clip_id"], values["clip_id"].combine_chunks())
+
+    # The first column is `clip_id`.
     for name in values.column_names[1:]:
         rows = rows.drop_columns([name] if name in rows.column_names else []).append_column(
             name, values[name].take(value_indices)
@@ -418,6 +435,8 @@ def write_parts(
         pa.chunked_array(clips, pa.string()), values["clip_id"].combine_chunks()
     ).combine_chunks()
     values = values.combine_chunks()
+
+    # `value_indices` has the row in `values` of each clip, part after part, and null for a clip without values.
     for part, end in enumerate(np.cumsum([len(part_clips) for part_clips in clips]).tolist()):
         write_part(root, record, part, values.take(value_indices[end - len(clips[part]) : end].drop_null()))
     return record.seal(root, base)
@@ -440,6 +459,8 @@ def remove_measure_rows(root: Path, into: Path, gone: pa.Array, others: Containe
         remove_temporaries(folder)
         part_by_file_name = {f"{part_name(part)}.parquet": part for part in range(len(record.parts))} if record else {}
         part_hashes = list(record.parts) if record else []
+
+        # Only then is it certain that each file has the clips of the ledger's part with the same number.
         follows_ledger = record is not None and record.complete and record.matches_dataset(DatasetRecord.load(root))
         for path, source in parquet_sources(part_tables(folder, but=others if follows_ledger else ())):
             try:

@@ -5,6 +5,10 @@ the *ledger* (the table of per-clip results), because it changes when footage is
 the dataset's checksum nor the layers that depend on it. It holds no face embeddings: those stay in the stored analysis.
 
 The option ``--person`` *chooses* some people. Only their samples then reach exports and training.
+
+Reviewers can name and merge people, and *split* lanes off into a new person. The table then shows the reviewed people,
+keeps the automatic result in the :data:`PRE_REVIEW_COLUMNS`, and notes in its metadata which decisions it reflects. The
+*inventory* lists the files that a dataset must have, so that their loss is noticed.
 """
 
 from collections.abc import Mapping
@@ -51,7 +55,10 @@ SCHEMA = pa.schema(
 """The columns of the table, which has one row per lane.
 
 - ``clip_id`` is the id of the clip in the manifest (the input list), or of the piece into which a long clip was split.
+- ``part`` is the number of the block of clips that has the clip. ``dataset`` and ``source_key`` name its video or
+  photo.
 - ``lane``, the times and ``face`` mean the same as in the ledger's stretches (its time spans with one outcome).
+  ``lane`` numbers the faces of a shot in reading order, and ``face`` is a box x0, y0, x1, y1 in fractions of the frame.
 - ``track`` is null for a lane without samples.
 - ``person_name`` is the name that a reviewer gave. Otherwise it is a ``person_id`` from the user's list, prefixed with
   its dataset: ``set/anna``.
@@ -117,6 +124,8 @@ def make_lane_keys(people: pa.Table) -> pa.Array:
     """
     face = people["face"].combine_chunks()
     box_coordinates = [pc.list_element(pc.fill_null(face, [0.0] * 4), side) for side in range(4)]
+
+    # The time is rounded to milliseconds, and the box to thousandths of the frame. A missing box counts as zeros.
     rounded_numbers = (
         pc.round(pc.multiply(column, 1000)).cast(pa.int64()).cast(pa.string())
         for column in (people["t0_s"], *box_coordinates)
@@ -138,6 +147,7 @@ def encode_people(people: pa.Table, base: str) -> pa.Buffer:
 
     The result is an Arrow buffer, which a Ray task can return without a copy, unlike ``bytes``.
     """
+    # Keep only the choice and the two keys that describe the applied review decisions.
     metadata = {
         key: value
         for key, value in _get_metadata(people).items()
@@ -183,6 +193,9 @@ def mark_chosen_people(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | No
     people = with_columns(
         people, **{name: pc.is_in(people[id_column], chosen) for name, id_column in id_column_by_flag.items()}
     )
+
+    # A chosen id that the automatic result lacks comes from a split. The column of flags from before the review cannot
+    # record it, so it goes into the metadata.
     split_ids = (
         set(chosen.to_pylist()) - set(people[PRE_REVIEW_COLUMNS["person"]].unique().to_pylist())
         if is_reviewed(people)
@@ -207,6 +220,7 @@ def join_people_columns(rows: pa.Table, people: pa.Table) -> pa.Table:
 
     A column that ``rows`` already has is left as it is.
     """
+    # A row without a track id is looked up by the id of its clip.
     lane_indices = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
     for name in COLUMNS:
         if name not in rows.column_names:  # a user's own measure may have made one

@@ -1,7 +1,7 @@
 """Read selected rows and columns of ``people.parquet``, which can be too large to load whole.
 
 The table says which person each *lane* shows. A lane is one face tracked through one shot, and a *track* is a lane that
-has samples.
+has samples. The file is *lost* if it is missing although the dataset's inventory lists it.
 """
 
 from collections.abc import Iterator
@@ -22,6 +22,7 @@ from faceloom.storage.location import is_remote
 
 def has_people(root: Path) -> bool:
     """Return whether the dataset has ``people.parquet``. Raise :class:`UserError` if it must have one, but has lost it."""
+    # The first test is cheap. For a missing file, the second consults the inventory, and raises if the file is lost.
     return has_file(root, PEOPLE_NAME) or open_dataset_file(root, PEOPLE_NAME, PEOPLE_REPAIR_COMMAND) is not None
 
 
@@ -60,6 +61,8 @@ def read_reviewed_tracks(root: Path) -> pa.Array:
 
     Such a decision takes precedence over the names in the user's list of clips.
     """
+    # Only a reviewed table has this column of flags, so look at the schema first. Fetching no columns of a remote file
+    # is enough for that.
     try:
         path = root / PEOPLE_NAME
         is_reviewed = REVIEWED_COLUMN in pq.read_schema(fetch_columns(path, []) if is_remote(path) else path).names

@@ -9,6 +9,8 @@ Other terms:
 
 - A *source* is a video or photo. The *manifest* lists the clips to process, and the *ledger* holds their results.
 - A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- A *derivative* is anything that was made from a dataset, such as an export or a training run.
+- The *inventory* lists the files that a dataset must have, so that the loss of a receipt is noticed.
 """
 
 import hashlib
@@ -46,7 +48,13 @@ COLUMNS = (
     *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
     "file_checksum",
 )
-"""The columns of the ledger by which a removed clip is recognised. A manifest has some of them."""
+"""The columns of the ledger by which a removed clip is recognised. A manifest has some of them.
+
+``dataset`` names the collection that the footage comes from, and ``source_key`` the source within it. ``of_clip`` is
+set in the row of a clip's further sample, and is the id of that clip. ``person_id`` names the person in the clip, and
+``may_show`` a person who may be in it. ``file_checksum`` is the video's ``size:crc32c``, followed by ``+`` and that of
+a separate audio file, if there is one.
+"""
 _PERSON_COLUMNS = "person_id", "may_show"
 
 
@@ -223,6 +231,8 @@ class KeptOut:
             checksum: The video's ``size:crc32c``.
             source: Its present name, as ``DATASET/NAME``.
         """
+        # A source that is barred under this very name lets nothing back in. Otherwise, see `make_content_keys` for the
+        # three kinds.
         if key_of("source", source) in self.keys:
             return False
         is_known = key_of("known", f"{checksum} {source}") in self.keys
@@ -267,12 +277,15 @@ def _iter_clip_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     for column in ("clip_id", "of_clip"):
         if clip.get(column):
             yield "clip", clip[column]
-    # A file with the same bytes (`duplicate_of`) counts as the same source.
+    # A file with the same bytes (`duplicate_of`) counts as the same source. A closed source bars only clips that have
+    # not been processed yet, which have a `path` but no `outcome`.
     source_kinds = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
     for kinds, columns in ((source_kinds, ("source_key", "duplicate_of")), (("person",), _PERSON_COLUMNS)):
         for kind, column in product(kinds, columns):
             if clip.get(column):
                 yield kind, f"{clip.get('dataset')}/{clip[column]}"
+
+    # The path of a file in an archive is `ARCHIVE!/name`, and `member[0]` is the archive.
     if member := split_member_path(clip.get("path") or ""):
         yield "archive", member[0]
     # In a ledger without track ids, each clip counts as one track.
@@ -289,6 +302,9 @@ def read_receipts(root: Path) -> list[Receipt]:
     """Read the receipts of a dataset, oldest first. Raise :class:`UserError` if one is lost or damaged."""
     folder = root / RECEIPTS_FOLDER
     remedy = "restore it from a backup: without it, what was taken down could come back"
+
+    # Start from the inventory, so that a missing receipt raises an error, and add any that it does not list yet. Their
+    # names begin with the time.
     files = set(read_inventory(root).list_files_under(RECEIPTS_FOLDER))
     try:
         files |= {f"{RECEIPTS_FOLDER}/{name}" for name in file_names(folder) if fnmatchcase(name, RECEIPT_FILES)}

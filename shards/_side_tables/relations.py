@@ -23,8 +23,9 @@ SCHEMA = pa.schema(
         pa.field("person_group", pa.string(), nullable=False),
     ]
 )
-"""The columns of the table. ``copy_of`` names a better clip with the same footage, if there is one. ``person_group`` is
-equal for clips that may show the same person or share a source.
+"""The columns of the table. ``clip_id`` is the id of a track (all samples of one face in one shot), or of a clip that
+has no track id. ``copy_of`` names a better clip with the same footage, if there is one. ``person_group`` is equal for
+clips that may show the same person or share a source.
 """
 COLUMNS = ("copy_of", "person_group")
 """The columns that are joined to the ledger, the table of per-clip results."""

@@ -3,6 +3,10 @@
 The table has one row per *lane*, a face tracked through one shot. After a review, its usual columns show the people as
 reviewed. The :data:`PRE_REVIEW_COLUMNS` keep the result of the automatic clustering, so that the decisions can be
 applied again, or undone, without comparing any faces.
+
+A *decision* is one action of a reviewer, and names lanes by their place in the footage. A *split* is the decision that
+the lanes which it lists show another person than the rest of their cluster. In the table, ``may_be`` lists the other
+people whom a lane may show, and ``chosen`` is False if its samples must reach no export and no training run.
 """
 
 import json

@@ -57,6 +57,8 @@ def add_split_sides(root: Path, sides: pa.Table, command: str) -> None:
     """
     with lease_for_writing(root, command, "sides"):
         stored_sides = read_split_sides(root)
+
+        # A key is held out only if all its rows say so.
         rows = pa.concat_tables([stored_sides, sides]).group_by(["split", "key"]).aggregate([("held", "all")])
         rows = rows.select(["split", "key", "held_all"]).rename_columns(SCHEMA.names)
         if not (rows := rows.sort_by([("split", "ascending"), ("key", "ascending")])).equals(stored_sides):

@@ -42,7 +42,9 @@ FREQUENCIES = np.array(
 horizontal frequency. The lowest frequencies come first.
 """
 MIRRORED = np.packbits(FREQUENCIES[:, 1] % 2 == 1, bitorder="little").view(np.uint64)[0]
-"""The bits that differ between the hash of a face and that of its mirror image."""
+"""The bits that differ between the hash of a face and that of its mirror image. Mirroring negates the coefficients
+whose horizontal frequency is odd.
+"""
 TURNED = (0, 2)
 """The columns of the motion whose sign changes in a mirror image: yaw and roll."""
 MOTIONS = 9
@@ -165,6 +167,9 @@ def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple
     """
     with tempfile.TemporaryDirectory(prefix="faceloom-signatures-") as folder:
         faces, motion = (_RowFile(Path(folder) / name) for name in ("faces", "motion"))
+
+        # For each size of an embedding in bytes: the numbers of the clips that have one, in batches, and the file of
+        # the embeddings.
         persons: dict[int, tuple[list[npt.NDArray[np.int64]], _RowFile]] = {}
         order = [np.empty(0, np.int64)]
         num_earlier_clips = 0
@@ -175,9 +180,14 @@ def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple
             for table in read_signatures(root):
                 # Skip signatures in an earlier format, which have fewer face hashes than rows of motion.
                 table = table.filter(_has_current_format(table))
+
+                # Find each row's position in `ids`, and drop the rows that were not asked for. The clips stay in the
+                # order of the files, which `order` records.
                 positions = index.find(table["clip_id"])
                 table = table.filter(pc.is_valid(positions))
                 positions = positions.drop_null().to_numpy()
+
+                # A look takes 8 bytes for its hash, and one byte for each motion value.
                 faces.add(table["faces"], 8)
                 motion.add(table["motion"], MOTIONS)
 
@@ -201,6 +211,8 @@ def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple
             for rows in (faces, motion):
                 rows.skip(len(missing_positions))
             num_earlier_clips += len(ids)
+
+        # An embedding is float16, so it has half as many dimensions as bytes.
         yield (
             Signatures(
                 faces.read(np.dtype("<u8")).reshape(-1),

@@ -17,7 +17,9 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import map_parts
 
 _ANALYSIS_TABLE = "parts"
-"""The table of the analysis that holds the checksums."""
+"""The table of the analysis that holds the checksums. Its "parts" are not blocks, but runs of frames within a clip, so
+a clip may have several rows.
+"""
 _CHECKSUMS_SCHEMA = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
 """The columns that are returned. ``source`` holds the checksum."""
 
@@ -29,9 +31,13 @@ def read_stored_checksums(root: Path, parts: Sequence[int]) -> pa.Table:
     """
     record = DatasetRecord.load(root)
 
+    # `record.ledger` has the sha256 of each block's ledger fragment (its file of the ledger), once the dataset is
+    # complete.
     def read(part: int) -> pa.Table:
         return read_block_checksums(root, part, record.ledger[part] if part < len(record.ledger) else None)
 
+    # Take all columns from the catalogue, the cache of small tables. `read` supplies the blocks that are not read from
+    # there.
     blocks = Catalogue(root, record).read_blocks(FILES_CATALOGUE_TABLE, parts, None, partial(map_parts, root, read))
     return pa.concat_tables([_CHECKSUMS_SCHEMA.empty_table(), *blocks])
 
@@ -63,6 +69,7 @@ def _read_checksums(root: Path, part: int, fragment_sha256: str | None) -> pa.Ta
 
 def _make_block_table(root: Path, part: int, version: str) -> pa.Table:
     """Return the checksums of one block for the catalogue, given its version from :func:`list_versions`."""
+    # A version starts with the sha256 of the block's ledger fragment, and is empty for a block without analysis.
     return _read_checksums(root, part, version.split()[0]) if version else _CHECKSUMS_SCHEMA.empty_table()
 
 

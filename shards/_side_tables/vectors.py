@@ -22,6 +22,8 @@ def pack_vector(vector: np.ndarray) -> bytes:
     """
     if not 0 < (max_magnitude := np.abs(vector).max()) < np.inf:
         raise ValueError("the vector is zero or not finite")
+
+    # The largest component gets the level ±127. The step is chosen so that the rounded vector has unit length.
     levels = np.rint(vector / max_magnitude * 127)
     return np.array(1 / np.linalg.norm(levels), "<f4").tobytes() + bytes(levels.astype(np.int8))
 

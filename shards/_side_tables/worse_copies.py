@@ -31,7 +31,9 @@ SCHEMA = pa.schema(
     ]
 )
 """The columns of the table, which has one row per sample. Tracks (the samples of one face in one shot) that are
-connected by copies have the same ``footage``. Only a worse copy has ``better_source`` and ``better_samples``.
+connected by copies have the same ``footage``. ``part`` is the number of the sample's block of clips, and ``source_key``
+names its *source*, the video that it comes from. Only a worse copy has ``better_source`` and ``better_samples``, which
+name the source and the samples that are used instead.
 """
 
 
@@ -69,6 +71,9 @@ def drop_copy_rows(copies: pa.Table, gone: pa.Array) -> pa.Table:
     A worse copy that loses one of its better samples is no longer left out.
     """
     copies = copies.filter(pc.invert(pc.is_in(copies["clip_id"], gone)))
+
+    # Mark the rows whose list has a removed id. `list_parent_indices` gives the row of each element of the flattened
+    # lists.
     better_samples = copies["better_samples"].combine_chunks()
     is_freed = np.zeros(len(copies), bool)
     is_freed[

@@ -3,6 +3,10 @@
 :func:`examine` analyses a clip and selects its *windows*, the ranges of frames that become training samples.
 :func:`make_draft` then encodes a window as a *draft*, a sample that still lacks optical flow and face tokens. A *rule*
 is a filter, and a *lane* is one face tracked through one shot.
+
+The released interface assumes one lane and one reader per clip. Today's pipeline may divide a clip into several *parts*
+(runs of frames of one size, each with its own metadata in ``probed``), and may choose windows from several lanes. The
+public fields here describe the lane of the clip's own result, and private fields keep the lane of each window.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,6 +38,10 @@ class Findings:
     remain.
 
     Attributes:
+        decoder: The library that decoded the clip.
+        leap_marks: The values of the jumps between frames that would decide the shot boundaries under other thresholds.
+        text_boxes: x0, y0, x1, y1 of each line of text in the window, as fractions of the source frame. It is None if
+            text was not searched for.
         rejected: The rule that rejected the clip, if any.
         passed: The clip's chosen windows, if it has any.
     """
@@ -70,7 +78,11 @@ class Passed:
     sampling: Sampling
     windows: list[Candidate]
     _parts: Sequence[ChosenWindow] = ()
+    """The pipeline's result for each of ``windows``, with its own clip and lane. It is empty if the caller made this
+    object.
+    """
     _lane: AnalysedLane | None = None
+    """The lane that ``reader``, ``probed`` and ``sampling`` belong to, or None if the caller made this object."""
 
     def clip_of(self, clip: Clip, number: int) -> Clip:
         """Return the clip under which the window with the index ``number`` is recorded.
@@ -79,6 +91,8 @@ class Passed:
         """
         if number == 0:
             return clip
+
+        # Without the pipeline's result, compute the time span. `pts_s[0]` is the time of the file's first frame.
         if not self._parts:
             return narrow_clip_to_window(clip, self.windows[number], self.sampling, self.probed.pts_s[0])
         window_clip = self._parts[number].clip
@@ -114,6 +128,8 @@ def examine(
             probed = probed or probe(path or clip.path)
         pipeline.select_windows(probed, all_statistics)
     finally:
+        # Copy what is known even after an error. `selection.window` and `selection.lane` are those from which the
+        # clip's statistics come, and may belong to a rejected clip.
         selection = pipeline.selection
         findings.statistics |= selection.statistics
         findings.decoder = pipeline.decoder
@@ -127,6 +143,8 @@ def examine(
     findings.stretches = selection.stretches
     assert lane is not None
     reader = pipeline.get_reader(lane.part.probed)
+
+    # The census is the sparse face detection in the lane's shot, and `followed` is the tracked face.
     if trace is not None:
         trace.reader = reader
         trace.sampling = lane.sampling
@@ -154,7 +172,12 @@ def make_draft(
         clip: The clip under which the window is recorded; see :meth:`Passed.clip_of`.
         window: One of ``passed.windows``.
     """
+    # The window may come from another lane than the one that `passed` describes, and from another part, which needs its
+    # own reader.
     lane = next((chosen.lane for chosen in passed._parts if chosen.window is window), passed._lane)
     probed, sampling = (lane.part.probed, lane.sampling) if lane else (passed.probed, passed.sampling)
     reader = passed.reader if probed is passed.probed else FrameReader(probed)
+
+    # `tools.smirk` is the optional network that fits a 3D head model. `panel` is the person's rectangle in a split
+    # screen, or None.
     return cut_draft(clip, window, reader, probed, sampling, tools.smirk, config, clock, lane.panel if lane else None)

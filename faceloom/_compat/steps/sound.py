@@ -15,6 +15,7 @@ class ClipSound:
     """Measures the audio of one clip. Speech is detected in a shot when one of its windows is first measured.
 
     Args:
+        clip: The clip's analysed frames, with the face that was tracked through them.
         probed: The metadata of the source file.
         max_gap: For how many frames the face may be lost without ending a shot.
     """
@@ -25,5 +26,6 @@ class ClipSound:
 
     def statistics(self, window: Candidate) -> dict[str, float]:
         """Return the speech and sync statistics of the audio around ``window``. Those that cannot be judged are omitted."""
+        # A window counts its frames from the start of the clip, but `start` is counted from the start of the shot.
         shot, start = self._shots.locate_window(window)
         return sound_statistics(shot, start, start + window.stop - window.start, self._tools)
