@@ -23,5 +23,6 @@ def update_catalogue(dataset: Path, with_checksums: bool = False) -> None:
         UserError: If the dataset is in use.
     """
     if Catalogue(dataset).is_worthwhile:
+        # The lease is a write lock. Its arguments name the command, and the share of the dataset that is locked.
         with lease_for_writing(dataset, "build", "build"):
             Catalogue(dataset).update([*READER_CATALOGUE_TABLES, *[FILES_CATALOGUE_TABLE] * with_checksums], map_tasks)

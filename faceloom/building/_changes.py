@@ -4,6 +4,10 @@ Such a *rebuild* runs in a new folder with ``--reuse``, so that it can use the e
 shots, faces and landmarks). A *recipe* (:class:`BuildRecipe`) holds the options that determine a build's settings, and
 an *override* is one ``key=value`` argument of ``--set``. A *measure* is a plug-in that scores windows of frames; it
 either comes with Faceloom or is the user's own code.
+
+A *former setting* (:data:`FORMER_SETTINGS`) is the value that a setting had in an earlier release. A build that was
+begun with it keeps it, and ``--reuse`` passes it on where another value would force work to be repeated. A *target* is
+the trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
 """
 
 import json
@@ -68,6 +72,10 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
         UserError: If the build is for a trainer, and has no export yet.
     """
     recipe = BuildRecipe()
+
+    # Only a build for a trainer has a clip duration. The trainer and its options are saved in the export's record, not
+    # in the settings. `target.hears` says that the model trains on audio: its build lacks the speaker limits if
+    # --other-voices was passed.
     if config.export.seconds:
         if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
             raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
@@ -85,6 +93,9 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
             control=record.control or None,
             silent_share=record.silent_share,
         )
+
+    # Whatever differs from the settings of this recipe becomes an override. The user's own measures have no defaults to
+    # compare with.
     default_config = recipe.make_config()
     custom_prefixes = tuple(measure.declaration.setting_key("") for measure in _list_custom_measures(config))
     default_values = {
@@ -102,6 +113,8 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
         former_cpu_flow,
         unfitted_flow.model_copy(update=GPU_FLOW_SETTINGS),
     )
+
+    # These three settings play no part in telling the variants apart, so each variant gets the build's own values.
     ignored_fields = {name: getattr(config.flow, name) for name in ("device", "quick", "subtract_camera")}
     is_hardware_flow = config.flow in [flow.model_copy(update=ignored_fields) for flow in hardware_flows]
     has_custom_stride = strided_cpu_flow != cpu_flow and config.flow == strided_cpu_flow.model_copy(
@@ -112,6 +125,10 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * bool(
         config.export.seconds and not config.export.frames
     )
+
+    # Some settings are named even if they equal the default, because the default changes with the circumstances. The
+    # hardware would choose the flow's scale, iterations and stride. And a user's `crf` or `preset` turns `constant_qp`
+    # off, unless that is set too.
     overrides = [
         f"{key}={_format_override_value(value)}"
         for key, value in leaves(values(config)).items()
@@ -121,6 +138,8 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
         or (has_custom_stride and key == "flow.every")
         or (key == "sample_video.constant_qp" and value and config.sample_video != default_config.sample_video)
     ]
+
+    # Turn off the default measures that the build does not have.
     overrides += [
         f"measures.{name}=false"
         for name in default_config.measures
@@ -144,6 +163,8 @@ def override_recipe(
     A different ``target`` resets the export options except the framing, so that it gets its own default length and
     size. It also drops the overrides of flow and face tokens, which no trainer reads.
     """
+    # A target that is None, or the same as before, resets nothing. `_has_transcripts` says whether a target uses the
+    # spoken words.
     if target not in (None, recipe.target):
         unused_prefixes = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"
         kept_overrides = [override for override in recipe.overrides if not override.startswith(unused_prefixes)]
@@ -173,6 +194,8 @@ def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
     """
     new_config = load(CurationConfig, config)
     new_values = leaves(values(new_config))
+
+    # `is_search` marks the former settings whose change would require a new analysis.
     kept_prefixes = [
         former.override
         for former in FORMER_SETTINGS
@@ -204,6 +227,9 @@ def resolve_recipe_config(recipe: BuildRecipe, existing_config: CurationConfig) 
         for override in recipe.overrides
         if override.startswith(tuple(f"measures.{name}." for name in custom_names))
     ]
+
+    # Make the settings without the user's own measures, whose code would have to be loaded. Then add those as the
+    # existing build declares them, with their overrides applied.
     config = replace(
         recipe, overrides=[override for override in recipe.overrides if override not in custom_overrides], measures=()
     ).make_config()
@@ -235,6 +261,9 @@ def format_rebuild_command(
     export_options = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
     for option, value in {**options, **export_options, "--config": recipe.config}.items():
         arguments += [] if value is None else [option, str(value)]
+
+    # A `paired` model learns from pairs of videos, and needs the file that lists them. The user must replace this
+    # placeholder, and also `PHOTO` below.
     if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in extra_arguments:
         arguments += ["--pairs", "FILE"]
     arguments += ["--other-voices"] * recipe.other_voices
@@ -243,6 +272,8 @@ def format_rebuild_command(
         for measure in recipe.measures
         for word in ("--measure", measure if isinstance(measure, str) else _MEASURE_PLACEHOLDER)
     ]
+
+    # `people.photos` is derived from the photos of --person, so the command asks for that option instead.
     overrides = [override for override in recipe.overrides if not override.startswith("people.photos=")]
     if len(overrides) < len(recipe.overrides) and "--person" not in extra_arguments:
         arguments += ["--person", "PHOTO"]
@@ -283,6 +314,9 @@ def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> st
     with suppress(UserError):  # This fails if there is no export yet that names the trainer.
         # The request need not repeat the options that the build was begun with, so recover them.
         stored_recipe = recover_recipe(request.dataset, config)
+
+        # The command will have the requested --config, so drop the recovered overrides whose values the request gives
+        # anyway.
         if requested_recipe.config:
             requested_values = leaves(values(requested_recipe.make_config()))
             config_values = leaves(values(config))
@@ -302,6 +336,9 @@ def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> st
             )
             stored_recipe = replace(stored_recipe, overrides=list(needed_overrides))
         stored_recipe = override_recipe(stored_recipe, requested_recipe.target, overrides=requested_recipe.overrides)
+
+        # The options that the request passes explicitly, which differ from the defaults of the class, win over the
+        # recovered ones.
         options = {name: value for name, value in vars(requested_recipe).items() if value != getattr(BuildRecipe, name)}
         recipe = replace(stored_recipe, **options | {"overrides": stored_recipe.overrides})
     saved_options = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
@@ -360,4 +397,5 @@ def _format_override_value(value: object) -> str:
 
 def _list_custom_measures(config: CurationConfig) -> list[DeclaredMeasure]:
     """Return the measures of ``config`` that are the user's own code, and do not come with Faceloom."""
+    # `own_measures` also lists Faceloom's measures. Only the user's have hashes of their code in `declaration.code`.
     return [measure for measure in own_measures(config) if measure.declaration.code]

@@ -2,6 +2,10 @@
 
 The *inventory* lists the files that the dataset must have, so that a loss is noticed. The *card* describes the dataset
 for its users.
+
+Samples are stored in tar files. Some of them may be *left out* of training: those that a reviewer dropped or that were
+replaced, worse copies of other samples, and people who were not chosen. They stay in the tars, and a build stores its
+captions outside the tars. Faceloom's readers account for both, but a plain tar reader does not.
 """
 
 from pathlib import Path
@@ -49,6 +53,8 @@ def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
         update_inventory(dataset)
         if is_card_outdated(dataset, table.record, table.read_left_out()):
             update_card(dataset, table.record)
+
+    # This phrase says how many samples training gets. It is None if no sample is left out.
     if note := table.describe_training_subset():
         note += ", but the plain tars have them all"
     elif not exported and table.count() and has_file(dataset, PROMPTS_NAME):

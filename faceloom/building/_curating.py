@@ -2,6 +2,11 @@
 
 The *manifest* is the table of clips that was listed from the footage. A *takedown* removes footage for good. Takedowns
 from the builds in ``--reuse`` are passed on to this one before anything is curated.
+
+The curation *plan* says which clips there are, and which *blocks* (groups of clips that are committed together) are
+``done``. Its ``_original_manifest`` is the listing before long videos were split into pieces. A *relisting* holds the
+differences between that listing and the clips that the dataset already has, such as changed labels or clips that are no
+longer listed. It can be applied only to a complete dataset.
 """
 
 import shutil
@@ -39,6 +44,8 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
         The number of listed clips that ``--limit`` leaves out.
     """
     request = setup.request
+
+    # Add any missing links between the dataset, its repacked copies and the training runs on them.
     adopt_derivatives(request.dataset)
     for earlier_build in setup.earlier:
         earlier_build.pass_on_takedowns()
@@ -49,6 +56,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     relisting = Relisting(request, plan, setup.sources)
     setup.print_lines(relisting.describe_changes())
 
+    # The dataset is complete and has every listed clip, so only the changes to the listing remain to be stored.
     if plan.finished:
         _store_listing(setup, plan, relisting.seen)
         begin()
@@ -59,6 +67,8 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
         setup.print_lines([f"nothing to {verb}: all clips {clips_label} are decided in {request.dataset}"])
         return num_beyond_limit
 
+    # Refuse to go on if the build was begun with photos of --person that were not passed again, or if the captioning
+    # model cannot be used.
     setup.wanted.refuse_without_photos(setup.config)
     setup.prompts.check()
     plan, pool_sizes = setup.join_cluster(manifest, plan)
@@ -72,6 +82,8 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     captioning = setup.prompts.prepare(clip_format, plan.done)
     begin()
 
+    # Curate. The runner takes over the shots, faces and landmarks that the reused builds have stored. Where possible,
+    # it also captions the samples and cuts the export's clips while their data is in memory.
     log_path = logs.default_file(request.dataset, "curate")
     with logs.log_file(log_path, command="curate"), progress_display(setup.console, "curating") as report:
         reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
@@ -80,6 +92,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
         )
         runner.run()
     relisting.apply()
+    # Register again, because the dataset has an id only now that it is complete.
     for earlier_build in setup.earlier:
         earlier_build.register()
     if request.reuse:
@@ -103,6 +116,8 @@ def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> Non
         setup.sources.store_listing(seen)
         if request.footage.absolute() == request.manifest.absolute():
             return
+
+        # `kept_out` returns the keys by which footage that was taken down is recognised. It is false if there are none.
         if taken_down := kept_out(plan.out):
             from faceloom._takedown.beside import write_manifest_without
 

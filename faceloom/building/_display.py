@@ -2,6 +2,11 @@
 
 The *yield* is how much of the footage became samples. Face workers analyse the clips, flow workers add optical flow and
 face tokens, and measure workers run the plug-in filters that need a GPU.
+
+Lost footage has one of three outcomes: ``rejected`` by a filter, ``failed`` with an error, or ``unused`` for another
+reason, such as the limit on samples. Its duration is counted in two ways. ``seconds`` counts each second of footage
+once. ``full_seconds`` and ``person_seconds_out`` count it once for each person in the image. A *still* is a single
+image of a person for training.
 """
 
 from collections.abc import Iterator
@@ -136,6 +141,8 @@ def _describe_reason(reason: LossReason, config: CurationConfig) -> str:
     description = (
         f"{label_outcome(reason.outcome, reason.name)} ({reason.name}) in {_format_count(reason.videos, 'video')}"
     )
+
+    # This footage fails no filter, but exceeds the limit on samples per clip or per minute. So name those settings.
     if reason.name == LIMIT_REASON:
         per_minute = f", window.per_minute={config.window.per_minute}" if config.window.per_minute else ""
         return f"{description}: window.most={config.window.most}{per_minute}"
@@ -157,6 +164,9 @@ def suggest_next_command(
         address: The address of the build's Ray cluster.
     """
     dataset = quote_path(result.dataset)
+
+    # `exported` is the number of exported clips, or None without a target. Without any result, suggest the command that
+    # shows what happened to each clip. With samples but an empty export, suggest looking at the samples.
     is_empty = not (result.exported or result.stills)
     if not result.samples and is_empty:
         return f"faceloom status {dataset} --clips"
@@ -169,6 +179,9 @@ def suggest_next_command(
         )
     if target is not None:
         return f"faceloom export-clips {quote_path(result.export)} --for {target} --check"
+
+    # Without a target, the dataset is for Faceloom's own training. Suggest `add` if it lacks data for that, or else
+    # `encode`.
     return suggest_preparing(result.dataset, source, config.run.flow.gpus > 0, address)
 
 

@@ -4,6 +4,11 @@ To *cut* a clip is to encode it from its source video, which needs a Ray cluster
 cut during curation, while its frames were in memory. Like the dataset, the export is divided into *blocks* (also called
 parts) of consecutive clips. A *recut* is a change that a reviewer made to where a clip lies; it gives new ids to the
 neighbouring samples, too. A *twin* is such a sample that the export still has under its old id.
+
+An export has a *record* with its options. The record's ``dataset`` is the *checksum* of the dataset as the export knows
+it. That checksum changes whenever the dataset does, for example when it grows or footage is taken down. Each block of
+the export has a table of *outcomes*, which says whether each clip was exported, was left out or failed. A *packed*
+export stores its clips in tars. A *paired* target learns from pairs of videos, which the file of ``--pairs`` lists.
 """
 
 from collections import Counter
@@ -78,14 +83,20 @@ def make_precutter(request: BuildRequest, options: ExportOptions | None, config:
     """
     if request.target is None or options is None or not config.run.store_analysis:
         return None
+
+    # Limits on the amount (`selection`), voice references and a choice of people may each leave out most clips.
     if options.selection or options.voice_references or request.person:
         return None
     target = options.make_target(request.target)
     crops = options.make_crops(target, config)
+
+    # `crops` is None if the export uses the samples' own crops.
     if crops is None or not (
         can_precut(target, export_crops := ExportCrops(crops, config)) or can_precut_videos(target, export_crops)
     ):
         return None
+
+    # Each clip comes with a video of its drawn landmarks. The lines must be as thick as those in an existing export.
     if "control" in target.parts:
         export_record = read_record(request.export) if read_bytes_if_exists(request.export / RECORD) else None
         target = replace(
@@ -109,6 +120,8 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
         return ExportSummary(None, [*sync_existing_export(request.dataset, request.address), *_describe_lag(request)])
     assert options is not None
 
+    # If a new export is refused before it has stored a clip, it is removed again. `CAPTION` is the default text for
+    # clips without a caption.
     with remove_export_on_refusal(request.dataset, request.export):
         plan = prepare(
             request.dataset,
@@ -131,6 +144,7 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
     def iter_counted_outcomes() -> Iterator[pa.Table]:
         """Yield the outcome table of each block, and count its rows on the way."""
         for num_read, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
+            # The column `stage` marks the twins. They are not counted.
             is_not_twin = pc.not_equal(table["stage"].fill_null(""), ClipExportState.TWIN)
             outcome_counts.update(table["outcome"].filter(is_not_twin).to_pylist())
             report_progress(num_read, plan.parts)
@@ -187,7 +201,12 @@ def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
 
     If so, an update of the export that cuts nothing would lose the neighbours of those clips.
     """
+    # `grown_from` maps an earlier checksum to the number of blocks that the dataset had then. For a checksum that it
+    # does not list, the range is empty.
     later_blocks = range(record.grown_from.get(checksum, record.manifest.blocks), record.manifest.blocks)
+
+    # A recut clip gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
+    # from 1. The blocks are read only if the dataset has any recut rows (`recut_parts`).
     return bool(ReplacedRows(dataset, record).recut_parts) and any(
         record.revisions[revision_number - 1].recut
         for _, rows in ClipTable(dataset, later_blocks).iter_blocks(["revision"])
@@ -213,6 +232,10 @@ def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
         and len(committed_parts(export, dataset_record.manifest.blocks)) == dataset_record.manifest.blocks
     )
     may_cut = has_all_blocks or _was_recut(dataset, dataset_record, export_record.dataset)
+
+    # The first branch resumes the export with its saved options. That cannot cut for a paired target, because the pairs
+    # are not saved. The second branch cuts nothing: the scope "review" applies takedowns, dropped samples and changed
+    # captions, but not changes to the near-duplicates or the choice of people.
     if may_cut and (dataset / DECISIONS_NAME).exists() and not export_record.target.paired:
         summary, *notes = finish_export(_plan_resumed_export(dataset, export), address, unchanged="")
     else:
@@ -234,6 +257,7 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     Returns:
         The lines to print. The first summarises the changes.
     """
+    # Compare the exported clips before and after, to report how many were added and removed.
     ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
     must_cut = not _finish_without_cutting(plan)
     if must_cut:
@@ -241,6 +265,9 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
     tables = read_outcomes(plan.out, plan.parts) if must_cut else ()
     failed_rows = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
+
+    # `plan._followed` holds what planning has already changed in the export. If the export ends up with neither clips
+    # nor still images, and a reviewer has dropped some clips, a note says so.
     return [
         plan._followed.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
         or unchanged,

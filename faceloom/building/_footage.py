@@ -60,6 +60,8 @@ def list_footage(
     """
     if not footage.exists():
         raise UserError(f"{footage} does not exist; give a video, a folder of videos, a list of clips or a manifest")
+
+    # Choose the adapter. A file that is neither an archive, a photo nor a video is taken for a table.
     if not footage.is_file() or is_read_as_folder(footage, listing):
         kind = _FOLDER_KIND
     elif is_photo(footage.name):
@@ -108,6 +110,9 @@ def is_given_manifest(footage: Path, columns: Sequence[str]) -> bool:
 def video_entries(video: Path) -> Iterator[Entry]:
     """List a single video under the name that it would have in its folder, so that the folder can be added later."""
     key = unicodedata.normalize("NFC", video.name)
+
+    # Describe the folder as if it held only this video and its separate audio. It has no annotations and no skipped
+    # files, and the mapping leads from the normalised key to the real file name.
     return entries_of_tree(Tree(absolute(video.parent), (key,), (), (), {key: video.name}, find_sidecar_audio(video)))
 
 
@@ -116,6 +121,8 @@ def folder_entries(root: Path) -> Iterator[Entry]:
 
     Otherwise, ``build . --out x`` would read its own output.
     """
+    # An export is recognised by its record file, so collect the files of that name. A key is a path relative to `root`.
+    # An export that is `root` itself is not excluded.
     tree = read_tree(root, annotation=lambda name: name == RECORD)
     export_prefixes = tuple(
         key.removesuffix(RECORD) for key in tree.annotations if key != RECORD and _is_export_record(tree.path(key))

@@ -3,6 +3,10 @@
 A *pool* is a group of Ray workers that do the same job. The face pool analyses clips, the flow pool adds RAFT flow and
 SigLIP face tokens, and the measure pool runs the *measures* (plug-in filters) that need a GPU. The ``choose_*``
 functions return nested dictionaries of defaults, which the user's own settings override.
+
+A pool's settings are under ``run.face``, ``run.flow`` or ``run.measure``. ``cpus`` and ``gpus`` are what one worker
+reserves, and may be fractions. ``workers`` is a fixed number of workers, if the user wants one. A setting is in
+``model_fields_set`` if it was set explicitly, even to its default value.
 """
 
 import math
@@ -145,6 +149,8 @@ def choose_measure_defaults(config: CurationConfig, hardware: ClusterHardware) -
     empty if one of the GPU measures is the user's own, because its needs are not known.
     """
     run = config.run
+
+    # `own_measures` lists Faceloom's measures and the user's. Only the user's have hashes in `declaration.code`.
     gpu_measures = [measure for measure in own_measures(config) if measure.uses_gpu]
     is_divided_by_user = run.flow.workers or config.flow.device == "cpu"
     is_divided_by_user = is_divided_by_user or any(
@@ -157,6 +163,9 @@ def choose_measure_defaults(config: CurationConfig, hardware: ClusterHardware) -
         or not hardware.total("GPU")
     ):
         return {}
+
+    # A measure worker loads all GPU measures, so it counts as that many ordinary workers. This is how many such workers
+    # fit on one GPU. There must be room for one, or for two if the flow pool needs the GPU as well.
     workers_per_measure = _estimate_gpu_capacity(hardware) / len(gpu_measures)
     shares_with_flow = uses_gpus(config, hardware)
     if workers_per_measure < 1 + shares_with_flow or _find_cuda_fault(hardware):
@@ -186,6 +195,9 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
         UserError: If the flow pool is to run on GPUs, but torch cannot use those of this machine.
     """
     on_gpus = uses_gpus(config, hardware)
+
+    # Estimate the memory of one worker of each pool. Set aside what the measure workers need, and what the flow workers
+    # of a node share.
     face_gib, flow_gib = estimate_worker_gib(config, on_gpus)
     totals = {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
     num_measure_workers = _count_measure_workers(config, totals) if totals.get("GPU") else 0
@@ -193,6 +205,7 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
         0, num_measure_workers * estimate_measure_worker_gib(config), estimate_shared_gib(config, on_gpus)
     )
 
+    # If another pool uses the GPUs too, a flow worker takes at most half of one by default.
     workers_per_gpu = max(
         _choose_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus or num_measure_workers else 1
     )
@@ -213,6 +226,9 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
 
     # However small the machine is, scale the reservations so that one worker of each pool fits on the largest node.
     scale = min(1.0, max((node["CPU"] for node in hardware.nodes), default=math.inf) / (face_cpus + flow_cpus))
+
+    # A pool with a fixed number of workers keeps its own reservation. The others are rounded down to sixteenths of a
+    # CPU, which Ray counts exactly.
     pools: dict[str, dict[str, float]] = {
         name: {} if getattr(config.run, name).workers else {"cpus": math.floor(cpus * scale * 16) / 16}
         for name, cpus in (("face", face_cpus), ("flow", flow_cpus))
@@ -295,6 +311,7 @@ def _choose_frame_cache(config: CurationConfig, hardware: ClusterHardware, cpus:
     worker_gib_per_node = [node["memory"] / 2**30 * cpus / node["CPU"] for node in hardware.nodes if node.get("memory")]
     if not worker_gib_per_node or pool.model_fields_set & {"workers", "cpus", "memory_mib", "recycle_mib"}:
         return {}
+    # Add the spare memory on the tightest node to the cache, in whole steps of 128 MiB (an eighth of a GiB).
     return {
         "kept_mib": min(pool.kept_mib + max(0, math.floor((min(worker_gib_per_node) - gib) * 8)) * 128, _MAX_KEPT_MIB)
     }
@@ -306,6 +323,8 @@ def _choose_workers_per_gpu(hardware: ClusterHardware, gib: float) -> int:
     Args:
         gib: The host memory of one worker. A GPU is shared only while half of its node's memory stays for face workers.
     """
+    # The number is limited by the GPU's memory, by the cluster's CPUs, and by the CPUs and memory of each node that has
+    # GPUs.
     limits = [
         _estimate_gpu_capacity(hardware),
         hardware.total("CPU") / (hardware.total("GPU") or 1) / _CPUS_PER_GPU_WORKER,

@@ -21,9 +21,15 @@ from faceloom.shards.dataset import NEXT_RECORD_NAME
 def make_build_job(dataset: Path, export: Path, doing: str = BUILD_JOB_NAME) -> BuildJob:
     """Create the job of a command that updates ``dataset`` and ``export``.
 
+    The job watches the files that the command's work would change. If the command is refused before any of them has
+    changed, it leaves no job file behind, unless it resumed an earlier job.
+
     Args:
         doing: The name of the command.
     """
+    # A kind of file `affects` the dataset if it says something about the samples, or about which are left out. The
+    # other names are the record of a run that adds clips, the progress of `faceloom captions --replace`, and the still
+    # images.
     watched_names = [
         *(kind.name for kind in DATASET_FILE_KINDS if kind.affects),
         NEXT_RECORD_NAME,
@@ -42,6 +48,8 @@ def record_review_update(dataset: Path, export: Path) -> Iterator[None]:
     Raises:
         UserError: If a build is running.
     """
+    # Read the job file, if there is one. `at_work` says whether its process still runs, `holder.doing` names its
+    # command, and `holder.ended` says how that ended.
     last_job = sighting(job_path(dataset, BUILD_JOB_NAME))
     if (
         last_job

@@ -1,6 +1,9 @@
 """Implement ``build --plan`` and ``--sample``, which show what a run would do and what it would cost.
 
 A *forecast* is computed without curating anything. An *estimate* is extrapolated from a trial run on some of the clips.
+
+The *plan* says which clips remain to be curated, with which settings. ``setup.neighbours`` are the sidecar files beside
+the videos, ``setup.prompts`` the caption options, and ``setup.wanted`` the people of ``--person``.
 """
 
 from dataclasses import replace
@@ -47,9 +50,14 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
             [f"to be repaired first: {format_block_list(damaged_blocks)}; the rest can be planned afterwards"]
         )
         return
+
+    # The cluster's nodes must be able to reach the dataset and, further down, the files of the first remaining clip.
     require_on_nodes("folder", setup.request.dataset)
     with setup.temporary_manifest(downloads=False) as manifest:
         setup.prompts.check(downloads=False)
+
+        # Without an earlier plan (None), the result is only for display. It lists missing models in `_lacking` instead
+        # of raising an error. `sizes` are the numbers of workers in each pool.
         plan, sizes = setup.fit_plan(manifest, None, other_hardware)
         if is_connected():
             require_on_nodes("source", *plan._list_first_files())
@@ -74,6 +82,8 @@ def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
         fetch_large_models(setup.config)
         setup.prompts.check(downloads=False)
         setup.wanted.refuse_without_photos(setup.config)
+
+        # With `stores=False`, the durations that are read from the videos are not saved in the dataset.
         plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
         reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
@@ -104,6 +114,8 @@ def _print_plan(
     """
     request = setup.request
     table = plan_table(plan, setup.count_resources(other_hardware), sizes)
+
+    # The dataset already exists, so show how the listed files and clips differ from those that it has.
     if plan._before is not None:
         relisting = Relisting(request, plan, setup.sources)
         setup.print_lines(relisting.describe_changes())

@@ -3,6 +3,10 @@
 The settings are layered. The packaged config ``build`` comes first, and is adapted to the trainer and then to the
 hardware. The user's config and ``--set`` overrides go on top. A *tree* is a nested dictionary of settings. A *window*
 is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
+
+A *target* is a trainer with one of its models. ``target.hears`` says that the model trains on audio, and
+``target._has_transcripts`` that it uses the spoken words. In the names of settings, ``sound`` means audio. A setting is
+in ``model_fields_set`` if it was set explicitly.
 """
 
 from collections.abc import Mapping, Sequence
@@ -95,6 +99,9 @@ class BuildRecipe:
             return with_measures(config, self.measures)
 
         requested_config = load_with()
+
+        # `keep_signs` keeps a sign such as the `%` of `50 %` in the transcript, with the word before it. Only new
+        # builds turn it on.
         if begun is None and "transcript" in _list_packaged_measures(requested_config):
             defaults["measures"].setdefault("transcript", {})["keep_signs"] = True
             requested_config = load_with()
@@ -152,6 +159,9 @@ class BuildRecipe:
         tree = _packaged_settings(NAME, CurationConfig.part)
         del tree["face"]["per"]  # The hardware chooses this, and also most flow settings.
         tree["flow"] = {"subtract_camera": tree["flow"]["subtract_camera"]}
+
+        # The audio settings are put back below only where they are needed. `user_config` shows what the user's settings
+        # make of the defaults. In it, `sound.measure` is on unless the user turns it off.
         sound = tree.pop("sound")
 
         user_config = self._load_config(tree, {"sound": {"measure": True}})
@@ -165,6 +175,10 @@ class BuildRecipe:
             tree["sample_video"] = _packaged_settings("quick", CurationConfig.part)["sample_video"]
         if self.target is not None:
             return self._adapt_to_trainer(self.target, tree, sound)
+
+        # `character.each` follows every person in the image. In that case the audio is measured for a later export. If
+        # the user has set limits on it, they judge the whole shot, and not only the person's own turn to speak
+        # (`own_turns`).
         if not user_config.character.each:
             del tree["measures"]["speaker"]  # With one person in the frame, it does not matter who speaks.
         elif user_config.sound.measure:
@@ -184,15 +198,24 @@ class BuildRecipe:
         user_config = self._load_config()
         lengths = resolve_lengths(target, self.frames or target.usual_frames)
         crops = self.make_crops(target, self._load_config({"export": tree["export"]}).export, lengths)
+
+        # The small size is a fallback for videos in which the regular sizes give no clean crop. There is none if the
+        # user has chosen sizes.
         small_size = None if self.size or user_config.export.sizes else target._choose_small_size(lengths, crops.sizes)
         if user_config.export.small_size not in (None, small_size):
             choices = f"{list(small_size)} or null" if small_size else "null with this trainer, length and size"
             raise UserError(f"export.small_size must be {choices}; name sizes of your own with --size")
+
+        # These calls only validate. They raise if the model does not accept a length, if a clip would be too long, or
+        # if the trainer cannot have a bucket for each length and size.
         for frames in lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _MAX_CLIP_S)
         target._trainer.validate_buckets(lengths, crops.sizes)
 
+        # A video may need more frames than the trainer uses of it. Convert the longest and the shortest length (the
+        # lengths ascend) from the trainer's frame rate to analysed frames. `later_by` adds the frames for the clip's
+        # files that begin later than its video.
         written_lengths = [*map(target.written, lengths)]
         fps = user_config.video.fps
         window = {
@@ -209,6 +232,8 @@ class BuildRecipe:
         tree["video"]["max_fps"] = fps  # A higher rate of analysed frames would make a window too short.
         # Windows stay at least `window.min_frames` long, because motion and lip sync cannot be judged in less time.
         tree["window"] |= {key: max(frames, user_config.window.min_frames) for key, frames in window.items()}
+
+        # Judge repeated frames at the rate at which they will be exported.
         tree["quality"]["repeat_fps"] = target.fps
 
         if target.hears:

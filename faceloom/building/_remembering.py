@@ -48,12 +48,18 @@ def memoise_in_catalogue(
         return compute()
     record = DatasetRecord.load(dataset)
     (memo, metadata) = read_memo(dataset, name)
+
+    # `record.ledger` has the checksum of each block's ledger fragment. `revisions` (clips that were processed again)
+    # and `history` (all changes to the complete dataset) can alter which rows count, so their lengths are part of the
+    # key.
     cache_key = fingerprint(
         code=[faceloom.__version__, _REVISION],
         ledger=record.ledger,
         revisions=len(record.revisions) + len(record.history),
         given=given,
     )
+
+    # A memo is a table with a single cell, which holds the result as JSON.
     if metadata.get("stamp") == cache_key:
         return cast(_Json, json.loads(memo[0][0].as_py()))
 
@@ -61,7 +67,7 @@ def memoise_in_catalogue(
     if record.complete and lasts(result):
         with suppress(OSError, UserError), lease_for_writing(dataset, "build", "build"):
             # Check that the dataset has not changed meanwhile. The result could name a sample that has been taken down,
-            # or count blocks that are being added.
+            # or count blocks that are being added. `in_work` returns the record of a run that adds blocks, if any.
             if DatasetRecord.load(dataset).in_work(dataset).ledger == record.ledger:
                 write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": cache_key})
     return result

@@ -23,6 +23,9 @@ def run_repair_step(setup: BuildSetup) -> None:
     """Curate the damaged blocks again, if there are any.
 
     This runs before the footage is listed, because the listing must be compared with an intact ledger.
+
+    A block with a missing or shortened file is always found. With ``--repair``, all blocks are also read to find
+    damage.
     """
     request = setup.request
     with attempts(setup.config.storage):
@@ -31,6 +34,7 @@ def run_repair_step(setup: BuildSetup) -> None:
                 ClusterHardware.from_cluster(request.address), request.read_stored_settings()
             )
             if config.people.photos:  # The blocks skipped everybody but the people in these photos.
+                # The repair must skip the same people, so it is refused unless --person passes the photos again.
                 manifest = next(_list_manifests(setup), None)
                 person_query = (
                     PersonQuery.from_request(request, config, manifest.file, (), downloads=True)
@@ -54,6 +58,7 @@ def _list_manifests(setup: BuildSetup) -> Iterator[Manifest]:
     with suppress(UserError):
         yield open_manifest(setup.request.manifest)
     with suppress(UserError):
+        # List the footage into a temporary file, and give its sources the names that they have in the dataset.
         file = current().scratch.file(".parquet")
         setup.write_listing(file)
         rename_for_repair(setup.request, file, setup._join_running_cluster)

@@ -2,6 +2,11 @@
 
 A *target* is the trainer that clips are exported for (``--for``). An export saves its options in a *record*. A later
 run inherits them, and is refused if it asks for conflicting ones.
+
+``target.hears`` says that the target's model trains on audio. ``config.export`` describes the clips that the dataset
+was curated for, and its ``seconds`` is 0 if it was curated for no trainer. :class:`_OtherRunError` is a
+:class:`UserError` for a conflict with what the output folder was begun with. The caller adds a command for a new folder
+to it.
 """
 
 from collections.abc import Sequence
@@ -214,7 +219,8 @@ class BuildRequest:
             fps = export_record.fps
             control = export_record.control
         elif fps is None and target._packed and config.export.seconds and config.export.fps != target.fps:
-            # Use the rate that the build began with. Released versions export a folder at 24 fps from any build.
+            # For a new export that packs its clips into tars, use the rate that the build began with. Released versions
+            # export a folder at 24 fps from any build.
             fps = config.export.fps or None
         target = add_control_videos(self.target, target_of(self.target, fps), control)
 
@@ -222,6 +228,9 @@ class BuildRequest:
         max_duration_s = window_seconds(config)
         if config.export.seconds:  # The window (the analysed frames) of a short clip is longer than the clip.
             max_duration_s = min(max_duration_s, config.export.seconds - 0.5 / target.fps)
+
+        # Requested lengths need only fit into a window. The default length also stays within the clips that the dataset
+        # was curated for.
         requested_frames = self.frames or (export_record and export_record.lengths) or None
         frames = _resolve_export_lengths(
             self.target,
@@ -232,6 +241,9 @@ class BuildRequest:
         )
         crops = self.recipe.make_crops(target, (export_record and export_record.crops) or config.export, frames)
         target._trainer.validate_buckets(frames, crops.sizes)
+
+        # An existing export without `crops` uses the samples' own crops. It keeps doing so unless a size or a framing
+        # is passed.
         if export_record is not None and export_record.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
@@ -250,6 +262,8 @@ class BuildRequest:
             raise _OtherRunError(
                 f"{self.export} holds an export {saved_options}; move it away, or choose another --out"
             )
+
+        # Each limit must allow at least one clip of the longest length.
         if selection := export_record.selection if export_record else self.selection:
             selection.check_fits_one_sample(target.written(frames[-1]) / target.fps)
         if self.voice_references:
@@ -261,6 +275,9 @@ class BuildRequest:
         options = replace(
             options, voice_references=export_record.voice_references if export_record else self.voice_references
         )
+
+        # `sound.allow_silent` means that curation keeps clips in which the person is silent or listens. A new export
+        # for a model with audio must then be told how many of them it may have, unless it has voice references.
         silent_share = self._silent_share(config, export_record, options.voice_references)
         if (
             silent_share is None
@@ -301,6 +318,8 @@ class BuildRequest:
         """
         if not (self.other_voices and target.hears):
             return export_record is not None and export_record.other_voices
+
+        # With these limits, curation has already rejected the clips that have other voices.
         speaker_limits = config.measures.get("speaker", {})
         if self.read_stored_settings() is not None and all(
             speaker_limits.get(name) is not None for name in SPEAKER_LIMITS
@@ -320,6 +339,8 @@ def read_settings(dataset: Path) -> dict[str, Any] | None:
     """
     if not (dataset / RECORD_NAME).exists():
         return None
+
+    # `in_work` prefers the record of an unfinished run that adds clips, if there is one.
     tree = other_than_default(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
     # The dataset's record lacks `run.store_analysis`, so infer it from the blocks that have been written.
     stores_analysis = bool(list_analysed_parts(dataset)) or not ClipTable(dataset).parts

@@ -3,6 +3,10 @@
 The counts come from the *ledger*, which has one row per clip and one per further sample. A *stretch* is a time span of
 one tracked face with one outcome and reason. A *rule* is a filter that can reject footage. The counts are cached in the
 dataset's catalogue, so that an unchanged dataset is not read again.
+
+A *time breakdown* divides the footage among outcomes. It has one *cost* for each outcome and reason, which holds the
+total time and the row of the ``longest`` stretch. A *still* is a single image of a person for training. Photos in the
+footage can only become stills.
 """
 
 from collections import Counter
@@ -119,6 +123,9 @@ def describe_failure(result: BuildResult) -> str | None:
             f"there is no sample, and the cause may lie in Faceloom, a library or a measure: {defect.example}; "
             "run `faceloom doctor`, fix the cause, and run the same command again"
         )
+
+    # A clip that a real filter has rejected was processed successfully. A duplicate is rejected without being
+    # processed.
     if result.rejected > sum(reason.clips for reason in reasons if reason.name == "duplicate"):
         return None
     remedy = "; fix the cause, and add --retry-failed" if may_retry(result) else ""
@@ -157,6 +164,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     clip_counts = Counter[str]()
     failures = dict[str, str]()
     for batch in ClipTable(root).iter_batches(_OUTCOME_COLUMNS):
+        # `manifest_rows` omits the rows of further samples, so that each clip counts once.
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
         clip_counts.update({entry["values"]: entry["counts"] for entry in counts})
         is_unkept_photo = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))
@@ -165,6 +173,8 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
             if name not in photo_examples and (row["error"] or name in ("duplicate", "no_face")):
                 photo_examples[name] = row["outcome"], f"{row['source_key']}: {why_not_kept(row)}"
         failed_rows = batch.filter(pc.and_not(pc.equal(batch["outcome"], "failed"), is_unkept_photo))
+
+        # Take the first row with each distinct error.
         for row in failed_rows.take(pc.index_in(pc.unique(failed_rows["error"]), failed_rows["error"])).to_pylist():
             failures.setdefault(row["error"], f"{row['source_key']}: {why_not_kept(row)}")
     return {"clips": clip_counts, "failures": failures, "photos": photo_counts, "examples": photo_examples}
@@ -199,10 +209,14 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
     breakdown_fields = memoise_in_catalogue(
         root, "time", lambda: asdict(compute_time_breakdown(iter_stretch_batches(root))), record.ledger
     )
+
+    # The cache holds JSON, so turn its dictionaries back into objects.
     breakdown_fields["costs"] = tuple(OutcomeTime(**cost) for cost in breakdown_fields["costs"])
     breakdown = TimeBreakdown(**breakdown_fields)
 
     reasons = []
+
+    # Give each reason an example: the first failure if it is an error, or else its longest stretch.
     for cost in breakdown.costs:
         if cost.outcome != "kept":
             stretch = _add_cut_times(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
@@ -215,6 +229,8 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
                 LossReason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
             )
 
+    # The samples of a clip that was processed again or is no longer listed stay in the tars, but are *replaced* and do
+    # not count. `breakdown.estimated` is the number of samples whose position in their clip was not read.
     return BuildResult(
         manifest=request.manifest,
         dataset=root,

@@ -5,6 +5,9 @@ written there is an entry that registers the new build.
 
 A *takedown* removes footage for good. Its *receipt* holds hashed *keys* by which that footage is recognised and kept
 out. A source is *closed* if one person was removed from it: it keeps its other samples, but may give no new ones.
+
+``kept_out(dataset)`` returns the keys of all receipts of a dataset. Long videos are analysed in *pieces*, each of which
+is a clip of its own. The new build is also called a second *cut* of the footage.
 """
 
 from dataclasses import dataclass
@@ -107,6 +110,11 @@ class EarlierBuild:
             return []
         config = recorded_config(DatasetRecord.load(self.dataset).config)
         requested_config = recipe.make_config()
+
+        # Each of `FORMER_SETTINGS` is a value from an earlier release. Its `inherited_with` names the kind of result
+        # that depends on it, and this table says which kinds the new build takes over. A build for a trainer makes
+        # other samples and no flow, and explicit encoder or flow model settings overrule the inheritance. A flow that
+        # skips frames (`every` > 1) is the variant for CPUs.
         is_reused = {
             "analysis": True,
             "samples": not (recipe.target or requested_config.sample_video.model_fields_set),
@@ -130,6 +138,9 @@ class EarlierBuild:
             UserError: If the new dataset has missed one of these takedowns and already has clips.
         """
         taken_down = kept_out(self.dataset)
+
+        # A new dataset without blocks (`parts`) can simply get the receipts. One with blocks may already hold the
+        # footage.
         missed_keys = kept_out(self.new).find_lacking(taken_down.keys)
         if missed_keys and ClipTable(self.new).parts:
             command = format_command("takedown", self.dataset, self.new)
@@ -151,6 +162,8 @@ class EarlierBuild:
         """
         if not (taken_down := kept_out(self.dataset)):
             return
+
+        # Find the clips whose file has had a takedown, but which no receipt covers under their present name.
         clips = chain.from_iterable(open_manifest(manifest).blocks(_CLIPS_PER_READ))
         unblocked_clips = [
             clip
@@ -159,6 +172,9 @@ class EarlierBuild:
         ]
         if not unblocked_clips:
             return
+
+        # If the earlier dataset has a source of that name, the clip is one that the takedown left there. Otherwise the
+        # file is listed under a new name, which the receipts would miss.
         ledger = ClipTable(self.dataset).read(["dataset", "source_key"])
         known_sources = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
         for clip in unblocked_clips:
@@ -217,6 +233,10 @@ class EarlierBuild:
             notes.append(
                 f"note: {self.dataset} has chosen people, but this build keeps everybody; to choose, add --person"
             )
+
+        # These kinds of files are neither inherited nor remade by the new build ("left"), and `command` is the
+        # subcommand that makes one. The layers (groups of sample fields) in `ADDED_LAYERS` are made by `faceloom add`
+        # instead.
         for kind in (kind for kind in DATASET_FILE_KINDS if kind.reuse == "left" and kind.command):
             for name in sorted(_list_entries(self.dataset, kind.name) - _list_entries(self.new, kind.name)):
                 command = "add" if name.removeprefix(f"{LAYERS_FOLDER}/") in ADDED_LAYERS else kind.command
@@ -230,6 +250,8 @@ def _list_entries(dataset: Path, name: str) -> set[str]:
     """Return the file ``name``, or the layers or measures in the folder ``name``, as paths relative to ``dataset``."""
     if (dataset / name).is_file():
         return {name}
+
+    # Layers and measures are folders, whose names have no dot. Other files, such as temporary ones, are skipped.
     return {f"{name}/{entry}" for entry in file_names(dataset / name) if "." not in entry}
 
 

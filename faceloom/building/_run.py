@@ -82,7 +82,13 @@ class BuildRunner:
         """Do all work that is not done yet, print the summary, and return the build's paths and counts."""
         storage = self._setup.config.storage
         request = self._setup.request
+
+        # Refuse at once if this process cannot drive the cluster at that address.
         refuse_external_driver(request.address)
+
+        # The log is buffered until the curation step opens it, so that a refused command writes none. `run_as_driver`
+        # and `attempts` say how long to wait for storage and how to retry it. Within `requirement_scope`, a node gets
+        # work only after it has passed a check of the paths that are required below.
         with self._log, run_as_driver(storage.wait_s), attempts(storage), requirement_scope():
             require_on_nodes("output", request.dataset, request.export if request.target else None)
             require_on_nodes("folder", *self._setup.reused)
@@ -96,6 +102,9 @@ class BuildRunner:
         request = self._setup.request
         console = self._setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
+
+        # Make sure that an existing dataset is intact: refuse lost files, remake damaged blocks (groups of clips), and
+        # finish any interrupted work on the clips that a reviewer has cut differently.
         check_contents(request.dataset, cuts_stills=request.stills is not None)
         run_repair_step(setup)
         setup.print_lines(resume_cuts(request.dataset, request))
@@ -103,6 +112,9 @@ class BuildRunner:
         steps.announce(BuildStep.LIST)
         with use_progress_display(steps.report_progress), setup.temporary_manifest() as manifest:
             num_beyond_limit = steps.run(BuildStep.CURATE, run_curation_step, setup, manifest, self._log.open)
+
+            # From here to `end_last_steps`, readers of the dataset warn that it is unfinished, because the new samples
+            # still lack captions, people and the like.
             job.begin_last_steps()
             steps.run(BuildStep.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
             finishing_results = run_finishing_steps(
@@ -114,6 +126,8 @@ class BuildRunner:
                 lambda: run_export_step(setup, steps.report_progress),
             )
             job.end_last_steps()
+
+            # This run has finished the export, so the job file of an earlier, interrupted export is obsolete.
             if request.target is not None:
                 remove_ended_job(job_path(request.export, EXPORT_JOB_NAME))
 
@@ -135,6 +149,7 @@ class BuildRunner:
 
     def _record_verdict(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
         """Log whether the build has succeeded, fill in :attr:`summary`, and return the build's result."""
+        # `said` holds the lines that were printed, and `compared` a comparison with each build of --reuse.
         self.summary = report_build_verdict(totals.result, exported, self._limits, self._setup.said)
         if totals.compared:
             self.summary["reused"] = list(totals.compared.values())

@@ -2,6 +2,10 @@
 
 A *manifest* is the table of clips that is listed from the footage. A *takedown* removes footage for good, and its
 *receipt* keeps that footage out. A build is *begun* if its dataset already exists; it then keeps its saved settings.
+
+The curation *plan* says which clips remain to be done, with which settings. It is made twice: first without the
+hardware, which shows whether a cluster is needed at all, and then fitted to the cluster. Long videos are split into
+*pieces*, so planning reads their durations. A *still* is a single image of a person for training (``--stills``).
 """
 
 import errno
@@ -89,6 +93,9 @@ class BuildSetup:
     """
 
     def __init__(self, request: BuildRequest, console: Console) -> None:
+        # With --person but no --for, take the target from the existing export, so that it follows the choice. Then
+        # split off the transcript options if the build was begun without transcripts, because its curation would refuse
+        # them.
         request, self.transcripts = LateTranscripts.split_off(inherit_export_target(request))
         self.console = console
         self.said: list[str] = []
@@ -115,6 +122,9 @@ class BuildSetup:
                 self._notes.append(
                     f"these settings stay as in {first_path}, to reuse its work: {', '.join(inherited_overrides)}"
                 )
+
+        # --stills keeps its value from an earlier run or a reused build. With stills, a new build also finds the people
+        # in shots that are too short for a clip.
         self.request = restore_stills_option(request, self.reused, is_begun=self._stored_settings is not None)
         if self.request.stills and self._stored_settings is None:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
@@ -131,6 +141,8 @@ class BuildSetup:
         if self.transcripts is not None:
             self.transcripts.check(self.config)
         read_decisions(request.dataset)  # This raises if the file has a bad line.
+
+        # Refuse to overwrite a file of the user's that happens to have the name of one of the build's outputs.
         refuse_foreign(request.audit, _is_audit_page)
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
@@ -149,6 +161,8 @@ class BuildSetup:
         Args:
             downloads: Whether models may be downloaded. If not, the photos are examined only if that needs no download.
         """
+        # Within the `with` statement, each folder is listed only once, and transfers are retried and have a scratch
+        # folder. `_exit_stack` lets :meth:`join_cluster` start services that last until the caller's block ends.
         footage = self.request.footage
         with (
             attempts(self.config.storage) as transfers,
@@ -201,6 +215,7 @@ class BuildSetup:
             self._parts = combine_manifests(request, manifest, is_new=self._stored_settings is None)
             return list(describe_manifests(self._parts))
         with use_listing_cache() as listing_cache:
+            # These two settings say how the captions in a list of clips are recognised.
             listing_cache.captions = self.config.beside.metadata
             listing_cache.by_form = self.config.beside.by_form
             return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=lists_photos)
@@ -240,6 +255,9 @@ class BuildSetup:
         )
         # With --plan, the receipts of the reused builds are not copied to the dataset, so pass their keys explicitly.
         inherited_takedowns = KeptOut(frozenset().union(*(build.read_takedowns().keys for build in self.earlier)))
+
+        # `sources.revision` names the clips that must be processed again. `sources.continues` says that the footage
+        # belongs to this dataset, even if none of its clips is there yet.
         with self.console.status("reading the lengths of the clips"), self._suggest_rebuild_on_conflict():
             plan = _prepare_plan(
                 config,
@@ -253,6 +271,8 @@ class BuildSetup:
                 continues=self.sources.continues,
                 is_shown=is_shown,
             )
+
+        # Messages should name a path that the user knows, and not the temporary manifest.
         shown_path = request.manifest if request.more_footage else request.footage
         return replace(plan, manifest=replace(plan.manifest, path=shown_path))
 
@@ -309,8 +329,13 @@ class BuildSetup:
         )
         sizes = pool_sizes(config.run, resources, config)
 
+        # The settings were fitted to all nodes, including those that a fault bars from work. Show only the nodes that
+        # can work.
         working_hardware = other_hardware or ClusterHardware.from_cluster(self.request.address, checked=True)
         self.print_lines(describe_chosen_settings(plan.config, working_hardware, sizes, begun=is_begun))
+
+        # Each of the single notes is None if it does not apply. `large_block` warns of too many samples in memory, and
+        # `inside_noise` of limits on motion that a still face would pass.
         notes = [
             *self._notes,
             *plan_notes(plan, config),
@@ -331,12 +356,18 @@ class BuildSetup:
             The plan, fitted to the cluster, and the sizes of the worker pools.
         """
         is_flow_model_fixed = self._stored_settings is not None or "model" in self.config.flow.model_fields_set
-        # The hardware chooses the size of RAFT.
+        # Unless the dataset or the user has fixed the size of RAFT, the hardware chooses it. Its weights must then wait
+        # until the plan is fitted.
         deferred_weights = {} if is_flow_model_fixed else flow_weights(plan.config)
         bring_to_node({name: key for name, key in weights(plan.config).items() if name not in deferred_weights})
         connect(self.request.address)
+
+        # Let a node work only if it can read the files of the first remaining clip.
         if is_checking_nodes():
             require_on_nodes("source", *plan._list_first_files())
+
+        # The export reads the source videos again, so let each node keep up to `kept_mib` of the remote ones that it
+        # has fetched.
         if self.request.target is not None and plan.config.storage.kept_mib and plan._original_manifest._has_urls():
             self._exit_stack.enter_context(cache_sources_on_nodes(plan.config.storage))
         plan, sizes = self.fit_plan(manifest, plan)

@@ -48,6 +48,8 @@ class LateTranscripts:
             request and None.
         """
         stored_settings = request.read_stored_settings()
+
+        # A new build, or one that was begun with transcripts, makes them during curation.
         if stored_settings is None or TRANSCRIPT_MEASURE in stored_settings.get("measures", {}):
             return request, None
         target = None if request.target is None else target_of(request.target, None)
@@ -55,6 +57,9 @@ class LateTranscripts:
             override.replace(" ", "").lower() == f"measures.{TRANSCRIPT_MEASURE}=false"
             for override in request.overrides
         )
+
+        # A target has transcripts if the spoken words appear in its prompts or in its packed samples (tar shards). Only
+        # for a packed target can the user turn them off.
         is_needed = target is not None and target._has_transcripts and not (target._packed and is_off)
         if not is_needed and _find_transcript_record(request.dataset) is None:
             return request, None
@@ -79,10 +84,14 @@ class LateTranscripts:
             UserError: If that fails and the export needs the transcripts. If it does not, a note is printed instead.
         """
         record = _find_transcript_record(self.dataset)
+
+        # Stored transcripts are unusable if, for example, they lack the samples that were added since.
         is_up_to_date = record is not None and not record.explain_unusable(DatasetRecord.load(self.dataset))
         if is_up_to_date and not self.overrides:
             return
         try:
+            # This runs even if the transcripts are up to date, so that overrides which conflict with their settings are
+            # refused.
             plans = plan_measures(self.dataset, self._make_config(config))
             if not is_up_to_date:
                 console.print("transcribing the samples, so that prompts get their words", highlight=False)
@@ -104,6 +113,9 @@ class LateTranscripts:
         Added samples therefore get the same model and language as the earlier ones.
         """
         record = _find_transcript_record(self.dataset)
+
+        # First transcripts get `keep_signs`, like those of a new build. It keeps a sign such as the `%` of `50 %` with
+        # its word.
         stored_settings = (
             {"keep_signs": True} if record is None or record.declaration is None else record.declaration["settings"]
         )
@@ -119,6 +131,8 @@ def _find_transcript_record(dataset: Path) -> MeasureRecord | None:
     An imported table or a user's measure that merely has the name ``transcript`` does not count.
     """
     record = find_measure(dataset, TRANSCRIPT_MEASURE)
+
+    # An imported table has no declaration, and Faceloom's measure is recognised by its column of words.
     is_builtin = (
         record is not None and record.declaration and WORDS_COLUMN in (column.name for column in record.columns)
     )

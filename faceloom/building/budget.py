@@ -2,6 +2,10 @@
 
 A *trial* curates a random sample of the run's remaining clips into a temporary dataset. Its samples, time and storage
 are extrapolated to all remaining clips, with bootstrap confidence intervals.
+
+A *clip* is a time span of a source video, and may give several samples of training data. The run's *plan* divides the
+clips into *blocks*, and ``plan.done`` has the numbers of the finished ones. The *analysis* is the stored shots, faces
+and landmarks of a clip.
 """
 
 import tempfile
@@ -41,7 +45,12 @@ stored AS (SELECT key AS clip_id, sum(512 + 512 * ceil(nbytes / 512)) AS bytes F
 SELECT count(*) FILTER (kept), sum(coalesce(cpu_s, 0)), sum(coalesce(flow_s, 0)), sum(coalesce(bytes, 0))
 FROM clips LEFT JOIN spent USING (clip_id) LEFT JOIN stored USING (clip_id) GROUP BY clip ORDER BY clip
 """
-"""Selects for each clip: its samples, its CPU seconds, its seconds in a flow worker, and its samples' bytes in a tar."""
+"""Selects for each clip: its samples, its CPU seconds, its seconds in a flow worker, and its samples' bytes in a tar.
+
+The ledger has a row for each clip, and one for each further sample, whose ``of_clip`` names the clip. ``flow`` and
+``identity`` (the face tokens) are the timed steps of a flow worker. A file in a tar has a header of 512 bytes, and is
+padded to a multiple of 512.
+"""
 
 
 @dataclass(frozen=True)
@@ -116,6 +125,8 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
     if not sampled_clips:
         raise UserError(f"all clips of {plan.manifest.path} are decided in {plan.out}, so there is nothing to estimate")
     trial_folder = plan.out / TRIAL_FOLDER
+
+    # With 0, the size of the blocks is chosen to suit the small manifest of the trial.
     run_config = plan.config.run.model_copy(update={"block_clips": 0})
     remove_folder(trial_folder)  # An earlier trial may have been killed.
     try:
@@ -131,6 +142,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
     finally:
         remove_folder(trial_folder)
 
+    # Estimate each column of the costs. Only the samples and their bytes have a known maximum per clip.
     max_samples = _get_max_samples(plan.config)
     samples, cpu_s, flow_s, stored_bytes = (
         estimate(column, num_remaining, largest)
@@ -197,6 +209,9 @@ def estimate(values: npt.NDArray[np.float64], clips: int, largest: float | None)
 
     rng = np.random.default_rng(0)
     means = np.array([values[rng.integers(num_drawn, size=num_drawn)].mean() for _ in range(_RESAMPLES)])
+
+    # The square root is the finite population correction. Below, the total cannot be less than the sum that was
+    # observed.
     spread = (np.quantile(means, [_ALPHA / 2, 1 - _ALPHA / 2]) - values.mean()) * np.sqrt(1 - num_drawn / clips)
     low, high = clips * (values.mean() + spread)
     return Estimate(float(clips * values.mean()), float(max(low, values.sum())), float(high))

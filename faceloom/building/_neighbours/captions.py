@@ -5,6 +5,11 @@ With ``beside.captions``, every run of a build does this. The captions are store
 A *source* is one video or photo. The *ledger* is the dataset's table of per-clip results, a *part* holds the files of
 one block of clips, and the *catalogue* caches the parts' small tables in *volumes* of many blocks. A *lease* is a lock
 that keeps other writers out. An *answer* is the result of :func:`read_caption` for one file, which is cached as JSON.
+
+A stored caption has a ``source`` in another sense, which says who wrote it: a sidecar file (:data:`FROM_FILE`), the
+user's list of clips (``label``), the build itself (:data:`BUILD_SOURCE_PREFIX`), or ``faceloom captions``. A ledger row
+with the outcome ``kept`` is a sample. A photo gives no sample, and its row has the rule :data:`PHOTO_RULE` if it shows
+a face.
 """
 
 import json
@@ -115,6 +120,8 @@ def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, r
         record = DatasetRecord.load_complete(dataset)
         root = dataset.absolute()
         parts = range(record.manifest.blocks)
+
+        # Divide the parts into at most `_MAX_TASKS` groups of whole volumes.
         parts_per_group = VOLUME_BLOCKS * max(_MIN_VOLUMES_PER_TASK, math.ceil(len(parts) / VOLUME_BLOCKS / _MAX_TASKS))
         part_groups = [parts[start : start + parts_per_group] for start in parts[::parts_per_group]]
         catalogue_captions(dataset)
@@ -180,6 +187,8 @@ def _sync_part_group(
         ``is_known`` is False if the source is not listed or its file is unreadable, so a missing caption means nothing.
         """
         sources = hash_sources(rows)
+
+        # A hash is in the sorted array if its left and right insertion points differ.
         are_listed = listed_sources.searchsorted(sources) < listed_sources.searchsorted(sources, "right")
         for source, is_listed in zip(sources.tolist(), are_listed.tolist(), strict=True):
             path, seconds, answer = answers.get(source, _NO_FILE)
@@ -213,6 +222,9 @@ def _sync_part_group(
             is_generated = clip_id in old_captions and old_captions[clip_id].source.startswith(BUILD_SOURCE_PREFIX)
             is_protected = clip_id in old_captions and old_captions[clip_id].source != FROM_FILE and not is_generated
             winning_caption = old_captions[clip_id] if is_protected else get_label_caption(labels)
+
+            # If the file is outranked, report it, unless it says the same. Otherwise use its caption. If it is known to
+            # have none, remove what an earlier file gave.
             if path and winning_caption:
                 new_captions[clip_id] = winning_caption
                 if not caption or caption.text != winning_caption.text:
@@ -247,6 +259,9 @@ def _list_sources(dataset: Path, parts: range) -> pa.Table:
         end_s = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
         is_sampled = to_bool_mask(pc.equal(rows["outcome"], "kept")) | to_bool_mask(pc.equal(rows["rule"], PHOTO_RULE))
         row_sources = pa.table([hash_sources(rows), hash_originals(rows), end_s, is_sampled], _SOURCES_SCHEMA)
+
+        # Merge the rows of each source within this batch. `ROW_COLUMN` is the position in the ledger, and restores the
+        # order after grouping.
         by_source = row_sources.append_column(ROW_COLUMN, rows[ROW_COLUMN]).group_by(
             ["source", "original"], use_threads=False
         )
@@ -274,6 +289,9 @@ def _match_sources_to_files(files: pa.Table, source_tables: Sequence[pa.Table]) 
     rows = pa.concat_tables([_SOURCES_SCHEMA.empty_table(), *source_tables])
     files = files if source_tables else files[:0]
     rows = rows.filter(pc.is_in(rows["source"], files["source"]))
+
+    # For each ledger row, find its source in `files`, and also the source that it duplicates, or -1. Then collect the
+    # latest second of each listed source, and whether it needs a caption.
     file_indices, original_indices = (
         np.asarray(pc.index_in(rows[name], files["source"]).fill_null(-1)) for name in ("source", "original")
     )
@@ -337,6 +355,9 @@ def is_json(path: str) -> bool:
 def _extract_json_caption(text: str, *, by_form: bool) -> tuple[str | None, str | None]:
     """Return ``(caption, note)`` from the text of a JSON file, or ``(None, reason)``. The note or reason may be None."""
     document = json.loads(text)
+
+    # Treat the document as one row of a table, so that its keys can be judged like column headings. `caption_keys` are
+    # those to use, best first, and `alternative_keys` are others that may also hold a caption.
     if isinstance(document, list) and len(document) == 1:
         (document,) = document
     cells = {"text": document} if isinstance(document, str) else document if isinstance(document, dict) else {}
@@ -396,6 +417,7 @@ def get_label_caption(labels: str | None) -> Caption | None:
 
 def _explain_outranked(winning_caption: Caption) -> str:
     """Return the message for a file that is not used because another caption takes precedence."""
+    # "label" is the user's list of clips, and "table" a table that was passed to `faceloom captions`.
     if winning_caption.source in ("label", "table"):
         return "your table has a caption, which wins; change it there"
     return "`faceloom captions` has given a caption, which stays; change it with its --table and --replace"

@@ -125,12 +125,16 @@ def _find_ravdess(places: Places) -> set[str]:
 
     It is the common ancestor of the folders whose videos all have RAVDESS names, at least one of them with audio.
     """
+    # A folder inside an archive counts as the folder that holds the archive. A name that begins with "01-" denotes a
+    # take with both audio and video.
     take_folders = [
         posixpath.dirname(member[0]) if (member := split_member_path(folder)) else folder
         for folder, place in places.items()
         if all(ravdess._FILE_NAME_PATTERN.fullmatch(name.removesuffix(".mp4")) for name in _iter_video_names(place))
         if any(name.startswith("01-") for name in _iter_video_names(place))
     ]
+
+    # The common prefix may end within a name, so cut it at its last slash. It is empty if there are no such folders.
     return {os.path.commonprefix([f"{take_folder}/" for take_folder in take_folders]).rpartition("/")[0]} - {""}  # noqa: RUF071 - URLs
 
 

@@ -1,6 +1,8 @@
 """Copy the licence and web address of downloaded videos into the manifest (the list of clips).
 
 They come from the ``.info.json`` files of yt-dlp, or the ``.json`` files of video2dataset.
+
+A clip's *labels* are a JSON object in the manifest, and the address is stored as one of them.
 """
 
 import json
@@ -53,6 +55,7 @@ def add_download_info(
         The hash of the source video for each row that was passed to ``readings``, in order. The caller uses them to
         choose which results stay cached.
     """
+    # Find the file of each clip, or null if it has none, and read all those files at once.
     path_batches = []
     source_hashes = []
     with pq.ParquetFile(manifest) as file:
@@ -72,6 +75,9 @@ def add_download_info(
             for start in range(0, len(answers), _BATCH_ROWS)
             for text in answers.slice(start, _BATCH_ROWS).to_pylist()
         )
+
+        # There is one answer for each path that is not null. It has passed through JSON, so a `DownloadInfo` arrives as
+        # a list. A string is the reason why the file is unusable.
         for path in (path for batch in path_batches for path in batch.to_pylist()):
             if isinstance(answer := path and parse_read_result(next(texts)), OSError):
                 unused.mark_refused(path, f"it cannot be read ({answer.strerror}); fix that")
@@ -79,6 +85,7 @@ def add_download_info(
                 unused.mark_refused(path, answer)
             yield DownloadInfo(*answer) if isinstance(answer, list) and any(answer) else None
 
+    # The first pass stops at the first clip with details. The manifest is rewritten only if there is one.
     if any(iter_clip_infos()):
         write_batches(_iter_filled_batches(manifest, iter_clip_infos()), manifest)
     return np.concatenate(source_hashes)
@@ -95,6 +102,7 @@ def _iter_filled_batches(manifest: Path, clip_infos: Iterator[DownloadInfo | Non
             labels = batch["labels"].to_pylist()
             for row in range(len(batch)):
                 if info := next(clip_infos):
+                    # What the manifest already says wins, for the licence as for the address.
                     licences[row] = (info.licence or UNKNOWN) if licences[row] == UNKNOWN else licences[row]
                     labels[row] = label_text(**{ADDRESS_LABEL: info.address} | json.loads(labels[row] or "{}"))
             new_columns = {"licence": pa.array(licences, pa.string()), "labels": pa.array(labels, pa.string())}

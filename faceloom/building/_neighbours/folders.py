@@ -2,6 +2,9 @@
 
 Each folder is listed once, and no video is opened. A sidecar's *kind* is ``.txt``, ``.info.json``, or ``.srt`` for
 subtitles in any format.
+
+``ARCHIVE!`` is the path of an archive's top folder. A *companion* is a ``._NAME`` file, in which macOS stores metadata.
+The setting ``listing.all_shapes`` turns on further forms of footage, and here the metadata of video2dataset.
 """
 
 import re
@@ -87,6 +90,7 @@ class FootageFolders:
         Args:
             kind: :data:`CAPTION`, :data:`INFO_JSON_SUFFIX`, or ``".srt"`` for subtitles in any format.
         """
+        # The whole footage has been indexed, and it consists of videos alone.
         if self.root is not None and not self.others:
             return []
         folder, name, stem = split_video_path(video)
@@ -98,6 +102,7 @@ class FootageFolders:
             return []
 
         def find(stem: str) -> list[str]:
+            # Combine the irregular names with the one regular name, which a binary search finds.
             files = sidecars_by_stem.get((stem, kind), [])
             index = bisect_left(regular_names, file := stem + kind)
             return sorted([file, *files], reverse=True) if regular_names[index : index + 1] == [file] else files
@@ -107,6 +112,8 @@ class FootageFolders:
             for spelling in dict.fromkeys((name, stem, UNMERGED_SUFFIX_PATTERN.sub("", stem)))
             for file in find(spelling)
         ]
+
+        # No file name contains a slash, so the keys that begin with one are free to hold the case-folded stems.
         files = exact_matches or sidecars_by_stem.get((f"/{stem.casefold()}", kind), [])
         if not files and kind == INFO_JSON_SUFFIX and (video_id := _VIDEO_ID_PATTERN.search(stem)):
             # Ids such as "video" are not unique, so the title must agree, too.

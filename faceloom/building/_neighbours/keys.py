@@ -43,6 +43,8 @@ class KeyedCaptionFinder:
         if folder not in self._groups_by_folder:
             self._groups_by_folder[folder] = _group_by_key(self._folders.list_names(folder))
         files_by_key, fields_by_key = self._groups_by_folder[folder]
+
+        # The files that are named after this very video come first.
         caption_names = [*files_by_key.get(name, ()), *files_by_key.get(stem, ())]
 
         # The key's files go to its main video, or to every non-auxiliary video if it has no main one.
@@ -108,15 +110,22 @@ def _group_by_key(folder_names: Iterable[str]) -> tuple[dict[str, list[str]], di
     # The layout has one folder per sample, so caption.txt or prompt.txt belongs to the only main video.
     if len(main_keys) == 1 and {*VIDEO_LIST_FILES}.isdisjoint(names):
         ranked_files[main_keys[0]] += [(False, True, "", name) for name in generic_names]
+
+    # Collect the files that may hold a caption. `rank_headings` returns those of its words that denote a caption, so
+    # this accepts JSON files and suffixes such as `.txt` or `.caption`.
     for name in names:
         stem, _, suffix = normalise_nfc(name).rpartition(".")
         key, field = _split_key_and_field(stem)
         suffix = suffix.lower()
         # yt-dlp's .description file describes an upload, and is no caption.
         if suffix == "json" or (rank_headings([suffix]) and suffix != "description"):
+            # What follows the dot is no field of a caption or of metadata, so it is part of the key.
             if not (rank_headings([field]) or (suffix == "json" and field in _JSON_METADATA_FIELDS)):
                 key = stem
                 field = ""
+
+            # A plain `k.txt` is needed here only if the videos of its key have fields. Otherwise it is found as an
+            # ordinary sidecar.
             if suffix != "txt" or field or key in fields_by_key:
                 ranked_files[key].append((suffix == "json", "short" in field, field, name))
     return {key: [entry[-1] for entry in sorted(entries)] for key, entries in ranked_files.items()}, fields_by_key

@@ -2,6 +2,11 @@
 
 A table has a *conventional name* if it is called ``metadata``, ``caption(s)`` or ``prompt(s)``, or is a ``.txt`` list
 such as ``videos.txt``. Such tables take precedence, and are also looked for next to the footage.
+
+``folders.root`` is the path of the footage if that is a folder or an archive, and None if it is a single video or a
+list of clips. ``folders.survey`` caches the listings of folders and archives. A :class:`CaptionTable` sorts its
+headings into ``files`` (the columns that may name a video), ``captions`` (those to take captions from, best first) and
+``passed_over`` (others that may hold captions).
 """
 
 import posixpath
@@ -91,6 +96,8 @@ class MetadataCaptions:
             local_path = path
             try:
                 max_mib = _MAX_JSON_MIB if path.lower().endswith(".json") else _MAX_TABLE_MIB
+
+                # The stamp of a file is its size and version.
                 if not (size := folders.survey.stamp(path)[0]) or size > max_mib << 20:
                     unused.mark_refused(
                         path,
@@ -98,10 +105,16 @@ class MetadataCaptions:
                     )
                     continue
                 local_path = str(local_copy := _download_if_remote(location(path)))
+
+                # A list such as `videos.txt` is read together with its list of captions, line by line. With
+                # `given=False`, below, a column must really look like captions, because the user has not named this
+                # table.
                 if paired_file := find_paired_file(local_copy):
                     unused.mark_used(f"{posixpath.dirname(path)}/{paired_file.name}")
                 self._read_table(path, CaptionTable(local_copy, given=False, by_form=by_form))
             except (UserError, OSError) as error:
+                # If the two lists differ in length and name videos of this footage, the captions could go to the wrong
+                # videos. That stops the build, whereas any other error only skips the table.
                 video_names = error.videos if folders.root and isinstance(error, UnequalLines) else ()
                 if any(self._resolve_video(path, name) for name in video_names):
                     raise UserError(str(error).replace(local_path, path)) from None
@@ -110,6 +123,7 @@ class MetadataCaptions:
                 may_not_be_table = isinstance(error, NoHeader) or path.lower().endswith(".json")
                 if _has_conventional_name(path) or not may_not_be_table or isinstance(error, OutOfMemory):
                     unused.mark_refused(path, str(error).replace(f"{local_path}, ", "").replace(local_path, "it"))
+                    # A table without the required columns (NoHeader) has no captions that could be missing now.
                     self.is_partial |= not isinstance(error, NoHeader)
 
     def _list_tables(self) -> list[str]:
@@ -152,6 +166,8 @@ class MetadataCaptions:
                 sibling.lower() in CAPTION_LIST_FILES
                 for sibling in (self._folders.survey.list_folder(folder) or FolderListing()).names
             )
+
+        # `survey.problems` has an entry for every file that was opened as an archive, even without a problem.
         if (
             not name.lower().endswith(_TABLE_SUFFIXES)
             or name.endswith(INFO_JSON_SUFFIX)
@@ -163,6 +179,8 @@ class MetadataCaptions:
 
     def _read_table(self, path: str, table: CaptionTable) -> None:
         """Add the captions of one table to ``captions``, and record whether it was used, with any notes."""
+        # Match the rows to the videos. A row's score is the number of trailing path components that agree, and each
+        # video gets the first caption among its best rows.
         caption_by_video: dict[str, str] = {}
         videos_with_several = set[str]()
         best_scores = dict[str, int]()
@@ -181,6 +199,8 @@ class MetadataCaptions:
                 if {caption_by_video.setdefault(video, texts[0])} != {*texts}:
                     videos_with_several.add(video)
 
+        # Use or refuse the table as a whole. With time columns and several captions for one video, its rows describe
+        # parts of videos.
         has_times = any(_is_time_heading(heading) for heading in table.headings if heading not in table.files)
         other_columns_advice = f"{', '.join(map(repr, table.passed_over))}; to choose a column, call it caption"
         if not table.captions:
@@ -192,6 +212,7 @@ class MetadataCaptions:
                 path, "no row with a caption names one of the videos; write paths from its folder"
             )
         else:
+            # This also stores the captions. A video that has one from an earlier table keeps it.
             num_outranked = sum(
                 self.captions.setdefault(v, TableCaption(path, text)).text != text
                 for v, text in caption_by_video.items()
@@ -247,6 +268,8 @@ class MetadataCaptions:
         folder = posixpath.dirname(table)
         root = self._folders.root
         file_name = posixpath.basename(name)
+
+        # Most names that match no video can be ruled out by their stem alone.
         if hash(file_name) not in self._stem_hashes and hash(file_name.rpartition(".")[0]) not in self._stem_hashes:
             return None
 
@@ -265,6 +288,8 @@ class MetadataCaptions:
             and "/metadata." in table
             and not (_TABLE_FOLDER_PATTERN.fullmatch(folder_name) or rank_headings([folder_name]))
         )
+
+        # A table that is kept apart from the videos, as in `annotations/`, may also give paths from the footage's root.
         base_folders = (
             [folder, root]
             if root and is_inside and not is_folder_local and folder not in self._folders_with_videos
@@ -285,6 +310,8 @@ class MetadataCaptions:
             )
         except ValueError:  # The name matches several files.
             return None
+
+        # Each split, such as train or test, may have its own `0.mp4`, so reject a match in another split.
         return None if video and crosses_splits(table.removeprefix(root), name, video.removeprefix(root)) else video
 
     @cached_property

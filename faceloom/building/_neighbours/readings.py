@@ -73,6 +73,8 @@ class SidecarReadCache:
         stored_answers = _SCHEMA.empty_table()
         if self._dataset is not None and (memo := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:
             stored_answers = memo
+
+        # Look up each question by its key. The index is -1 if there is no stored answer.
         batches = questions.to_batches(_FILES_PER_TASK)
         keys = pa.chunked_array(
             [pa.array(map(self._make_key, _list_questions(batch)), _KEY_TYPE) for batch in batches], _KEY_TYPE
@@ -85,10 +87,13 @@ class SidecarReadCache:
             hash_texts(*questions.columns)[uncached_rows], return_index=True, return_inverse=True
         )
         rows_to_read = np.sort(uncached_rows[first_indices])
+
+        # Point each uncached row to the new answer for the first row with the same question.
         answer_indices[uncached_rows] = len(stored_answers) + np.searchsorted(
             rows_to_read, uncached_rows[first_indices][inverse_indices]
         )
 
+        # Read the files in groups. If there are several, the cluster can help.
         group_starts = range(0, len(rows_to_read), _FILES_PER_TASK)
         questions = questions.combine_chunks()
         if len(group_starts) > 1 and self._join is not None:
@@ -130,6 +135,8 @@ class SidecarReadCache:
         should_store = (
             to_bool_mask(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR_PREFIX))) & wanted
         )
+
+        # Keep only the first row with each key. The cache is written only if its keys have changed.
         keys = table["key"].filter(should_store)
         table = take_rows(table, np.flatnonzero(should_store)[np.unique(pc.index_in(keys, keys))])
         if self._dataset is not None and not table["key"].equals(self._stored_keys):

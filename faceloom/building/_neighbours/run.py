@@ -2,6 +2,11 @@
 
 When the footage is listed, download details are copied into the *manifest* (the list of clips), and the caption file of
 each *source* (video or photo) is chosen. Once the samples exist, those files are read and their captions stored.
+
+``config`` is the section ``beside`` of the settings. With ``captions``, a ``.txt`` file is its video's caption. With
+``metadata``, captions also come from tables, JSON files and files that share the video's *key*, as ``k.caption.txt``
+does with ``k.video.mp4``. A clip's *labels* are the JSON object with the other columns of the user's list of clips. An
+*auxiliary* video is a mask, a pose rendering or the like.
 """
 
 import json
@@ -120,6 +125,9 @@ class SidecarFiles:
             else _DISABLED_REASON.format("beside.downloads"),
             SUBTITLE_SUFFIXES[0]: ADVICE_BY_SUFFIX[SUBTITLE_SUFFIXES[0]],
         }
+
+        # Prepare the other places in which a caption may be: folders of captions, files with the video's key, and
+        # tables. A refusal is the reason why such files are not read, or None if they are.
         sibling_captions = find_sibling_captions(self._folders, self._iter_video_paths)
         footage_path = str(footage.absolute())
         metadata_refusal = refusal_by_kind[CAPTION] or (
@@ -143,6 +151,8 @@ class SidecarFiles:
             Returns:
                 The ``path`` and ``text`` of :data:`CAPTION_FILES_SCHEMA`.
             """
+            # Collect the files with the video's name, and append the text files from folders of captions. Those are
+            # read only with `listing.all_shapes`.
             sidecars = {kind: self._folders.find_sidecars(video, kind) for kind in refusal_by_kind}
             for path in filterfalse(is_json, sibling_captions.get(video, ())):
                 if not listing.all_shapes and not sidecars[CAPTION]:
@@ -151,6 +161,8 @@ class SidecarFiles:
                     sidecars[CAPTION].append(path)
             # The footage itself may be a .txt list of clips, which is no caption.
             sidecars[CAPTION] = [path for path in sidecars[CAPTION] if path != footage_path]
+
+            # Only the first file of each kind is used.
             for kind, paths in sidecars.items():
                 for rank, path in enumerate(paths):
                     if reason := refusal_by_kind[kind] or (_SECOND_FILE_REASON if rank else None):
@@ -158,12 +170,15 @@ class SidecarFiles:
                     else:
                         self._unused.mark_used(path)
 
+            # The other candidates are the files with the video's key, and the JSON files in folders of captions.
             extra_paths = [
                 path
                 for path in (*keyed_finder.find(video), *filter(is_json, sibling_captions.get(video, ())))
                 if path != footage_path
             ]
             table, text = tables.captions.get(video, (None, None))
+
+            # If only several JSON files are left to choose from, try first those that may have a caption.
             if (
                 len(extra_paths) > 1
                 and not (metadata_refusal or sidecars[CAPTION] or table or is_labelled)
@@ -178,6 +193,8 @@ class SidecarFiles:
             )
             best_path = next(filter(None, [*sidecars[CAPTION], *fallbacks]), None)
 
+            # Report the candidates that lost. A file that is also the video's text file was recorded above. So was one
+            # with its download details, which is reported only if the settings kept it from giving the sole caption.
             for path in extra_paths:
                 if path == best_path:
                     self._unused.mark_used(path)
@@ -192,10 +209,14 @@ class SidecarFiles:
                 self._unused.add_note(table, _OUTRANKED_TABLE_NOTE)
             if not (best_path or is_labelled) and is_auxiliary_video(video.removeprefix(self._folders.root or "")):
                 auxiliary_videos.append(video)
+
+            # A table's caption is already known, so pass it on as `[caption, note]`, the form in which a file's result
+            # is cached.
             return best_path, json.dumps([text, None], ensure_ascii=False) if table and table == best_path else None
 
         self._captions = files = self._list_caption_files(find_caption)
         """The caption file of each source, in :data:`CAPTION_FILES_SCHEMA`."""
+        # These notes matter only if some video has a caption file.
         if not metadata_refusal and files["path"].null_count < len(files):
             for note, paths in ((_AUXILIARY_VIDEO_NOTE, auxiliary_videos), (_SHARED_CAPTION_NOTE, keyed_finder.shared)):
                 for path in paths:
@@ -225,6 +246,7 @@ class SidecarFiles:
 
         Without ``beside.captions``, the captions stay as they are.
         """
+        # These are the results of opening files during the listing, such as the members of archives.
         self._folders.survey.answers.store()
         if len(self._download_sources):
             self._store_download_cache(dataset)
@@ -300,6 +322,8 @@ class SidecarFiles:
             # Omit the videos in folders that cannot be listed, because their captions would look deleted.
             tables.append(files.filter([video.rpartition("/")[0] not in self._folders.unlisted for video in videos]))
         files = pa.concat_tables(tables)
+
+        # `np.unique` finds first occurrences, so search the reversed rows to get the last row of each source.
         indices_from_end = np.unique(np.asarray(files["source"])[::-1], return_index=True)[1]
         return take_rows(files, np.sort(len(files) - 1 - indices_from_end)).combine_chunks()
 

@@ -2,6 +2,9 @@
 
 A caption belongs to a video if their stems are equal, and their folders are equal once *role words* such as "videos"
 and "captions" are removed.
+
+``folders.root`` is the path of the footage, or None if that is a single video or a list of clips. ``folders.others``
+has the names of the files that are not videos, by folder. ``ARCHIVE!`` is the path of an archive's top folder.
 """
 
 import re
@@ -28,6 +31,8 @@ def find_sibling_captions(folders: FootageFolders, list_videos: Callable[[], Ite
     A file that matches several videos belongs to none of them. Photos are counted separately from videos.
     """
     get_folder_keys = cache(lambda folder: _make_folder_keys(folders.survey, folder))
+
+    # Index the caption files by their folder without role words, and their stem. `a.mp4.txt` counts as `a.txt`.
     captions_by_key: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
     for folder, names in dict(_iter_caption_folders(folders, list_videos)).items():
         for name in names:
@@ -37,6 +42,9 @@ def find_sibling_captions(folders: FootageFolders, list_videos: Callable[[], Ite
                     captions_by_key[folder_key, stem.rpartition(".")[0] if is_video(stem) else stem].append(
                         f"{folder}/{name}"
                     )
+
+    # Find the keys under which each video has captions. A video gets the files of its first key, unless another video
+    # claims that key too.
     keys_by_video = {}
     for video in list_videos() if captions_by_key else ():
         folder, _, stem = split_video_path(video)
@@ -76,6 +84,8 @@ def _iter_caption_folders(
             if index := max((index for index, part in enumerate(parts) if _VIDEO_WORD_PATTERN.search(part)), default=0):
                 variants_by_parent["/".join(parts[:index])].add(_strip_role_words(get_archive_stem(parts[index])))
 
+    # Beside that component, walk the folders and archives of captions whose names have the same rest, or none:
+    # "train_captions" or "captions".
     for parent, variants in sorted(variants_by_parent.items()):
         parent_listing = survey.list_folder(parent) or FolderListing()
         for name in (*parent_listing.folders, *parent_listing.names):

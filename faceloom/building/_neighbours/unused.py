@@ -1,4 +1,9 @@
-"""Report the files among the footage that a build has not used, with one line of advice for each kind."""
+"""Report the files among the footage that a build has not used, with one line of advice for each kind.
+
+``folders.others`` has the names of the files that are not videos, by folder. ``folders.root`` is the path of the
+footage if that is a folder or an archive. If it is neither, only the files that were explicitly refused or given a note
+are reported.
+"""
 
 import re
 from array import array
@@ -89,6 +94,7 @@ class UnusedFiles:
         """
         yield from (f"note: {self.format_first_paths(paths)}: {text}" for text, paths in self._notes.items())
 
+        # Find the files that were neither used nor refused, and that the manifest does not name.
         is_leftover = ~np.isin(np.fromiter(map(hash, self.list_files()), np.int64), self._used_hashes)
         leftover_paths = dict.fromkeys(
             path for path in compress(self.list_files(), is_leftover) if path not in self._refusal_by_path
@@ -97,6 +103,8 @@ class UnusedFiles:
             leftover_paths.pop(text, None)
             leftover_paths.pop(f"{self._folders.root}/{text}", None)
 
+        # Group the refused files by their reason, and the leftover ones by the advice for their suffix. Files without
+        # any advice are only counted.
         paths_by_reason: dict[str, list[str]] = {}
         counts_by_suffix: Counter[str] = Counter()
         for path, reason in self._refusal_by_path.items():
@@ -105,6 +113,8 @@ class UnusedFiles:
         for path in leftover_paths:
             # A photo's caption is reported with the same reason as the photo.
             path_or_photo = photos_by_stem.get(path.removesuffix(CAPTION), path)
+
+            # This run lists photos as sources, so an image that is left over was taken for a numbered frame of a video.
             if self._folders.survey.photos and is_photo(path_or_photo):
                 paths_by_reason.setdefault(_NUMBERED_FRAMES_ADVICE, []).append(path)
             elif advice := self._get_ingest_advice(path) or ADVICE_BY_SUFFIX.get(_get_suffix(path_or_photo)):
@@ -145,6 +155,8 @@ class UnusedFiles:
             folder for folder, names in names_by_folder.items() if _is_output_folder(folder, names, names_by_folder)
         }
         for folder in sorted(names_by_folder):
+            # Skip the folders that are, or lie in, an output of Faceloom. The first part is empty and stands for the
+            # root, which is not skipped.
             relative_parts = folder[len(root) :].split("/")
             if any(
                 root + "/".join(relative_parts[:depth]) in output_folders for depth in range(2, len(relative_parts) + 1)

@@ -3,6 +3,9 @@
 Captions are stored per *part*, the files of one block of clips. Each caption records its *source*, meaning who wrote
 it. Until the captioner answers, a sample has a placeholder: a sentence made from measurements, or the text of
 ``--caption``.
+
+The source of an answer is :data:`BUILD_SOURCE_PREFIX` followed by the model's name. After a failure, the source of the
+placeholder ends in :data:`CAPTIONER_FAILED_SUFFIX`, so that later runs do not ask again unless they are told to.
 """
 
 from collections.abc import Iterator
@@ -91,6 +94,9 @@ class SampleCaptioningWork:
         self._again = again
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, dict[str, Caption]] = {}
+
+        # A sample that is left out of training merely because a better copy exists is not among these, and is still
+        # described.
         self._left_out_ids = set(get_always_left_out_ids(SampleTable(root).read_left_out()).to_pylist())
         self._answers: dict[str, str | None] = {}
         self._failures = CaptionFailureCounter()
@@ -137,6 +143,8 @@ class SampleCaptioningWork:
             if answer := to_single_line(self._answers.pop(clip_id) or ""):
                 captions[clip_id] = Caption(answer, BUILD_SOURCE_PREFIX + self.name)
             else:
+                # Only the sources of the build's own placeholders carry the mark of a failure. The one other caption
+                # that gets here is a measured sentence of `faceloom captions`, which becomes the build's own.
                 placeholder_source = (
                     source.removesuffix(CAPTIONER_FAILED_SUFFIX) if is_placeholder_source(source) else MEASURED
                 )
@@ -149,10 +157,14 @@ class SampleCaptioningWork:
 
         They are sorted by source file, so that each file is fetched once.
         """
+        # Here, a source is the video that a sample was cut from. It is found through the sample's row in the table of
+        # outcomes.
         rows = ClipTable(self._root, [part]).find((sample.clip_id for sample in samples), COLUMNS)
         sources = finder.find([rows[sample.clip_id] for sample in samples], [part] * len(samples))
         entries = zip(samples, sources, describe_samples(self._root, part, samples, self._view), strict=True)
         for sample, source, description in sorted(entries, key=lambda entry: entry[1].clip.path):
+            # A damaged sample has an error instead of a description. `_shown` replaces what the model would see by
+            # default: it has a function that reads the frames, and a hint (`told`) on whether the person talks.
             if isinstance(description, ClipDescription):
                 read_frames = partial(read_captioner_frames, sample, description.meta, source, self._view)
                 yield replace(sample, _shown=_CaptionImages(read_frames, description.told))

@@ -103,6 +103,9 @@ class BuildCaptioner:
     def __init__(self, captioner: str, *, trigger: bool, of_stills: bool = False) -> None:
         self.given = captioner
         self.question = WITHOUT_LOOKS if trigger else sources.PROMPT
+
+        # The default question has been reworded. The fingerprint uses its earlier wording, so that stored answers stay
+        # valid.
         wording = sources._ORIGINAL_PROMPTS.get(self.question, self.question)
         self.fingerprint = fingerprint(captioner=captioner, question=wording)
         if of_stills:
@@ -153,6 +156,9 @@ class BuildCaptioner:
             UserError: If the captioner cannot be used, or fails too often.
         """
         self.check()
+
+        # A server is asked from this process, under a write lock on the captions. A local model runs on the cluster
+        # instead.
         if (source := self._server) is not None:
             with (
                 console.status("asking the captioner") as status,

@@ -56,6 +56,8 @@ def describe_samples(
     """
     if not samples:
         return
+
+    # The analysis is stored by clip. A clip may give several samples, and the further ones name it in `of_clip`.
     (sample_rows,) = ClipTable(root, [part]).iter_samples(["of_clip"])
     parent_clip_ids = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in sample_rows.to_pylist()}
     read_analysis = open_analysis(root, part)
@@ -87,6 +89,9 @@ def describe_fields(
         fetch_analysis: Returns the stored analysis of the sample's clip. It is called only if needed.
     """
     meta = fields["meta.json"]
+
+    # The crop is None if the export has still to choose it. The framing, such as "close-up", is then unknown. `lips_hz`
+    # is how often per second the lips open.
     duration_s = view.get_duration_s(meta)
     crop = view.find_crop(meta)
     motion = find_motion(fields, duration_s, fetch_analysis)

@@ -1,4 +1,8 @@
-"""Caption new samples in the task that writes their block (group of clips), where their bytes are in memory anyway."""
+"""Caption new samples in the task that writes their block (group of clips), where their bytes are in memory anyway.
+
+A caption records its *source*, meaning who wrote it. A *label* is a column of the user's list of clips. The dataset's
+*inventory* lists the files that it must have. The captions of a block are in one file, which is called a part.
+"""
 
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -42,6 +46,9 @@ def caption_sample(
             return label_caption
         if caption_option:
             return Caption(caption_option, CAPTION_OPTION_SOURCE)
+
+        # If the sample was transcribed, its words and language are among the decision's text results. They help to tell
+        # whether anybody speaks.
         transcript = None
         texts = decision.texts
         if (words_json := texts.get(WORDS_COLUMN)) is not None:

@@ -2,6 +2,11 @@
 
 A build cannot make these captions again. Its samples may be cut differently, so they are matched to the earlier ones by
 source video, time span and face. Captions are stored per *part*, the files of one block of clips.
+
+*Source* has two meanings here. A sample's source is its video, which ``dataset`` and ``source_key`` name. A caption's
+``source`` says who wrote it, such as ``table`` for a table that was passed to ``faceloom captions``. A sample is
+*replaced* if its clip was processed again or is no longer listed. It is then still stored, but does not count. A *face
+span* is a time span of one face in one video.
 """
 
 from collections import defaultdict
@@ -39,6 +44,9 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     if not (captioned_samples := _read_inheritable_captions(earlier, replaced)):
         return []
     samples = read_replaced(dataset).drop_replaced(read_sample_spans(dataset))
+
+    # The same video may have another name in the new dataset. Conversely, another video may have taken its name, and
+    # must not get its captions.
     renaming = SourceRenaming(earlier, dataset)
     captioned_samples = [
         entry
@@ -49,6 +57,8 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     caption_by_source = _find_source_captions(
         captioned_samples, replaced.drop_replaced(read_sample_spans(earlier)), renaming
     )
+
+    # Each sample of a video that had captions gets an offer, which is None if no caption fits.
     offers_by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
     for row_index, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
         if (source := (row["dataset"], row["source_key"])) in caption_by_source:
@@ -95,6 +105,8 @@ def _can_be_regenerated(caption: Caption) -> bool:
 
 def _read_inheritable_captions(earlier: Path, replaced: ReplacedRows) -> _CaptionedSamples:
     """Return the earlier dataset's samples whose captions cannot be regenerated, omitting samples that were replaced."""
+    # The captions that reviewers wrote are not read here. `clean_captions`, below, removes the refusals that earlier
+    # versions stored as captions.
     captions = SampleCaptions(earlier, reviewed=False)
     captioned_samples = []
     parts = list_committed_parts(earlier)
@@ -120,7 +132,8 @@ def _match_by_overlap(
         for span in renaming.rename_face_spans((get_face_span(old_sample, old_sample["clip_id"]),)):
             for row in span_index.find_overlapping(span).tolist():
                 starts, ends = np.array([[span.t0_s, span_index.t0_s[row]], [span.t1_s, span_index.t1_s[row]]], float)
-                # A sample without times was matched by its id, which counts as a full overlap.
+                # A sample without times was matched by its id, which counts as a full overlap. Its duration is NaN, so
+                # the test is written as `not ... <`, which NaN passes.
                 overlap_s = float(np.nan_to_num(ends.min() - starts.max(), nan=np.inf))
                 if (
                     not overlap_s < _MIN_OVERLAP_FRACTION * (ends - starts).min()

@@ -36,6 +36,8 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
     """
     meta = fields["meta.json"]
     sample_motion = _FaceMotion.from_fields(fields.__getitem__)
+
+    # `pts_s` has the time of each frame in the source video, and `n_valid` is the number of frames before the padding.
     times_s = np.array(meta["pts_s"][: meta["n_valid"]])
     end_s = times_s[0] + seconds + _TIME_TOLERANCE_S
     if end_s < times_s[-1] + 1 / sample_motion.fps:
@@ -45,6 +47,9 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
     source_size = np.array(meta["source_wh"])
     first_points_px = sample_motion.points_px[0]
     tracks = fetch_analysis().get("tracks", ())
+
+    # A track's points are fractions of the source frame. Its frames without a pose are skipped, and it helps only if it
+    # has more frames in the span than the sample.
     for track in (_read_track(tracks, row) for row in range(len(tracks))):
         is_in_span = (times_s[0] - _TIME_TOLERANCE_S <= track["times_s"]) & (track["times_s"] <= end_s)
         is_in_span &= np.isfinite(track["pose"]).all(axis=(1, 2))

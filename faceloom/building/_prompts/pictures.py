@@ -2,6 +2,11 @@
 
 They should match the exported clip, which has not been cut yet. So they come from the source video if the stored sample
 lacks some of its crop or time span.
+
+In a sample's ``meta.json``, ``pts_s`` has the time of each frame in the source video, ``n_valid`` is the number of
+frames before the padding, and ``valid_x0x1`` is the range of columns that are not black padding. A *view* has the
+possible ``lengths`` of an exported clip in ascending order, its ``fps``, and how it is cropped. A *probe* holds the
+frame times and the format of a source video.
 """
 
 import threading
@@ -58,10 +63,18 @@ class _SourceFrameReader:
         with self._lock:
             self._opener = self._opener or SourceOpener(view.storage, _NUM_CACHED_SOURCES)
             with self._opener.open(source) as (source_probe, _):
+                # Take the time span from which the clip is cut, which may be longer than the sample. Read the source as
+                # curation did, with the same deinterlacing and frame size.
                 window_meta = align_meta_times(view.extend_meta(meta), source_probe)
                 curated_probe = match_curated_format(source_probe, window_meta)
+
+                # Find the source frame for each frame at the export's rate, and keep the longest length that fits.
+                # `UnfitError` is raised if even the shortest does not.
                 frame_indices = shown_frames(curated_probe, window_meta, view.fps, view.lengths[0])
                 frame_indices = frame_indices[: max(length for length in view.lengths if length <= len(frame_indices))]
+
+                # Without `shapes`, the crop is stored: either the one that curation chose for the export ("framed"), or
+                # the sample's own. Otherwise choose it among the shapes from the landmarks, as the export will.
                 if view.shapes is None:
                     crop = get_stored_crop(window_meta) if view.crop == "framed" else window_of(window_meta)
                 else:
@@ -118,6 +131,7 @@ def read_captioner_frames(
         except (FetchError, OSError) as error:
             raise UserError(str(error)) from None
 
+    # Use the frames of the stored sample that lie within the clip's duration, with 1 ms of tolerance for rounded times.
     num_frames = int(
         (np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= view.get_duration_s(meta) + 1e-3).sum()
     )

@@ -6,6 +6,11 @@ user's own, the text of ``--caption``, or a sentence made from measurements. If 
 
 A *view* is the crop and length of the clips that the trainer gets, which the captions describe. A *lease* is a write
 lock.
+
+Besides the options, the *record* in ``prompts.json`` has two fingerprints of what the stored captions were made for.
+``described`` identifies the view of the measured sentences, and ``asked`` the captioner and its question. The dataset's
+*inventory* lists the files that it must have, and its *catalogue* caches the blocks' small tables, such as the
+captions.
 """
 
 import shlex
@@ -78,6 +83,7 @@ class BuildPrompts:
                 None if "captioner" in options else next(filter(None, (record.captioner for record in records)), None)
             )
             for option in (name for name in ("caption", "trigger") if name not in options):
+                # The reused builds must agree on each option that is inherited.
                 options[option], *other_values = {getattr(record, option) for record in records}
                 if other_values:
                     raise UserError(
@@ -130,6 +136,8 @@ class BuildPrompts:
         with lease_for_writing(self._root, "build", "captions"):
             self._save_record()
             captioned_parts = clear_uncommitted_captions(self._root, committed)
+
+            # No block has captions yet, so all will be made for this view, and the record can already say so.
             if view is not None and not captioned_parts:
                 # Without an inventory, a build that has described its samples would count as finished.
                 add_to_inventory(self._root, [PROMPTS_NAME])
@@ -159,6 +167,7 @@ class BuildPrompts:
             self._save_record(described=view_fingerprint, asked=self._captioner_fingerprint)
 
         if self._captioner is not None:
+            # Passing --captioner again retries the samples on which it has failed.
             work = SampleCaptioningWork(self._root, view, again=self._request.captioner is not None)
             if work.is_needed():
                 work.name = self._captioner.check()
@@ -196,6 +205,9 @@ class BuildPrompts:
             redescribe=redescribe,
             forget=forget,
         )
+
+        # A part holds the files of one block. Describe a few parts in this process, and many on the cluster. Either
+        # way, only this process writes.
         if len(parts) < MIN_CATALOGUE_BLOCKS:
             captions_by_part = iter_with_progress((make_captions(root, part) for part in parts), len(parts), "block")
         else:

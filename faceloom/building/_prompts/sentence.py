@@ -41,9 +41,13 @@ def compose_measured_caption(motion: _FaceMotion, shot: str | None, voice: Voice
     yaw, pitch, roll = (smooth_by_median(angle, motion.fps) for angle in head_pose_deg(motion.pose).T)
     turns = list[str]()
     moves = list[str]()
+
+    # `travel` is how far the face's centre moves, in distances between the eyes. A face that moves far is seen from
+    # another side even if it does not turn, so no specific move is claimed for it.
     if motion.travel < _MAX_HEAD_TRAVEL:
         turns = _describe_turn(yaw)
-        # Perspective makes a head that turns seem to tilt.
+        # Perspective makes a head that turns seem to tilt. So a tilt is named only if there is neither a turn nor a
+        # nod.
         moves = turns + _describe_nod(pitch, "it" if turns and "head" in turns[0] else "their head") or _describe_tilt(
             roll
         )
@@ -90,6 +94,9 @@ def _describe_turn(yaw: Floats) -> list[str]:
     """Return a phrase for a clear turn of the head, or an empty list."""
     if abs(yaw[-1]) <= _MAX_AHEAD_YAW_DEG and min(abs(yaw[0]), abs(yaw[0] - yaw[-1])) >= _MIN_SIDE_YAW_DEG:
         return ["turns towards the camera"]
+
+    # `sign` is the direction of the angle's one clear movement, and `returns` says whether the head comes at least
+    # halfway back.
     if (move := find_head_move(yaw)) is None:
         return []
     return [f"turns their head to the {'right' if move.sign > 0 else 'left'}{' and back' * move.returns}"]

@@ -2,6 +2,10 @@
 
 The captioner is the model of ``--captioner``. Once it has been asked about a still, the still's ``caption_source`` ends
 in a *mark* with the start of the captioner's fingerprint, so that the same captioner is not asked twice.
+
+``caption_source`` says who wrote a caption. If the captioner has failed on a still, :data:`CAPTIONER_FAILED_SUFFIX`
+comes before the mark. ``prompts.json`` holds the build's ``--caption``, ``--trigger`` and ``--captioner``. The
+*trigger* is a word in every prompt that stands for the trained person.
 """
 
 import io
@@ -62,6 +66,9 @@ def caption_stills(
 
     captioner = BuildCaptioner(record.captioner, trigger=record.trigger is not None, of_stills=True)
     mark = f" #{captioner.fingerprint[:8]}"
+
+    # A still without a caption gets the fallback for now. So does one on which this captioner has failed, because
+    # --caption may have changed. The answer of another captioner stays until it is replaced.
     pending_stills = []
     for still in stills:
         source = still.get("caption_source") or ""
@@ -86,6 +93,8 @@ def caption_stills(
 def describe_still(still: StillRow) -> str:
     """Return a measured caption for a still. It names only the framing, since nothing else is certain in a single image."""
     face_px = dict(still.get("statistics") or ()).get("face_height_px")
+
+    # The crop is (x0, y0, x1, y1) in pixels, so the ratio below is the face's fraction of the image's height.
     crop = still.get("crop")
     framing = classify_framing(face_px / (crop[3] - crop[1])) if face_px and crop else None
     return f"A {framing or 'photo'} of a person."
@@ -109,6 +118,7 @@ class _StillCaptioningWork:
     """
 
     open: tuple[int, ...] = ()
+    """The batches that were handed out and still need saving. There are none, because answers go straight into the rows."""
 
     def __init__(self, root: Path, stills: list[StillRow], caption_option: str | None, name: str, mark: str) -> None:
         self._root = root.absolute()

@@ -2,6 +2,11 @@
 
 Captions are stored per *part*, the files of one block of clips. Each records its *source*, meaning who wrote it.
 Sources that begin with ``build:`` mark captions that a build made and may replace.
+
+A build's *placeholders* are its measured sentences (:data:`MEASURED`) and the text of ``--caption``. The *captioner*, a
+vision-language model, replaces them later. If it fails on a sample, the placeholder's source gets
+:data:`CAPTIONER_FAILED_SUFFIX`. A *label* is a column of the user's list of clips. In tables, the source is the column
+``caption_from``.
 """
 
 from collections.abc import Iterator, Sequence
@@ -46,14 +51,21 @@ def make_fallback_captions(
         redescribe: Make the build's measured captions again.
         forget: Discard the captioner's answers, and the marks of its failures.
     """
+    # Earlier versions stored a model's refusals as captions. Those are dropped here, so that their samples get new
+    # ones.
     captions = clean_captions(read_captions(root, part))
     samples_to_describe = []
     for sample, labels in iter_kept_samples(root, part, taken_down):
         clip_id = sample.clip_id
+
+        # A sample without a caption is treated like one with a placeholder.
         source = captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
         if not source.startswith(BUILD_SOURCE_PREFIX) and not (source == _CAPTIONS_COMMAND_MEASURED and given):
             continue
         failure_suffix = CAPTIONER_FAILED_SUFFIX if source.endswith(CAPTIONER_FAILED_SUFFIX) and not forget else ""
+
+        # The user's label wins. Next, the captioner's answer stays unless it is to be forgotten. Then comes --caption,
+        # then a measured sentence that is still valid, and last a new one.
         if label_caption := get_label_caption(labels):
             captions[clip_id] = label_caption
         elif source.startswith(BUILD_SOURCE_PREFIX) and not is_placeholder_source(source) and not forget:

@@ -1,6 +1,11 @@
 """Work out which crop and time span of a sample the trainer will get, so that its caption describes exactly that.
 
 An exported clip may be shorter or longer than the stored sample, and may have another crop.
+
+In a sample's ``meta.json``, ``pts_s`` has the time of each frame in the source video, and ``n_valid`` is the number of
+frames before the padding. ``last_pts_s``, if present, is the time of the footage's last frame, which comes after the
+last analysed one. ``crop_xywh`` is the sample's own crop, and ``framed`` holds the crop that curation chose for the
+export.
 """
 
 from dataclasses import dataclass, field
@@ -55,6 +60,10 @@ class ClipFormat:
             crops = record.crops
         else:
             return cls()
+
+        # Without crop settings, the export uses the samples' own crops. `matches_curation` says that curation has
+        # already chosen crops for exactly these settings. `target.written` is the number of frames in the file, which
+        # may exceed those that the trainer uses.
         shapes = None if crops is None else ExportCrops(crops, config)
         crop = "sample" if shapes is None else "framed" if shapes.matches_curation else None
         return cls(tuple(map(target.written, lengths)), target.fps, crop, None if crop else shapes, config.storage)
@@ -91,6 +100,8 @@ class ClipFormat:
         """
         if self.crop is None or self.extend_meta(meta) is not meta:
             return False
+
+        # A sample is the export's crop, cut or padded to 3:2. So it shows all of that crop if it is at least as wide.
         return self.crop == "sample" or bool(meta["framed"]["crop_xywh"][2] <= meta["crop_xywh"][2])
 
     def extend_meta(self, meta: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,11 @@
 """Decide whether the voice in a clip is that of the person shown, or of somebody else.
 
 An uncertain case gives no answer, because a prompt may go on to quote the speech.
+
+The sample's statistics may say for how many seconds the person shown speaks (``speaker_speaking_s``) and listens to
+somebody else (:data:`LISTENING_COLUMN`), and what fraction of the audio is speech (``speech_share``). In its
+``meta.json``, ``pts_s`` has the time of each frame in the source video, and ``n_valid`` is the number of frames before
+the padding. ``longer`` is a longer span around the sample, from which a long clip can be cut.
 """
 
 from typing import Any, Literal
@@ -33,6 +38,9 @@ def identify_voice(
     statistics = meta["statistics"]
     start_s = meta["pts_s"][0]
     are_lips_talking = lips_hz >= _MIN_TALKING_HZ
+
+    # The transcript has the source's times, so undo the shift by which curation has corrected the sync. Its
+    # `reliable_text` is "" only if it is known that nobody speaks, and None if it cannot be relied on.
     if transcript is not None:
         audio_start_s = start_s - meta.get("audio_moved_ms", 0) / 1000
         if transcript.between(audio_start_s, audio_start_s + seconds).reliable_text == "":
@@ -47,6 +55,9 @@ def identify_voice(
     # The statistics cover the sample's whole span, and the speech may lie in the part that the clip omits.
     last_s = meta["longer"]["pts_s"][-1] if "longer" in meta else meta["pts_s"][meta["n_valid"] - 1]
     omitted_s = max(0.0, last_s - start_s - seconds)
+
+    # The voice is the person's own if they speak more than they listen, and some of that is within the clip: either
+    # their lips show it, or enough speech remains even if the omitted time was all speech.
     if (
         speaking_s >= _MIN_SPEECH_S
         and speaking_s > listening_s
