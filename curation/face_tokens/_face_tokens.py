@@ -5,7 +5,11 @@ come from the 478 landmarks that the clip already has, not from another detector
 
 An encoder's *fingerprint* is a hash of everything that determines its tokens. The *driver*, the process that plans a
 run, computes it without loading the model, and each worker process checks its own model against it. *The paper's model*
-is ``google/siglip-so400m-patch14-384``.
+is ``google/siglip-so400m-patch14-384``, and the paper is that of SkyReels-A1.
+
+``models.toml`` lists the Hugging Face models that Faceloom knows, each with a pinned revision. ``hub.recorded`` returns
+a model's entry there, ``hub.cached`` its downloaded snapshot, and ``hub.is_id`` whether a name is a hub id and not a
+path.
 """
 
 import hashlib
@@ -215,9 +219,13 @@ def _choose_open_eyes_frame(
 
     Args:
         is_candidate: Whether each frame shows the face, bool ``[T]``.
-        opening: The result of :func:`faceloom.landmarks._eyes.measure_eye_opening`, ``[T]``.
+        opening: The gap between the lids divided by the eye's width, for the narrower eye, ``[T]``. See
+            :func:`faceloom.landmarks._eyes.measure_eye_opening`.
     """
     first_draw = choose_frame(clip_id, purpose, is_candidate, yaw_deg)
+
+    # Narrow the candidates to eyes that are not shut, and then to frontal faces, but skip a step that would leave none.
+    # Of the rest, keep those whose eyes are nearly as wide open as in the best.
     for is_preferred in (opening >= SHUT_EYE_THRESHOLD, np.abs(yaw_deg) <= MAX_YAW_DEG):
         if (is_candidate & is_preferred).any():
             is_candidate = is_candidate & is_preferred
@@ -414,6 +422,8 @@ def _is_paper_model(model: str) -> bool:
     entry = hub.recorded(model)
     if entry is None or model != _PAPER_MODEL or not hub.is_id(model):
         return False
+
+    # The folder of a cached snapshot is named after its revision.
     folder = hub.cached(model)
     return folder is None or folder.name == entry.revision
 
@@ -422,6 +432,7 @@ def _is_memory_mapped(model: str) -> bool:
     """Return whether CPU workers share the memory of the weights of ``model``. False if that cannot be known without a
     download.
     """
+    # Weights are mapped from their file, and so shared, only if they are stored as float32, as the paper's are.
     if model == _PAPER_MODEL and hub.is_id(model):
         return True
     folder = Path(model) if Path(model).is_dir() else hub.cached(model)

@@ -26,6 +26,9 @@ class PoolingHead:
             names = [name for name in checkpoint.keys() if name.startswith(_HEAD_PREFIX)]  # noqa: SIM118
             self._weights = weights = {name.removeprefix(_HEAD_PREFIX): checkpoint.get_tensor(name) for name in names}
         num_heads = vision_settings(folder)["num_attention_heads"]
+
+        # The probe is the learnt token that attends to the face tokens. In the subscripts, h is the attention head, d a
+        # channel within a head, w a channel of the model, and t a token.
         probe = weights["probe"].ravel()
         to_query, to_key, self._to_value = weights["attention.in_proj_weight"].reshape(3, num_heads, -1, len(probe))
         query_bias, _, self._value_bias = weights["attention.in_proj_bias"].reshape(3, num_heads, -1)
@@ -39,6 +42,9 @@ class PoolingHead:
         tokens = tokens.astype(np.float32)
         logits = np.einsum("hw,tw->ht", self._to_logit, tokens)  # BLAS threads would cost more than they save
         exp_logits = np.exp(logits - logits.max(axis=1, keepdims=True))
+
+        # Average the tokens with the softmax weights first. The value projection is linear, so it can be applied
+        # afterwards.
         weighted_tokens = np.einsum("ht,tw->hw", exp_logits / exp_logits.sum(axis=1, keepdims=True), tokens)
         values = np.einsum("hdw,hw->hd", self._to_value, weighted_tokens) + self._value_bias
         pooled = self._project("attention.out_proj", values.ravel())

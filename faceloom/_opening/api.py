@@ -30,6 +30,8 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
     datasets = [_open_dataset_or_export(dataset_path) for dataset_path in paths]
     if len(datasets) == 1 and weights is None:
         return datasets[0]
+
+    # The mix is created even for a single dataset with a weight, because its constructor validates the weights.
     from faceloom._opening.mixing.mix import DatasetMix
 
     mix = DatasetMix(datasets, weights)
@@ -41,6 +43,8 @@ def _open_dataset_or_export(path: _Path) -> Dataset:
     try:
         return Dataset(path)
     except UserError as error:
+        # The message begins with these words if `dataset.json` cannot be read, as in the folder of an export. Any other
+        # error is not a reason to look for an export.
         if not str(error).startswith("no readable dataset"):
             raise
         dataset_error = error

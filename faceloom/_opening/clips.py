@@ -1,7 +1,9 @@
 """The map-style PyTorch dataset that ``Dataset.torch()`` returns.
 
 The *shape* of a sample is its ``(frames, height, width)``. A dataset has one shape, but an export or a mix of datasets
-may have several, so batches need a sampler that keeps the shapes apart.
+may have several, so batches need a sampler that keeps the shapes apart. An *export* holds clips that were cut from a
+dataset for another trainer, and a *mix* reads several datasets or exports as one. A *pass* is one iteration over the
+sampler.
 """
 
 import operator
@@ -21,6 +23,10 @@ Shapes = Mapping[tuple[int, int, int], tuple[int, ...]]
 
 class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
     """A map-style dataset of decoded samples.
+
+    Args:
+        reader: Reads the stored fields of a sample by its index. Samples of one shape have consecutive indices.
+        decoder: Turns those stored fields into the ones that the user requested, such as frames and audio.
 
     Attributes:
         shapes: The number of samples of each ``(frames, height, width)``.
@@ -80,7 +86,12 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
 
     def _make_plan(self, seed: int, batch: int) -> Plan:
         """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
+        # `DatasetShape` is not a sample's shape. It tells a plan the dataset's digest (a hash of its samples and their
+        # order) and the number of samples in each shard.
         datasets = [DatasetShape(self._reader.digest, self._reader.shard_sizes)]
+
+        # Only a `ShapePlan` keeps each global batch to one shape. Both plans shuffle within groups of shards, and
+        # `fixed_windows=False` enlarges these groups if the shards are small.
         if len(self.shapes) > 1:
             return ShapePlan(datasets, self._groups, seed, batch)
         return Plan(datasets, seed, fixed_windows=False)

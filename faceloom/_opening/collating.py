@@ -50,6 +50,8 @@ def collate_clips(clips: Sequence[DecodedClip], **_: object) -> dict[str, Any]:
     for field, first_value in clips[0].items():
         values = [clip[field] for clip in clips]
         shapes = sorted({tuple(tensor.shape) for tensor in values}) if isinstance(first_value, torch.Tensor) else []
+
+        # This branch takes tensors of equal shape, and also all values that are not tensors, which have no shapes.
         if len(shapes) < 2:
             batch[field] = _collate_field(field, values)
         elif field == "audio":

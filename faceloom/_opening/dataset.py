@@ -7,6 +7,13 @@ Terms:
 - A *scope* selects samples by their review status, see :class:`Dataset`. The other samples are *left out*.
 - A *layer* is a group of fields with its own tar files. The *base* layer is the one that curation writes.
 - A *measure* is a plug-in that scores samples, and a *takedown* removes footage from a dataset for good.
+- A *mix* reads several datasets as one. The classes for a mix and for an export are subclasses of :class:`Dataset`, and
+  override the private methods that select and open samples.
+- The *record* is ``dataset.json``, which lists the tars with their checksums. Its own checksum therefore changes when
+  the dataset grows or has a takedown.
+
+:class:`SampleTable` joins the ledger with the files beside it (its ``sources``), which hold captions, people and review
+decisions. It caches what it has read, so each call here creates a new one.
 
 Methods import their dependencies on first use, because a machine that only reads datasets may have few packages
 installed.
@@ -77,6 +84,9 @@ class Dataset:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
             self.path = find_dataset(_parse_location(path)).absolute()
+
+        # Warn if a build has not run its last steps, because duplicates may then be among the samples, and captions may
+        # be missing.
         warn_of_missing_steps(self.path, SampleTable(self.path).record.checksum)
 
     def count(self, scope: Scope = "training") -> int:
@@ -102,6 +112,9 @@ class Dataset:
         table.read_left_out(scope)  # This raises for an unknown scope.
         if columns is None:
             columns = [name for name in (*_LEADING_COLUMNS, *table.schema.names) if name in table.schema.names]
+
+        # Reading no parts of the dataset (the empty tuple) validates the columns and gives their types. The clip id is
+        # always read, because `where` filters by it.
         schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
         tables = table.iter_batches([*schema.names, "clip_id"], scope)
         if (ids := _select_ids_where(table, where, scope)) is not None:
@@ -173,6 +186,8 @@ class Dataset:
         if not -len(selection) <= row < len(selection):
             raise IndexError(f"sample {row} of {len(selection)}")
         row %= len(selection)
+
+        # The read yields nothing if the sample was taken down, or if an added layer lacks it.
         for sample in selection.read(selection.slice(row, row + 1)):
             return sample.decode()
         raise UserError(f"sample {which!r} was taken down, or failed in a layer of `faceloom add`; choose another one")
@@ -273,6 +288,9 @@ class Dataset:
     def _read_table(self) -> SampleTable:
         """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
         table = SampleTable(self.path)
+
+        # `left_out` is a cached property that lists the samples outside the scope "training". Overwriting the cached
+        # value makes every query of this table exclude the copies too.
         if self._copies is not None:
             vars(table.sources)["left_out"] = pa.concat_tables([table.sources.left_out, self._copies])
         return table
@@ -342,6 +360,9 @@ class Dataset:
         table = SampleTable(self.path)
         record = table.record
         left_out = table.read_left_out()
+
+        # This table has one row per track (one face in one shot), whose id is the clip id of its first sample. Count
+        # the people, without the tracks that were replaced when their footage was curated again.
         people_rows = table.sources.people
         people = table.sources.replaced.drop_replaced(people_rows.rename_columns({"track": "clip_id"}))[
             "person"

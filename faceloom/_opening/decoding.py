@@ -4,6 +4,10 @@ A *stored field* is a member of a tar file and has an extension, such as ``video
 by omitting the extension. Other fields are derived: ``audio`` comes from the video, and keys of ``meta.json`` are
 fields too. For a dataset, the control video and the masks are drawn from the landmarks. An export (clips that were cut
 for another trainer) has them only if they were stored.
+
+The two are told apart by their landmarks. A dataset stores them quantised, and normalised to the frame of the original
+footage, so they must be mapped into the sample's crop. An export stores float32 landmarks, which are returned as they
+are.
 """
 
 import difflib
@@ -60,13 +64,18 @@ class SampleDecoder:
         if not isinstance(audio_rate, int) or audio_rate < 1:
             raise UserError(f"audio_rate={audio_rate!r}: give the samples per second, such as 16000")
 
-        # Map each field that can be requested to the stored field that it is made from.
+        # Map each field that can be requested to the stored field that it is made from. An export may store `valid` as
+        # an array, while for a dataset it is computed from `meta.json`. A key of `meta.json` never hides a built-in
+        # field.
         builtin_sources = {name.partition(".")[0]: name for name in stored}
         builtin_sources = builtin_sources | {"audio": _VIDEO_FIELD, "valid": builtin_sources.get("valid", META_FIELD)}
         builtin_sources |= dict.fromkeys(
             _DRAWN_FIELDS if _QUANTISED_LANDMARKS_FIELD in stored else (), _QUANTISED_LANDMARKS_FIELD
         )
         sources = dict.fromkeys(keys, META_FIELD) | builtin_sources
+
+        # Reject unknown names. A name with a dot is that of a stored field, and is left to the reader of the tars to
+        # check.
         for field in (field for field in fields if "." not in field and field not in sources):
             if field in _DRAWN_FIELDS:
                 raise UserError(f"{root} has no {field}; make an export with --control {_DRAWN_FIELDS[field]}")
@@ -85,6 +94,8 @@ class SampleDecoder:
         self.keys = {field: keys[field] for field in fields if field in keys and field not in builtin_sources}
         decoded_sources = [source for field, source in self._sources.items() if field != source]
         self.is_needed = bool(decoded_sources)
+
+        # Decoding quantised landmarks also needs `meta.json`, which holds the crop.
         self.stored = list(
             dict.fromkeys([*self._sources.values(), *[META_FIELD] * (_QUANTISED_LANDMARKS_FIELD in decoded_sources)])
         )
@@ -106,6 +117,8 @@ class SampleDecoder:
     def _decode(self, field: str, source: str, sample: Mapping[str, Any]) -> Any:
         """Compute one requested field from the stored field ``source`` of a sample."""
         value = sample[source]
+
+        # A key of `meta.json`. If a float replaces null, all values are cast to float, so that a batch has one type.
         if field in self.keys:
             null_value = self.keys[field]
             meta_value = value.get(field)
@@ -114,6 +127,9 @@ class SampleDecoder:
             return (
                 null_value if meta_value is None else float(meta_value) if isinstance(null_value, float) else meta_value
             )
+
+        # A frame is valid if its face was detected (`found`; the landmarks are otherwise interpolated), and if it is
+        # among the first `n_valid` frames, after which the sample is padded.
         if source == META_FIELD and field == "valid":
             return np.array(value["found"], bool) & (np.arange(len(value["found"])) < value["n_valid"])
         if source.endswith(".json"):
@@ -149,6 +165,9 @@ def _landmarks_to_pixels(quantised: npt.NDArray[np.uint16], meta: Mapping[str, A
     """Dequantise stored landmarks, and map them to pixels of the sample's cropped video. z is scaled like x."""
     points = dequantise(quantised)
     points[..., :2] = to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
+
+    # `source_wh` is the size of the original frame, and `crop_xywh` the crop within it, both in px. z is normalised to
+    # the frame's width, so convert it to px, and then apply the factor by which the crop was resized.
     points[..., 2] *= meta["source_wh"][0] * WIDTH / meta["crop_xywh"][2]
     return points
 

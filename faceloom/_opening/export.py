@@ -2,7 +2,10 @@
 
 An *export* holds clips that were cut from a dataset for another trainer, and this kind packs them into tar shards. A
 *build* is the output folder of ``faceloom build``, which contains the dataset. A *scope* selects samples by their
-review status; an export contains only the scope ``"training"``.
+review status; an export contains only the scope ``"training"``. A *mix* reads several datasets or exports as one.
+
+The export's *shard list*, ``shards.json``, names the fields that every sample has, and each tar with its number of
+samples of each ``(frames, height, width)`` shape.
 """
 
 import json
@@ -37,6 +40,8 @@ def find_export(path: Path) -> "ExportDataset | None":
         UserError: If the export has loose files instead of shards, or its list of shards is missing, damaged or
             unfinished.
     """
+    # Without a shard list, `export.json` tells which trainer the export was made for. If that file is missing or
+    # malformed too, the folder is not an export.
     try:
         if (
             _lacks_file(path, SHARDS_NAME)
@@ -60,6 +65,8 @@ class ExportDataset(Dataset):
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
+
+        # Fail now if the shard list is missing, damaged or unfinished.
         self._read_shard_list()
 
     def count(self, scope: Scope = "training") -> int:
@@ -75,6 +82,7 @@ class ExportDataset(Dataset):
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
         """Read one sample, by its row number in :meth:`samples` or by its clip id."""
+        # Arrow's `index` returns -1 for an id that is absent.
         row = self.samples("clip_id")[0].index(which).as_py() if isinstance(which, str) else which
         if isinstance(which, str) and row < 0:
             raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
@@ -119,6 +127,9 @@ class ExportDataset(Dataset):
             from faceloom._opening.packed import ExportShardReader, ShardRun, restore_shard_runs
 
         table = ExportTable(self.path, shard_list := self._read_shard_list(scope))
+
+        # A `ShardRun` lists the selected samples of one shape in one tar. None selects all samples, and an empty list
+        # selects none.
         runs = restore_shard_runs(state) if state else None
         if not state and where is not None:
             runs = [ShardRun(*run_fields) for run_fields in table.iter_shard_runs(where)]
@@ -131,6 +142,8 @@ class ExportDataset(Dataset):
         decoder = SampleDecoder(self.path, fields, shard_list.fields, keys, audio_rate)
         cache = cache or (shared_cache() if is_remote(self.path) else None)
         reader = ExportShardReader(self.path, shard_list, runs, decoder.stored, cache)
+
+        # The mean size of a sample is 0 only if none of the selected samples is still in the export.
         if not reader.sample_nbytes:
             raise UserError(
                 f"{self.path} has none of the samples that this run began with; open its data, or start a new run"

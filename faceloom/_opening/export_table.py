@@ -76,9 +76,14 @@ class ExportTable:
         ]:
             tables = map_ahead(partial(self._read_meta_columns, ["clip_id", *meta_columns]), self._shards.values())
             rows = _join_by_clip_id(rows, pa.concat_tables(tables, promote_options="permissive"))
+
+        # The scope "stored" covers all samples in the dataset's tars, so a clip finds its row even if a reviewer has
+        # dropped it since the export was made.
         if dataset and (dataset_columns := [name for name in needed_columns if name not in rows.column_names]):
             rows = _join_by_clip_id(rows, dataset.read(["clip_id", *dataset_columns], "stored"))
 
+        # The condition is the user's own SQL. `closed_database` is a DuckDB connection that offers these rows as
+        # `clips`.
         if where is not None:
             with explain_missing_package("where="):
                 import duckdb
@@ -98,6 +103,7 @@ class ExportTable:
         Yields:
             The shape, the tar's file name, its SHA-256, the number of samples, and their space-separated clip ids.
         """
+        # Group by all sort columns but the last, `clip_id`. With one thread, the ids within each group stay sorted.
         groups = (
             self.read(_SORT_COLUMNS, where)
             .group_by(_SORT_COLUMNS[:-1], use_threads=False)
@@ -113,12 +119,15 @@ class ExportTable:
         hold.
         """
 
+        # A listed clip is in its tar only if its `state` is "exported".
         def read_volume(number: str) -> pa.Table:
             data = read_bytes(self._root / f"contents/volume-{number}.parquet")
             rows = pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read([*columns, "state"])
             return rows.filter(pc.equal(rows["state"], "exported")).select(columns)
 
         remedy = "copy it with the shards, or run the export's command again"
+
+        # The name of a shard has the form KIND-VOLUME-NUMBER, so its second piece is the number of its volume.
         try:
             volumes = list(map_ahead(read_volume, {name.split("-")[1] for name in self._shards}))
         except (OSError, pa.ArrowException) as error:

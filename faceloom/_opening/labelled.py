@@ -5,7 +5,13 @@ Labels can change after the tars were written, so they come from the dataset's t
 - The *ledger* is the table of per-clip results. It is stored as one *fragment* per *part*, the files of one group of
   consecutive clips.
 - A *scope* selects samples by their review status, and the others are *left out*.
-- A *takedown* removes footage from a dataset for good, and a *receipt* records it.
+- A *takedown* removes footage from a dataset for good, and a *receipt* records it. It rewrites the tars and fragments
+  of the affected parts.
+- A dataset's *checksum* changes when it grows or has a takedown. A loader's state stores the skipped samples under the
+  checksum that its run began with, from which the reader reconstructs that version of the dataset.
+
+The table is mostly read with the scope ``"stored"``, which covers all samples in the tars, because the reader itself
+skips the unwanted ones. A third argument of ``table.read`` lists the parts to read.
 """
 
 import copy
@@ -47,6 +53,9 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
     fields too.
     """
     keys: dict[str, Any] = {}
+
+    # Map each column to the value that replaces null. A field with a dot, such as `video.mp4`, is a member of the tars
+    # and never a column, so the table's schema is read only if some field has no dot.
     for column in table.schema if any("." not in field for field in fields) else ():
         if pa.types.is_string(column_type := column.type):
             keys[column.name] = ""
@@ -127,6 +136,8 @@ class _LabelledDataset(ShardedDataset):
         self._table = table
         self._connected = os.getpid()
         """The id of the process that opened the table's connections."""
+        # The columns to merge into `meta.json`: the caption, prompt and person, the stored keys that the user may have
+        # corrected since (such as the licence), and the columns that were requested as fields.
         self._columns = [
             "clip_id",
             *META_JSON_COLUMNS,
@@ -135,7 +146,8 @@ class _LabelledDataset(ShardedDataset):
         ]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=resume_state)
         if META_FIELD in decoder.stored:
-            # This loads the people, decisions and receipts once, for all workers and all copies of the table.
+            # Reading no parts and touching these cached properties loads the people, review decisions and receipts
+            # once, for all workers and all copies of the table.
             table.read(self._columns, "stored", ())
             _ = table.sources.tracks, table.sources.captions
 
@@ -148,6 +160,9 @@ class _LabelledDataset(ShardedDataset):
                 value for value in vars(self._table.sources).values() if isinstance(value, pa.Table | IdIndex)
             )
             self._table = copy.deepcopy(self._table, {id(shared_table): shared_table for shared_table in shared_tables})
+
+        # The base reader has set `_watch`, which polls for takedowns, and `_join`, which describes the parts and their
+        # files. The shard cache is None if the files are read directly.
         table = self._table
         columns = self._columns
         watcher = self._watch
@@ -156,6 +171,8 @@ class _LabelledDataset(ShardedDataset):
 
         @lru_cache(maxsize=_MAX_CACHED_INDEXES)
         def read_labels(part: int) -> pa.Table:
+            # `gaps.parts` are the parts that a takedown has rewritten since the run began. They bypass the cache, which
+            # finds a fragment by its checksum in the table's record, and that checksum may predate the takedown.
             source = table if cache is None or part in watcher.gaps.parts else _CachedTable(table, cache)
             return source.read(columns, "stored", [part])
 
@@ -169,7 +186,7 @@ class _LabelledDataset(ShardedDataset):
         """Return the skipped samples for a loader's state. The result names the dataset's checksum even if none is
         skipped.
         """
-        # The checksum lets the run resume after the dataset has grown.
+        # `_join.base` is the dataset's checksum when the run began. It lets the run resume after the dataset has grown.
         return super()._serialise_left_out() or skipped.serialise_skipped(self._join.base, {})
 
     def _read_file(self, i: int, field: str) -> Any:
@@ -181,9 +198,14 @@ class _LabelledDataset(ShardedDataset):
         value = super()._read_file(i, field)
         if field != META_FIELD:
             return value
+
+        # Find the sample's tar and its row there (`shard.keys` are the tar's clip ids), and read the labels of the part
+        # that the tar belongs to.
         shard, row = self._locate(i)
         with self._labelling:
             labels = self._read_labels(self._join.parts[shard.number].base.part)
+
+        # A sample that is in its tar but has no row in the table was removed by a takedown.
         if (label_row := labels["clip_id"].index(shard.keys[row]).as_py()) < 0:
             raise UserError(
                 f"{shard.keys[row]} was taken down, but is back in its shard; run `faceloom takedown {quote_path(self.root)}`"

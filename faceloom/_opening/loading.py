@@ -2,7 +2,13 @@
 
 A *plan* maps each position of an endless sequence to a sample, so a run can resume from the number of positions that it
 has consumed. A *mix* reads several datasets as one. The *shape* of a sample is its ``(frames, height, width)``. A
-*takedown* removes samples for good, possibly while they are being read.
+*takedown* removes samples for good, possibly while they are being read. An *export* holds clips that were cut for
+another trainer.
+
+The base class reads ahead in a thread pool, ``_pool``, which is None once the loader is closed. For each row of a
+batch, a thread runs its ``_fill_row``, which looks up the sample in the plan and calls ``_read_row``, again with a
+replacement if the sample is damaged or was taken down. The base class reads stored arrays straight into preallocated
+batch tensors. That path is kept if the samples need no decoding and have one shape.
 """
 
 import math
@@ -54,6 +60,8 @@ class ClipLoader(Loader):
         self._global_batch = global_batch
         self._seed = seed
         self._options = options
+
+        # The rank and world size that the user passed. None means that they are detected when reading starts.
         self._given = options.pop("rank", None), options.pop("world", None)
         self._finishing = threading.Lock()
         self._start_reading(state, open_clips(state))
@@ -67,6 +75,9 @@ class ClipLoader(Loader):
         global_batch = self._global_batch
         has_several_shapes = len(clips.shapes) > 1
         plan = clips._make_plan(self._seed, global_batch)
+
+        # The digest is a hash of all that determines the order, apart from the seed. Two kinds of mismatch get their
+        # own advice here, and `resume` below handles the others. Only the state of a mix has `DATASET_STATES_KEY`.
         if state and state["digest"] != plan.digest:
             if DATASET_STATES_KEY in state:
                 raise UserError(
@@ -77,11 +88,19 @@ class ClipLoader(Loader):
             if has_several_shapes:
                 raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
         self._clips = clips
+
+        # `_members` are the non-empty datasets of a mix, or else just `clips`. Each has a reader of stored fields and a
+        # decoder. Samples of several shapes take the decoding path too, because preallocated tensors have one shape.
         self._decoders = {member._reader: member._decoder for member in clips._members}
         self._needs_decoding = has_several_shapes or any(decoder.is_needed for decoder in self._decoders.values())
+
+        # For a mix, map each reader to its dataset's index in the user's list, which is reported with each sample.
         self._places = (
             dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClipDataset) else {}
         )
+
+        # `_listed` is the user's whole list, with None for a dataset without samples. Record which samples each dataset
+        # has selected, for `state`.
         mix_members = clips._listed if isinstance(clips, MixedClipDataset) else ()
         self._dataset_states = [
             None if member is None else {skipped.LEFT_OUT_KEY: member._reader._serialise_left_out()}
@@ -99,12 +118,14 @@ class ClipLoader(Loader):
         )
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
+        # Lightning does not itself restore a loader from a checkpoint that was saved at the end of an epoch.
         resume_in_lightning()
         return self
 
     def __next__(self) -> dict[str, Any]:
         # Lightning starts the ranks after the loader was created, so restart if the rank has changed. A process group
-        # that has ended looks like a single rank, and is ignored.
+        # that has ended looks like a single rank, and is ignored. `reads` enables a warning about an unknown rank, and
+        # is set only until the first batch has been served.
         rank, world = find_rank(*self._given, reads=not self.served)
         if self._pool is not None and world > 1 and (rank, world) != (self._rank, self._world):
             self.close()
@@ -163,6 +184,8 @@ class ClipLoader(Loader):
             "__position__": torch.arange(positions.start, positions.stop),
             _DECODED_ROWS_KEY: [None] * len(positions),
         }
+
+        # The empty dictionary takes the place of the preallocated memory, which decoding does not use.
         return _PendingBatch(
             batch,
             [
@@ -190,11 +213,15 @@ class ClipLoader(Loader):
 
         clip = self._decoders[dataset](dataset._read_sample(sample))
         clips = batch[_DECODED_ROWS_KEY]
+
+        # Rows that are still being read are None. The lock ensures that only one thread finds the batch complete.
         with self._finishing:
             clips[row] = clip
             if not all(clips):
                 return
 
+        # Collating raises if the shapes differ. `_gaps` is what had been taken down when the batch was submitted, so if
+        # it is still current, no takedown explains the error.
         try:
             collated = collate_clips(clips)
         except UserError:

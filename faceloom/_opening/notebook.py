@@ -17,6 +17,7 @@ class NotebookSample(dict[str, Any]):
 
     def decode(self) -> "NotebookSample":
         """Return a copy of the sample in which arrays and JSON are decoded."""
+        # A name may begin with its layer (group of fields), as in `latents/...`, which `decode_field` does not expect.
         return NotebookSample(
             (name, decode_field(name.rpartition("/")[2], value) if isinstance(value, bytes) else value)
             for name, value in self.items()

@@ -6,6 +6,14 @@ selected samples of one ``(frames, height, width)`` shape in one tar, and looks 
 
 The code reuses the dataset reader's handling of *takedowns*, which remove samples for good. A sample that has left the
 export becomes a *gap*: the other samples keep their indices, and another sample is read in its place.
+
+That reader, :class:`ShardedDataset`, relies on three objects, and this module substitutes each:
+
+- The *join* (``_join``) lists the *parts* to read, each with one tar per *layer* (group of fields). Here, each run is a
+  part, and :data:`CLIP_LAYER` is the only layer.
+- The *gaps* tell which samples are gone and which version of a tar is current. Here, they are :class:`_CurrentShards`.
+- The *watcher* (``_watch``) polls for changes. It replaces its ``gaps`` with a new object after each change, so
+  comparing their identity reveals an update.
 """
 
 import hashlib
@@ -69,6 +77,7 @@ def list_runs(shard_list: ClipShardList) -> list[ShardRun]:
 
 def restore_shard_runs(state: Mapping[str, Any]) -> list[ShardRun]:
     """Return the runs that are stored in a loader's state. The list is empty if that loader did not read an export."""
+    # The runs are stored under the key where the state of a dataset has its skipped samples.
     export_state = state.get(skipped.LEFT_OUT_KEY, {}).get(CLIP_LAYER, {})
     return [
         ShardRun(tuple(shape), *other_fields) for shape, *other_fields in json.loads(export_state.get("runs", "[]"))
@@ -96,6 +105,8 @@ class ExportShardReader(ShardedDataset):
     ) -> None:
         if not fields or not set(fields) <= set(shard_list.fields):
             raise UserError(f"{root} has the fields {', '.join(shard_list.fields)}; you asked for {list(fields)}")
+
+        # The base constructor would load a dataset's record, so it is not called. Its attributes are set here instead.
         self._names = {field: FieldName(CLIP_LAYER, field) for field in fields}
         self._fields = tuple(fields)
         files = _Files(root, cache)
@@ -104,14 +115,24 @@ class ExportShardReader(ShardedDataset):
             runs = list_runs(shard_list)
             if len(shard_list.shards) <= _NAMED_SHARDS:
                 runs = list(map_ahead(lambda run: current_shards.name_samples(run, files), runs))
+
+        # Runs sort by shape first, which gives the samples of each shape consecutive indices.
         runs = tuple(sorted(runs))
         parts = tuple(current_shards.make_part(number, run) for number, run in enumerate(runs))
+
+        # The digest identifies the sample order of a loader that is resumed. It omits the tars' checksums and the clip
+        # ids.
         digest = hashlib.sha256(json.dumps([(run.shape, run.file, run.samples) for run in runs]).encode()).hexdigest()
         sizes = tuple(run.samples for run in runs)
         self._join = _RunJoin(files, (CLIP_LAYER,), digest, parts, sizes, gaps=current_shards, runs=runs)
+
+        # The empty string stands for the checksum that a dataset had when reading began, which an export does not need.
+        # `seen` and `looked` are the checksum and the time of the last poll.
         self._watch = _ExportWatcher(
             files.root, "", seen=shard_list.checksum, gaps=current_shards, looked=time.time(), cache=cache
         )
+
+        # Runs that were restored from a loader's state may name tars that have been rewritten since.
         self._watch.forget({run.sha256 for run in runs})
         self._is_named = True
         self._initialise_reading()
@@ -133,6 +154,8 @@ class ExportShardReader(ShardedDataset):
         shape.
         """
         index = int(i) % len(self)
+
+        # The list holds the first index of each shape, and then the total. The last two arguments seed the order.
         yield from draw_replacements([0, *accumulate(map(sum, self.shapes.values()))], index, "stand-in", index)
 
     def _read_sample(self, i: int) -> dict[str, Any]:
@@ -149,6 +172,8 @@ class ExportShardReader(ShardedDataset):
         """
         if (run := join.runs[number]).file in join.gaps.shards:
             return super()._open_shard(join, number, open_tar)
+
+        # This shard has no clip ids, fields or tars, and the last argument marks all its rows as gaps.
         return _OpenShard(number, (), {}, {}, {}, set(range(run.samples)))
 
 
@@ -195,8 +220,11 @@ class _CurrentShards(TakedownGaps):
         """Return the clip ids of ``run``, with ``GAP`` for each sample that is gone. ``keys`` are the ids in the
         current tar.
         """
+        # A tar holds its samples grouped by shape, in the order of its `shapes`, which gives the shape of each key.
         shapes = (shape for shape, count in self.shards[run.file].shapes for _ in range(count))
         ids_of_shape = {key: key for key, shape in zip(keys, shapes, strict=True) if shape == run.shape}
+
+        # A run without recorded ids takes the first samples of its shape, and is padded with gaps if there are too few.
         run_ids = run.ids.split() or [*ids_of_shape, *[GAP] * run.samples][: run.samples]
         return tuple(ids_of_shape.get(key, GAP) for key in run_ids)
 
@@ -231,6 +259,7 @@ class _ExportWatcher(TakedownWatcher):
             try:
                 return super().read_with_retry(read)
             except DamageError:
+                # The damage is real if no update has happened during the read, and none is in progress.
                 if shards_before is self.gaps and shards_before.is_complete:
                     raise
             time.sleep(_POLL_INTERVAL_S)
@@ -251,6 +280,9 @@ class _ExportWatcher(TakedownWatcher):
             previous_shards = self.gaps
             shard_list = ClipShardList.from_bytes(data, Path(SHARDS_NAME), "run the export's command again")
             self.gaps = _CurrentShards(shard_list)
+
+            # `_faults` are the errors that no update explained, and which therefore trigger no further poll. Forget
+            # them.
             self._faults = set()
             self._seen = shard_list.checksum
             self.forget({shard.sha256 for shard in previous_shards.shards.values()})

@@ -57,6 +57,9 @@ def find_calling_framework() -> CallingFramework:
     This relies on internals, as found in ``data_loader.py`` of Accelerate 1.15 and in the loops of Lightning 2.6.
     """
     splits = is_prepared = False
+
+    # Walk outwards. A sampler or dataset wrapper of Accelerate shows that it splits the data, and the loader that calls
+    # the wrapper has the epoch in `iteration`.
     for frame in _walk_stack():
         if (module := _get_module_name(frame)) == "accelerate.data_loader":
             owner = frame.f_locals.get("self")
@@ -67,7 +70,8 @@ def find_calling_framework() -> CallingFramework:
         elif module.startswith(_LIGHTNING_LOOP_MODULES) and (
             trainer := getattr(frame.f_locals.get("self"), "trainer", None)
         ):
-            # In a resumed run, `current_epoch` is still one behind when the workers start.
+            # In a resumed run, `current_epoch` is still one behind when the workers start. So if the run is restarting
+            # after the last batch of an epoch, count the epochs that were started instead of the processed ones.
             loop = trainer.fit_loop
             epochs = loop.epoch_progress.current
             has_ended = loop.epoch_loop.batch_progress.is_last_batch
@@ -192,6 +196,7 @@ class EpochCounter:
             if self._last is None:
                 epoch = caller.epoch
             elif is_exact or caller.epoch != self._last:
+                # Advance as far as the framework has since the last pass. `upcoming` already includes one step.
                 epoch += caller.epoch - self._last - 1
         self.upcoming = epoch + 1
         self._is_pinned = False

@@ -2,7 +2,9 @@
 
 ``faceloom add DATASET search`` stores one embedding vector per sample, as the result of a *measure* (a plug-in that
 scores samples). A sample's score is the dot product of its vector with a query vector. A *part* is the files of one
-group of consecutive clips, and a *scope* selects samples by their review status.
+group of consecutive clips, and a *scope* selects samples by their review status. The measure's *record* is the file
+that describes the stored vectors. They are unusable if it is unfinished, or if the dataset has since grown or been
+curated again.
 """
 
 from collections.abc import Iterable, Sequence
@@ -81,12 +83,17 @@ def read_best_matches(
         scores: The result of :func:`score_samples`.
         limit: The maximum number of rows, or None for no limit.
     """
+    # Drop the samples that are outside the scope.
     scores = scores.filter(pc.invert(pc.is_in(scores["clip_id"], table.read_left_out(scope)["clip_id"])))
+
+    # Keep only the scores that reach the `limit`-th best, so that few have to be sorted.
     if limit is not None and limit < len(scores):
         scores = scores.filter(pc.field(SCORE_COLUMN) >= np.partition(scores[SCORE_COLUMN].to_numpy(), -limit)[-limit])
     best_scores = scores.take(np.argsort(-np.asarray(scores[SCORE_COLUMN]), kind="stable")[:limit])
     columns = [name for name in dict.fromkeys(columns) if name != SCORE_COLUMN]
     rows = table.read(["clip_id", *columns], scope, sorted(best_scores["part"].unique().to_pylist()))
+
+    # Put the rows into the order of the scores. A sample that has a vector but no row in the table is omitted.
     row_indices = pc.index_in(best_scores["clip_id"], rows["clip_id"])
     return (
         rows.take(row_indices)

@@ -7,6 +7,13 @@ This serves ``Dataset.webdataset()`` and ``Dataset.sample()``.
 - A *scope* selects samples by their review status.
 - A *takedown* removes samples for good, possibly while they are being read, and a *receipt* records it. A removed
   sample leaves a *gap*, so that the others keep their positions.
+
+A takedown rewrites tars, which changes the checksum of the dataset's *record* (``dataset.json``). A
+:class:`TakedownWatcher` polls that checksum. Its ``read_with_retry`` calls a function with the current gaps, and calls
+it again if it fails because a takedown has replaced its files. ``gaps.locate`` gives the current version of a tar,
+under each path that it may have while a takedown is moving files.
+
+``table.read`` takes the columns, a scope and the parts to read. The scope ``"stored"`` covers all samples in the tars.
 """
 
 import json
@@ -76,9 +83,15 @@ class SelectedSamples:
         self.root = table.root
         self._table = table
         self._scope = scope
+
+        # If the table's record is unfinished, load it again, which raises unless the dataset has been finished
+        # meanwhile.
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
         checksum = record.checksum
         self._watch = TakedownWatcher(str(self.root), checksum, seen=checksum, gaps=TakedownGaps(), looked=time.time())
+
+        # Count the samples without reading their rows, unless ids are given. The subtraction drops parts that become
+        # empty.
         self.sizes = Counter({file.part: file.samples for file in record.shards})
         self.sizes -= _count_rows_per_part(table.read_left_out(scope))
         self._chosen_rows = None
@@ -124,6 +137,8 @@ class SelectedSamples:
         """
         reads = self._plan_reads(spans, random)
         read_with_retry = self._watch.read_with_retry
+
+        # Remote samples are read ahead in threads, so check for takedowns again just before yielding each.
         for sample in map_ahead(read_with_retry, reads) if is_remote(self.root) else map(read_with_retry, reads):
             if sample is not None and not self._watch.poll_gaps().is_removed(sample["__key__"]):
                 yield sample
@@ -135,14 +150,20 @@ class SelectedSamples:
         # Read one part at a time. For several scattered parts, the table would read a whole volume of the catalogue
         # (its cache of many parts' tables) for each.
         for part, start, stop in spans:
+            # The labels are the values that may have changed since the tar was written: caption, prompt and person, and
+            # keys such as the licence if the user has corrected them.
             rows = self._table.read(
                 ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys], "stored", [part]
             ).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
+
+            # The indexes are read once per part, and again after a takedown, which makes the gaps a new object.
             read_indexes = lru_cache(1)(partial(self._read_indexes, part))
             keys = self._watch.read_with_retry(partial(self._list_samples, part, read_indexes))[start:stop]
             if random is not None:
                 random.shuffle(keys)
+
+            # Gaps and other samples that were taken down have no labels, and are skipped.
             yield from (
                 partial(self._read_sample, part, key, labels[key], read_indexes) for key in keys if key in labels
             )
@@ -170,6 +191,8 @@ class SelectedSamples:
     def _resolve_fields(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
         """Map each field to the layer that it is read from. Layers made by ``faceloom add`` override the base layer."""
         added_layers = [layer for layer in ADDED_LAYERS if has_file(self.root, f"{LAYERS_FOLDER}/{layer}.json")]
+
+        # Take the fields of the base layer from the first sample in the first selected part.
         stored_fields = list(next(iter(self._read_index(self._files[BASE_LAYER][min(self.sizes)]).values())))
         stored_fields += [
             field
@@ -182,6 +205,8 @@ class SelectedSamples:
             names[field] = FieldName._resolve(field, lambda layer: layer in added_layers)
             if names[field].layer == BASE_LAYER and names[field].field not in stored_fields:
                 raise UserError(f"{self.root} has no field {field!r}; it has: {', '.join(stored_fields)}")
+
+        # Flow from an added layer comes with its own metadata, which `_read_sample` merges into `meta.json`.
         if any(name.layer == FLOW_LAYER for name in names.values()):
             names[_FLOW_META_FIELD] = FieldName(FLOW_LAYER, _FLOW_META_FIELD)
         return names
@@ -225,6 +250,8 @@ class SelectedSamples:
             )
         sample = NotebookSample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
         sample.update((field, data[name]) for field, name in self._fields.items())
+
+        # Amend `meta.json` so that it describes the flow and the face tokens of the added layers, if these were read.
         flow = json.loads(sample.pop(_FLOW_META_FIELD, "null"))
         sample[_META_FIELD] = encode_field(
             _META_FIELD, amended_meta(json.loads(sample[_META_FIELD]), flow, TOKENS_LAYER in entries) | labels

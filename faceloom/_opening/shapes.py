@@ -6,6 +6,10 @@ batch's *turn* is its number among the batches of its shape.
 
 :class:`ShapeSampler` does this for a ``DataLoader``. :class:`ShapePlan` does it for the resumable loader, which follows
 a *plan*: a pure function from each position of an endless sequence to a sample. A *mix* reads several datasets as one.
+
+A *pass* is one iteration over the sampler. ``find_calling_framework`` inspects the call stack for Accelerate or
+Lightning. Its result says whether the framework itself ``splits`` the batches over the ranks. If so, the *effective*
+rank and world size are 0 and 1, and the sampler yields all batches.
 """
 
 import hashlib
@@ -111,6 +115,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         self._batches_per_shape = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
         self._count_steps(find_calling_framework().find_effective_rank(rank, world)[1])  # Fail early.
         self._has_split = False
+        """Whether the sampler itself divided the batches among several ranks in its last pass."""
         self._reported_total_length: bool | None = None
         """Whether a script was given the length for all ranks (True) or for one (False). None if it has not asked since
         the last pass began.
@@ -158,6 +163,8 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         epoch = self._epochs.begin(caller := find_calling_framework())
         rank, world = caller.find_effective_rank(*self._given, reads=True)
         self._has_split = world > 1
+
+        # `__len__` had to guess whether Accelerate would split the batches. Warn if the guess has turned out wrong.
         if self._reported_total_length and self._has_split:
             warnings.warn(_LENGTH_TOO_LONG_WARNING, stacklevel=2)
         elif self._reported_total_length is False and not self._has_split and caller.framework == "accelerate":
@@ -167,6 +174,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         orders, starts = _make_orders(self._groups, self._seed)
         shapes, turns = _shuffle_batches(self._batches_per_shape, self._seed, epoch)
         for step in range(self._count_steps(world)):
+            # Ranks take the batches in turn. The last step wraps around, so that every rank gets a batch.
             batch = (step * world + rank) % len(shapes)
             order = orders[shapes[batch]]
             index_offset = starts[shapes[batch]]
@@ -212,6 +220,8 @@ class ShapePlan(Plan):
     def at(self, position: int) -> Draw:
         """Return the sample to read at ``position``."""
         epoch, sample = self._draw(position)
+
+        # The first field is the index of the dataset, of which this plan has only one.
         return Draw(0, sample, epoch)
 
     def _draw(self, position: int) -> tuple[int, int]:
@@ -230,12 +240,16 @@ class ShapePlan(Plan):
 
     def _compute_batch(self, batch: int) -> tuple[int, int]:
         """Return the index of the shape of batch number ``batch``, and how many earlier batches have that shape."""
+        # Find the last epoch that begins at or before this batch. Batch counts are rounded up, so an epoch never begins
+        # before its first sample is due, which bounds the search.
         epochs = range(batch * self._batch // sum(map(len, self._shapes)) + 1)
         epoch = (
             bisect_right(epochs, batch, key=lambda candidate_epoch: sum(self._count_batches_before(candidate_epoch)))
             - 1
         )
         batches_before = self._count_batches_before(epoch)
+
+        # Shuffle that epoch's batches (`_deal` is a cached `_shuffle_batches`), and look up this one.
         shapes, turns = self._deal(
             tuple(np.subtract(self._count_batches_before(epoch + 1), batches_before)), self.seed, epoch
         )
@@ -243,7 +257,9 @@ class ShapePlan(Plan):
         return shape, batches_before[shape] + int(turns[batch_in_epoch])
 
     def _count_batches_before(self, epoch: int) -> list[int]:
-        """Return how many batches of each shape come before ``epoch``."""
+        """Return how many batches of each shape come before ``epoch``: the shape's samples in all earlier epochs,
+        divided by the batch size and rounded up.
+        """
         return [-(-epoch * len(order) // self._batch) for order in self._shapes]
 
 
@@ -260,6 +276,8 @@ def draw_replacements(starts: Sequence[int], original: int, *key: int | str) -> 
     for step in range(len(starts) - 1):
         shape = (bisect_right(starts, original) - 1 + step) % (len(starts) - 1)
         start, stop = starts[shape : shape + 2]
+
+        # `_draw_numbers` shuffles the offsets within the shape. In the original's own shape, it omits the original.
         yield from (start + offset for offset in _draw_numbers(stop - start, None if step else original - start, *key))
 
 
@@ -273,6 +291,9 @@ def _make_orders(groups: ShapeGroups, seed: int) -> tuple[Sequence[ShapeOrder], 
     if not isinstance(groups, Sequence):
         mix_orders = groups.make_orders(seed)
         return mix_orders, [0] * len(mix_orders)
+
+    # `_EpochOrder` shuffles the shards, and then the samples within groups of shards, which `fixed_windows=False`
+    # enlarges if the shards are small. The shape's index is part of the seed, so each shape gets its own order.
     orders = [
         _EpochOrder(DatasetShape(str(shape_index), sizes), seed, fixed_windows=False)
         for shape_index, sizes in enumerate(groups)
@@ -289,6 +310,8 @@ def _shuffle_batches(
         For each batch in the shuffled order, the index of its shape, and its number among the batches of that shape.
     """
     shapes = np.repeat(np.arange(len(counts)), counts)[permutation(sum(counts), "shapes", seed, epoch)]
+
+    # Number the batches of each shape 0, 1, 2, ... in their shuffled order. The stable sort groups them by shape.
     turns = np.empty_like(shapes)
     turns[np.argsort(shapes, kind="stable")] = np.concatenate([np.arange(count) for count in counts])
     return shapes, turns

@@ -1,6 +1,11 @@
 """Stream a selection of samples as a ``WebDataset``, split evenly over ranks and ``DataLoader`` workers.
 
 A *pass* is one iteration over a worker's samples. A *takedown* removes samples for good, possibly during a pass.
+
+A *selection* numbers the chosen samples of a dataset consecutively. Its ``sizes`` count them for each *part* (the tars
+of one group of clips), ``slice`` turns a range of numbers into ranges within parts, and ``read`` yields their samples.
+A *framework* is Accelerate or Lightning, which are detected on the call stack. If it splits the data over the ranks
+itself, the *effective* rank and world size are 0 and 1.
 """
 
 import copy
@@ -25,6 +30,10 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
     """A ``WebDataset`` that splits its data over ranks and workers by sample.
 
     The library's own first stages distribute whole tars, which leaves ranks with unequal amounts of data, or with none.
+
+    Args:
+        seed: The seed for shuffling, which must be the same on all ranks. None keeps the stored order.
+        rank: The rank of this process. If it and ``world`` are None, they are detected in each pass.
     """
 
     def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
@@ -60,6 +69,7 @@ class _WorkerSampleSource:
     """The first stage of the pipeline, which yields the samples of this rank and worker."""
 
     def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
+        # This only validates the arguments, so that an error is raised before any worker starts.
         find_rank(rank, world)
         self._process = os.getpid()
         self._selection = selection
@@ -139,6 +149,9 @@ class _WorkerSampleSource:
         if not (num_workers := min(num_workers, len(samples) // world)):
             raise UserError(f"{len(samples)} samples cannot be split over {world} ranks; use loader(), or fewer ranks")
         rank_range = _split_range(samples, rank, world)
+
+        # With padding, each rank takes the number of samples per rank, rounded up, from its own start. A surplus
+        # worker, whose index is not below `num_workers`, gets an empty range.
         return _split_range(
             samples[rank_range.start :][: -(-len(samples) // world)] if pad else rank_range, worker, num_workers
         )

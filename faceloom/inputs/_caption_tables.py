@@ -1,7 +1,7 @@
 """Read a user's table that assigns captions to files or clips, and work out which of its columns hold what.
 
 A *heading* is the name of a column as the table spells it. A *source key* is the path by which a dataset identifies a
-source video.
+source video. Headings are compared after ``plain`` has folded their case and removed spaces and punctuation.
 """
 
 import re
@@ -24,7 +24,10 @@ _FILE_HEADINGS = (
 )
 """The headings of columns that may name a file or a clip, the most reliable first."""
 NAME_HEADINGS = (*_FILE_HEADINGS, "of_clip")
-"""The headings that may name a file or a clip in a table that the user passes for an existing dataset."""
+"""The headings that may name a file or a clip in a table that the user passes for an existing dataset.
+
+In a dataset's own tables, ``of_clip`` holds the id of the clip from which a further sample was cut.
+"""
 _NUM_INSPECTED_ROWS = 100
 """How many rows at the start of a table are inspected to decide what its columns hold."""
 _SPLIT_NAME = re.compile(r"(?<![a-z])(train|test|val|dev)(?:ing|id|idation)?(?![a-z])")
@@ -57,6 +60,9 @@ class CaptionTable:
 
     def __init__(self, path: Path, *, given: bool, by_form: bool = True) -> None:
         name_headings = NAME_HEADINGS if given else _FILE_HEADINGS
+
+        # The headings serve only to find the header, which must have a `source` column, and `--table` is the option
+        # that errors mention. With `by_heading`, no column is renamed, so `table.others` lists all but row numbers.
         table = Table(
             path, {"source": name_headings, "caption": CAPTION_HEADINGS}, ["source"], "--table", by_heading=True
         )
@@ -65,6 +71,9 @@ class CaptionTable:
         first_rows = list(islice(rows, _NUM_INSPECTED_ROWS))
         self.rows: Iterator[Row] = chain(first_rows, rows)
         self.files = choose_name_headings(self.headings, name_headings)
+
+        # `choose_headings` judges columns by their headings and their texts, and `rank_headings` by their headings
+        # alone.
         self.captions, self.passed_over = choose_headings(
             self.headings, [row.cells for row in first_rows], by_form=by_form
         )
@@ -83,6 +92,7 @@ class CaptionTable:
         # If a column holds lists of videos, split each row into one row per video.
         for heading in (heading for heading in self.files if plain(heading).startswith("video")):
             if rows_with_counts := [(row, len(names)) for row in first_rows if (names := list_videos(row, heading))]:
+                # A parallel column has lists with one item per video. Each new row gets its own item from it.
                 parallel_headings = find_parallel_columns(rows_with_counts, [heading])
                 nonempty_rows = (row for row in self.rows if list_videos(row, heading) != [])
                 self.rows = (
@@ -114,6 +124,9 @@ def list_names(row: Row, headings: Sequence[str]) -> Iterator[tuple[str, str]]:
     for heading in headings:
         if isinstance(cell := row.cells.get(heading), dict):  # a Video feature of Hugging Face datasets
             cell = cell.get("path")
+
+        # A temporary row gives the unwrapped cell the usual checks. `unguarded` removes the apostrophe that keeps a
+        # spreadsheet from evaluating a text as a formula.
         if not isinstance(cell, list | bytes) and (text := Row(row.table, row.line, {heading: cell}).text(heading)):
             yield heading, unguarded(text)
 
@@ -130,6 +143,8 @@ def crosses_splits(table: str, name: str, video: str) -> bool:
     """
     paths = f"{table}/{name}", video
     table_splits, video_splits = (_SPLIT_NAME.findall(path.rpartition("/")[0].lower()) for path in paths)
+
+    # The innermost split in the table's path and the name counts. Without a split on both sides, nothing conflicts.
     return bool(table_splits and video_splits) and table_splits[-1] not in video_splits
 
 

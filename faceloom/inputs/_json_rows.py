@@ -60,6 +60,8 @@ def open_json_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -
 
 def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
     """Tell JSON Lines from a JSON document, and return a function that iterates over the file's numbered rows."""
+    # The file is JSON Lines if its first non-blank line is a whole object and another line follows. A trailing comma is
+    # ignored here, so that such a file gets the error for an invalid line.
     first_line, *further_lines = islice(filter(None, map(str.strip, read_lines(path, split_long=True))), 2)
     if further_lines and _parse_object(first_line.removesuffix(",")) is not None:
         return partial(_iter_json_lines, path)
@@ -95,12 +97,18 @@ def _find_rows_in_object(
         UserError: If several of its keys hold rows.
     """
 
+    # An object is a row if it has the required headings, possibly among the keys of a nested object.
     def is_row(row: dict[str, Any]) -> bool:
         return bool(score_headings([*row, *(key for cell in row.values() if isinstance(cell, dict) for key in cell)]))
 
+    # The document is itself one row. A key such as `videos` does not count yet, because it may hold the rows.
     if score_headings([key for key in document if plain(key) not in map(plain, VIDEO_LIST_HEADINGS)]):
         return [document]
+
+    # Find the keys whose values are collections of rows.
     tables = {key: rows for key, value in document.items() if any(map(is_row, rows := _list_member_objects(value)))}
+
+    # Such a key holds no rows after all, so it is a heading, unless all the document's values are objects.
     if not tables and score_headings(list(document)):
         return _list_member_objects(document) or [document]
     if (
@@ -108,10 +116,13 @@ def _find_rows_in_object(
         and _CAPTION_FILE_NAME.search(path.name)
         and all(isinstance(value, str | list) for value in document.values())
     ):
+        # The file's name and values suggest a mapping from videos to captions.
         return [{"video": name, "caption": cell} for name, cell in document.items()]
     if len(tables) > 1:
         key_list = " and ".join(map(repr, islice(tables, 3)))
         raise UserError(f"{path} has tables under {key_list}; join them, or save each in a file of its own")
+
+    # Take the only table, or else the document's values if they are objects, or else the document as one row.
     return next(iter(tables.values()), None) or _list_member_objects(document) or [document]
 
 

@@ -87,6 +87,8 @@ def decode_text(data: bytes) -> str:
 def _decode_code_page(data: bytes) -> str | None:
     """Decode bytes with the code page whose language fits best. Return None if none fits, or if different texts tie."""
     scores: dict[str, int] = {}
+
+    # Bytes of UTF-8 would pass as accented letters of a Latin code page, so those are not tried if there are any.
     for language in (
         *(() if _UTF8_SEQUENCE.search(data) else _LATIN_LANGUAGES),
         *_OTHER_ALPHABET_LANGUAGES,
@@ -107,6 +109,8 @@ def _count_common_words(text: str, language: _Language) -> int | None:
     if not re.fullmatch(f"[\\x00-\\x7f{_SIGNS}{language.letters}]*", text, re.IGNORECASE):
         return None
     common_words = set(language.common.split())
+
+    # These languages need two common characters, which are not separated by spaces.
     if language in _CJK_LANGUAGES:
         num_common = len(common_words.intersection(text))
         return num_common if num_common > 1 else None
@@ -116,4 +120,6 @@ def _count_common_words(text: str, language: _Language) -> int | None:
     # Require a longer word, because a single letter may be an accented letter of another code page.
     if language in _OTHER_ALPHABET_LANGUAGES:
         return num_common if num_common and _FOREIGN_WORD.search(text) else None
+
+    # A Latin language needs no common word, unless the text has runs of accented letters that suggest another alphabet.
     return num_common if num_common or not _FOREIGN_WORD.search(text) else None

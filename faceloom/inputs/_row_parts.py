@@ -1,7 +1,8 @@
 """Split a table row that lists several videos or time spans into one row for each of these *parts*.
 
 A column is *parallel* if its cells are lists with one item per part. Each new row gets its own item from such a column,
-and a copy of the other cells.
+and a copy of the other cells. A *heading* is the name of a column. ``parse_list_cell`` also recognises a list that is
+written as text, as JSON, pandas or NumPy write it, and returns None for any other cell.
 """
 
 import re
@@ -59,6 +60,10 @@ def _is_parallel(heading: str, lists: list[tuple[list[Any], int]]) -> bool:
     matching_lengths = [num_parts for items, num_parts in lists if len(items) == num_parts]
     matching_fraction = len(matching_lengths) / len(lists)
     lengths_vary = len(set(matching_lengths)) > 1
+
+    # Matches at several different lengths are unlikely to be chance, so they count as stronger evidence. A flat list
+    # under a heading such as `resolution` needs that evidence, and must match in every row. A list of lists under such
+    # a heading is judged like any other column.
     if _WHOLE_ROW_HEADING.search(plain(heading)) and not isinstance(lists[0][0][0], list | tuple | dict):
         return lengths_vary and matching_fraction == 1
     return matching_fraction >= (2 / 3 if lengths_vary else 0.9)  # a few bad cells must not change what a column is
@@ -97,6 +102,9 @@ def split_videos(
         return [row]
     if not names:
         return [replace(row, cells={**row.cells, heading: None})]
+
+    # Placeholders are tags in angle brackets, as in Data-Juicer, of which the n-th stands for the n-th video. Captions
+    # that are lists are left to `split_row`.
     texts = {}
     for caption_heading in caption_headings:
         if isinstance(cell := row.cells.get(caption_heading), str) and "<" in cell and parse_list_cell(cell) is None:

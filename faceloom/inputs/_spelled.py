@@ -51,6 +51,9 @@ def resolve_raw_settings(node: Any, annotation: Any = None) -> Any:
         return node.text if is_text else node.value
     if isinstance(node, list):
         return [resolve_raw_settings(item, annotation) for item in node]
+
+    # The node is a dict. The types of its values come from a `dict[...]` annotation, or from the fields of the Pydantic
+    # model that it stands for.
     section = next(
         (leaf_type for leaf_type in leaf_types if isinstance(leaf_type, type) and issubclass(leaf_type, BaseModel)),
         None,

@@ -50,6 +50,8 @@ def iter_workbook_rows(path: Path, score_headings: Callable[[Sequence[str]], int
                 value_book, formula_book = (
                     load_workbook(file, read_only=True, data_only=data_only) for data_only in (True, False)
                 )
+
+            # For each visible sheet, find the best candidate for a header, as its row number and its cells.
             headers = {
                 sheet.title: max(top_rows, key=lambda row: score_headings(row[1]))
                 for sheet in value_book.worksheets
@@ -57,6 +59,8 @@ def iter_workbook_rows(path: Path, score_headings: Callable[[Sequence[str]], int
                 and (top_rows := list(islice(_iter_sheet_rows(sheet, formula_book[sheet.title]), _HEADER_ROWS)))
             }
             header_scores = {title: score_headings(cells) for title, (_, cells) in headers.items()}
+
+            # Sheets with a doubtful header count only if no sheet has a better one.
             titles = [title for title in header_scores if header_scores[title] > 1] or [
                 title for title in header_scores if header_scores[title]
             ]

@@ -48,6 +48,9 @@ def number(text: str, *, comma_is_decimal: bool) -> float:
         comma_is_decimal: Read ``1,500`` as 1.5. Without this flag it is rejected, because it could also mean 1500.
     """
     normalised_text = ungroup(unicodedata.normalize("NFKC", text))
+
+    # Decide what the separators mean. Two kinds of separator, or a repeated one, mark thousands. A single comma before
+    # three digits is ambiguous, unless the number begins with 0. Any other single comma is a decimal comma.
     grouped_match = _GROUPED.fullmatch(normalised_text)
     if grouped_match and (
         grouped_match[2] or normalised_text.count(grouped_match[1]) > 1
@@ -124,6 +127,8 @@ def file_path(text: str, folder: Path) -> Path:
         raise ValueError(
             "is a Windows path; write where the file is on this machine, for example relative to the table's folder"
         )
+
+    # `ARCHIVE!/name` is a file inside an archive. Only the archive's path has to be resolved.
     if archive_and_member := split_member_path(text):
         return location(f"{file_path(archive_and_member[0], folder)}!/{archive_and_member[1]}")
     path = location(text)

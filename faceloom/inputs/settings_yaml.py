@@ -28,6 +28,7 @@ def load_yaml(text: str | bytes, name: str, *, _spelled: bool = False) -> Any:
         UserError: If it has another encoding, a duplicate key, or a number with two readings.
     """
     try:
+        # Decode the bytes only to check them, so that a wrong encoding is reported with its line number.
         if isinstance(text, bytes) and not text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             text.decode()
         return (_SpellingLoader if _spelled else _StrictLoader)(text).get_single_data()

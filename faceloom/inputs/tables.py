@@ -3,6 +3,10 @@
 A command declares the columns that it knows, each with a *name* and the aliases that people use for it. These are
 matched against the table's *headings*. A cell that cannot be read as intended raises a :class:`BadCell`, which names
 the file, line and column. :mod:`faceloom.inputs.cell_values` parses numbers, times and paths.
+
+Names, aliases and headings are compared after :func:`plain` has folded their case and removed spaces and punctuation. A
+*partner file* is the ``prompts.txt`` beside a ``videos.txt``, or the reverse: line n of one belongs to line n of the
+other.
 """
 
 import re
@@ -205,6 +209,8 @@ class Table:
         if self.path.is_file():  # A pipe can be read only once, so it is assumed to hold delimited text.
             with self.path.open("rb") as file:
                 head = file.read(4)
+
+            # These are the magic numbers of Parquet, of ZIP (and so of .xlsx), and of Microsoft's older compound files.
             if head == b"PAR1":
                 return self._open_parquet()
             if head == b"PK\3\4":
@@ -238,6 +244,7 @@ class Table:
             table: The open text file.
             names: The key for the cells of each column, or "" to drop the column.
         """
+        # The table ends at its last non-empty heading, so trailing separators do not count as columns.
         width = max(i for i, heading in enumerate(table.headings, 1) if heading)
         for line, cells in table.rows():
             if cells is None:
@@ -335,6 +342,8 @@ class Table:
         plain_headings = [plain(heading) for heading in headings]
         names = list(headings)
         known_columns = {} if self._by_heading else self._names
+
+        # A heading that equals the column's name takes priority over its aliases.
         for name, aliases in known_columns.items():
             positions = [i for i, heading in enumerate(plain_headings) if heading == plain(name)]
             positions = positions or [i for i, heading in enumerate(plain_headings) if heading in aliases]
@@ -393,6 +402,8 @@ def looks_like(heading: str, columns: Columns) -> str | None:
     """Return the column whose name or alias the heading seems to misspell, or None if there is none."""
     names = {plain(spelling): name for name, aliases in columns.items() for spelling in (name, *aliases)}
     letters = plain(heading)
+
+    # The same letters in another order count as a misspelling, whatever their similarity.
     similar_spellings = [spelling for spelling in names if sorted(spelling) == sorted(letters)] or get_close_matches(
         letters, names, 1, _MIN_TYPO_SIMILARITY
     )

@@ -1,8 +1,8 @@
 """Convert the tensors of pretrained checkpoints to the names and shapes of our model, and back to the release's names.
 
 The *base* is CogVideoX-5B-I2V, the *release* is SkyReels-A1's published weights, and an *export* is a model that
-``faceloom export`` wrote. Our model takes *face tokens*, an embedding of the face, in place of text tokens, and its *face
-projector* maps them to the size of the text embeddings.
+``faceloom export`` wrote. Our model takes *face tokens*, an embedding of the face, in place of text tokens, and its
+*face projector* maps them to the size of the text embeddings.
 
 ================================== =========================================== ===========================================
 ours                               the release's ``transformer/``              CogVideoX-5B-I2V's ``transformer/``
@@ -51,7 +51,11 @@ def kind_of(source: str, config: Mapping[str, Any], shapes: Mapping[str, tuple[i
     Raises:
         UserError: If it is any other model. The message gives the reason.
     """
+    # This call only serves to reject CogVideoX 1.5.
     portrait_config(source, config)
+
+    # The input channels tell the kinds apart. The base takes two sets of 16 latent channels, for the noise and the
+    # reference, and the others a third for the landmarks. 0 stands for a missing tensor.
     channels = shapes.get(_PATCH_EMBEDDING_KEY, (0, 0))[1]
     if channels == 2 * CHANNELS:
         return "base"
@@ -94,6 +98,8 @@ def portrait_config(source: str, config: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in config.items()
         if not name.startswith("_") and name not in ("patch_size_t", "ofs_embed_dim")
     }
+
+    # `FaceTokens` lists the allowed counts: 729, 81, 9 and 1. Any other, such as 226, is replaced with 729.
     num_tokens = arguments.get("max_text_seq_length")
     num_tokens = num_tokens if num_tokens in get_args(FaceTokens) else FACE_TOKENS
     return arguments | {"in_channels": INPUTS, "out_channels": CHANNELS, "max_text_seq_length": num_tokens}

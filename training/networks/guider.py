@@ -5,7 +5,8 @@ is CogVideoX's VAE, or the model-free ``pixels`` (see :mod:`faceloom.training.en
 position of a latent frame, and has four *quarters*. *Moments* are the mean and, for a VAE, log-variance of latents.
 
 Pixels are RGB floats in [-1, 1], ``[B, 3, 4F−3, 8h, 8w]``. Latents are ``[B, C, F, h, w]``, and are computed in the
-same way as the stored ones.
+same way as the stored ones. ``F`` is the number of latent frames, each of which covers four video frames (``STRIDE``),
+except that the first covers one. A cell has 8×8 px (``CELL``), and a quarter has 4×4 px (``QUARTER``).
 """
 
 import itertools
@@ -79,6 +80,7 @@ class PixelsGuider(DeviceAndDtype):
         if self.channels:
             # Pooling the frames gives the same latents as shrinking afterwards, apart from the last bits, and is
             # several times as fast.
+            # Pool each frame to twice the size of the output grid, which gives one value per quarter of an output cell.
             frames = pixels.transpose(1, 2).flatten(0, 1)
             quarters = functional.avg_pool2d(frames, pixels.shape[-1] * QUARTER // (CELL * self.grid[1]))
             quarters = torch.unflatten(quarters, 0, (len(pixels), -1)).transpose(1, 2)
@@ -140,11 +142,19 @@ def pixel_latents(pixels: Tensor) -> Tensor:
 def _encode_quarters(quarters: Tensor) -> Tensor:
     """Encode the mean colours of the cells' quarters ``[B, 3, 4F−3, 2h, 2w]``, in [-1, 1], into latents
     ``[B, 16, F, h, w]``.
+
+    Channels 0 to 11 are a cell's mean luma, orange and green (YCoCg), each for four frames. Channels 12 to 15 are the
+    differences in luma between its left and right halves and between its upper and lower halves, each for two pairs of
+    frames. The gains bring the channels of ordinary footage to a standard deviation of 0.2 to 1.3.
     """
+    # Return to values from 0 to 255, and normalise them as the codec does, to (value - 128) / 128.
     r, g, b = (((quarters + 1) * 127.5 - 128) / 128).unbind(1)
     luma = (r + 2 * g + b) / 4
     orange = (r - b) / 2
     green = (2 * g - r - b) / 4
+
+    # Sum the two quarters in each row and in each column of a cell. `across` is then half the difference between the
+    # means of the left and right halves, and `down` that of the upper and lower halves.
     rows = luma[..., 0::2] + luma[..., 1::2]
     columns = luma[..., 0::2, :] + luma[..., 1::2, :]
     across = (columns[..., 0::2] - columns[..., 1::2]) / 4
@@ -200,6 +210,9 @@ def _encode_in_groups(encoder: nn.Module, pixels: Tensor) -> Tensor:
         *range(_FRAMES_PER_GROUP + num_frames % _FRAMES_PER_GROUP, num_frames, _FRAMES_PER_GROUP),
         num_frames,
     ]
+
+    # The cache carries the last frames of each causal convolution into the next group. The encoder's second argument is
+    # a time embedding, which is not used.
     cache = None
     moments = []
     for start, end in itertools.pairwise(group_edges):

@@ -7,6 +7,11 @@ landmarks into latents, and the *reference* is the portrait to be animated.
 diffusers checkpoint folder: CogVideoX-5B-I2V, the *release* (SkyReels-A1's published weights), or an *export* of an
 earlier run. :mod:`faceloom.training.networks.convert` describes how each kind is converted. The *preview* is a small
 model for CPUs that learns only how lips and eyes move.
+
+The *codec* turns frames into latents. It is CogVideoX's VAE, or ``pixels``, which stores thumbnails and needs no
+weights. *Scaled* latents have been multiplied by the VAE's scaling factor. ``config.init`` names the pipeline, or is
+``scratch`` for random weights, and ``config.scratch`` then gives the sizes. In shapes, ``F`` counts latent frames, and
+``h`` and ``w`` count latent *cells* of 8×8 px.
 """
 
 import inspect
@@ -210,6 +215,7 @@ def guider_source(config: ModelConfig, codec: CodecConfig) -> str:
 
     This is ``model.guider`` if that is set, or else the guider of ``model.init``, or else the codec's VAE.
     """
+    # `local_model` downloads a remote folder and returns the path of the copy. It leaves a Hugging Face id unchanged.
     if config.guider is not None:
         guider = local_model(config.guider)
         return str(_find_guider_folder(Path(guider)) or guider)
@@ -245,6 +251,7 @@ def _find_init(config: ModelConfig, device: str) -> Path | None:
 
 def _is_cogvideox_5b(model: str) -> bool:
     """Return whether ``model`` is one of the Hugging Face ids of CogVideoX-5B-I2V."""
+    # `hub.recorded` finds a model's entry in `models.toml` by its current or a former id.
     return hub.recorded(model) == hub.recorded(cogvideox_5b.HUB_ID)
 
 
@@ -255,6 +262,8 @@ def _make_transformer_kwargs(config: ModelConfig, pipeline: Path | None, grid: t
         UserError: If the checkpoint has arguments that this version of diffusers does not know, or another latent grid.
     """
     if config.init == SCRATCH:
+        # The excluded settings are not arguments of the transformer. `portrait_config` then sets the 48 input channels
+        # and checks the number of face tokens, which diffusers calls `max_text_seq_length`.
         scratch_kwargs = config.scratch.model_dump(exclude={"guider_channels", "snr_shift", "preview"})
         scratch_kwargs |= {
             "max_text_seq_length": scratch_kwargs.pop("face_tokens"),
@@ -263,6 +272,8 @@ def _make_transformer_kwargs(config: ModelConfig, pipeline: Path | None, grid: t
             "use_learned_positional_embeddings": not config.scratch.preview,
         }
         return portrait_config(SCRATCH, cogvideox_5b.TRANSFORMER | scratch_kwargs)
+
+    # There is no folder only if CogVideoX-5B or the release is built on `meta` before it has been downloaded.
     stored_config = read_json(pipeline / "transformer" / CONFIG) if pipeline else cogvideox_5b.TRANSFORMER
     kwargs = portrait_config(config.init, stored_config)
     unknown_keys = kwargs.keys() - inspect.signature(CogVideoXTransformer3DModel.__init__).parameters.keys()
@@ -289,6 +300,9 @@ def _load_pipeline_weights(model: PortraitModel, pipeline: Path) -> None:
     weights = Weights(folder)
     kind = kind_of(str(pipeline), config, weights.shapes, projector_folder.is_dir())
 
+    # The kind is "base" for CogVideoX-5B-I2V, whose patch and position embeddings must be widened, and which has no
+    # face projector. The "release" keeps its projector among the transformer's tensors, and an "export" in a folder of
+    # its own.
     def convert_tensor(name: str, tensor: Tensor) -> tuple[str, Tensor]:
         if kind == "release":
             return from_release(name), tensor
@@ -323,6 +337,7 @@ def _build_guider(
         with torch.device("meta"):
             vae = AutoencoderKLCogVideoX(**_read_vae_kwargs(source))
     else:
+        # Only the codec's own VAE is downloaded automatically. `key` is the setting that an error message names.
         if source == codec.vae_model:
             fetch_vae(codec)
         vae = load_vae(source, "fp32", key="model.guider" if source != codec.vae_model else "codec.vae_model")

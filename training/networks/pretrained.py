@@ -1,6 +1,9 @@
 """Find pretrained models in the folder layout of diffusers, and read their weights one tensor at a time.
 
-A *pipeline* is a checkpoint folder with one subfolder, or *part*, per model, such as ``transformer/``.
+A *pipeline* is a checkpoint folder with one subfolder, or *part*, per model, such as ``transformer/``. ``models.toml``
+lists the Hugging Face models that Faceloom knows, with their revisions. ``hub.recorded`` looks a model up there.
+``hub.cached`` finds a downloaded snapshot in which a part has its weights, and ``hub.snapshots`` yields those in which
+it has at least its configuration.
 """
 
 import json
@@ -68,6 +71,7 @@ def find_part(model: str, part: str) -> Path | None:
     Args:
         model: A folder, a URL, or an id in the local Hugging Face cache.
     """
+    # A remote folder is downloaded here, and replaced with the path of its local copy.
     model = local_model(model)
     if (Path(model) / part / CONFIG).is_file():
         return Path(model) / part

@@ -1,7 +1,8 @@
 """Find the composite sources among the files of a folder: HLS playlists, and sequences of numbered frames.
 
 A *key* is a path relative to that folder. A *pattern* is a file name with ``{n}`` in place of the frame number. A
-master playlist lists several *variants*, which are encodings of the same video.
+master playlist lists several *variants*, which are encodings of the same video. A *composite source* is a video that is
+made of several files.
 """
 
 import posixpath
@@ -72,6 +73,8 @@ def find_playlists(
     results = list(read_ahead(root, partial(_read_playlist, root, has_file), sorted(keys)))
     claimed_keys: set[str] = set()
     sources = (result for result in results if isinstance(result, CompositeSource))
+
+    # Go from the most files to the fewest, so that a master playlist claims the segments before its variants do.
     for source in sorted(sources, key=lambda result: -len(result.files) - len(result.unused)):
         if not all(key in claimed_keys or is_playlist(key) for key in source.files):
             claimed_keys.update(source.files, source.unused)
@@ -93,6 +96,9 @@ def _read_playlist(
         return RefusedComposite(key, str(error))
     except PermissionError:
         return RefusedComposite(key, "is not readable by this user; fix its permissions")
+
+    # `stream.names` are the playlists, headers and segments of the chosen variant and its audio, whether or not they
+    # exist. `playlist.named` also has those of the other variants and audio tracks.
     missing_names = [name for name in stream.names if not playlist.has(name)]
     note = (
         f"{key} lacks {len(missing_names)} of its files, such as {missing_names[0]}; the rest is used"
@@ -121,6 +127,7 @@ def find_frame_sequences(keys: Iterable[str], fps: float) -> Iterator[CompositeS
     for folder, groups in _group_by_folder(keys):
         to_key = partial(posixpath.join, folder)
         for pattern, names in sorted(groups.items()):
+            # A subfolder with a single sequence is identified by its own path, and any other sequence by its pattern.
             key = folder if folder and len(groups) == 1 else to_key(pattern)
             if _CAMERA_PHOTO_PATTERN.fullmatch(pattern):
                 yield RefusedComposite(
@@ -132,6 +139,8 @@ def find_frame_sequences(keys: Iterable[str], fps: float) -> Iterator[CompositeS
             except Unusable as error:
                 yield RefusedComposite(key, str(error))
                 continue
+
+            # `frames` maps frame indices from 0 to file names, and lacks the indices at which the numbering skips.
             num_missing = max(frames) + 1 - len(frames)
             note = f"{key} lacks {num_missing} of its frames; the rest is used" if num_missing else ""
             yield CompositeSource(

@@ -1,7 +1,8 @@
 """Treat numbered images as the frames of a video, and assemble them into one file.
 
 PNG and JPEG files become the packets of that file without being re-encoded. A *pattern* is a file name with ``{n}`` in
-place of the frame number, such as ``frame_{n}.png``.
+place of the frame number, such as ``frame_{n}.png``. The file is a NUT container. Its tags record the size and checksum
+of the images, which identify the video, and the *gaps* where frames are missing.
 """
 
 import io
@@ -51,6 +52,7 @@ def group_frames(names: Iterable[str]) -> dict[str, list[str]]:
     If names hold several numbers, the frame number is the last one that takes at least :data:`MIN_FRAMES` values, as in
     ``take2_{n}_512.png``. Groups with fewer than :data:`MIN_FRAMES` images are left out.
     """
+    # Collect the names that differ only in their numbers.
     names_by_template = defaultdict(list)
     for name in names:
         if (
@@ -60,6 +62,8 @@ def group_frames(names: Iterable[str]) -> dict[str, list[str]]:
             and _DIGITS.search(name)
         ):
             names_by_template[_DIGITS.sub("0", name)].append(name)
+
+    # In each collection, choose which of the numbers counts the frames. If none has enough values, the last is taken.
     groups = defaultdict(list)
     for similar_names in names_by_template.values():
         num_distinct_values = [len(set(column)) for column in zip(*map(_DIGITS.findall, similar_names), strict=True)]
@@ -107,6 +111,8 @@ def list_frames(pattern: Path) -> dict[int, str]:
         Unusable: If the numbers do not count frames.
     """
     folder = pattern.parent
+
+    # `split_member_path` recognises a path inside an archive, `ARCHIVE!/name`, whose folder is listed differently.
     names = {path.name for path in folder.iterdir()} if split_member_path(str(pattern)) else file_names(folder)
     if frames := order_frames(pattern.name, names):
         return frames
@@ -115,6 +121,7 @@ def list_frames(pattern: Path) -> dict[int, str]:
 
 def to_exact_fps(fps: float) -> Fraction:
     """Return a frame rate as a fraction. Values such as 29.97 and 23.98 become the exact NTSC rates."""
+    # NTSC rates are 1000/1001 of a multiple of 6, such as 24, 30 or 60. The tolerance allows for two decimals.
     ntsc_fps = Fraction(round(fps) * 1000, 1001)
     return ntsc_fps if round(fps) % 6 == 0 and abs(ntsc_fps - fps) < 0.005 else Fraction(fps).limit_denominator(1000)
 

@@ -6,6 +6,13 @@ the video that it accompanies.
 
 Times are in *ticks* of 1/90,000 s. A *period* is the part of a playlist between two discontinuities, and has its own
 clock. A *group* (of pictures) is a key frame with the packets up to the next one.
+
+A run knows its ``first`` segment (with that segment's ``period`` and its duration, ``seconds``), its ``start_s`` and
+``stop_s`` according to the playlist, and its ``joints``, the byte offsets at which its segments begin. Its ``clock_s``
+is the stated start time of raw audio segments, which have no timestamps of their own, and is otherwise 0.
+
+The joined file is a NUT container, whose tags record the gaps and a checksum of the segments. ``_PRIMING_TICKS`` (50
+ms) is the allowance for the priming samples that audio encoders put in front of a recording.
 """
 
 import heapq
@@ -125,6 +132,9 @@ def _measure_video_span(run: SegmentRun) -> _VideoSpan | None:
         for starts_range, pts, packet in _iter_intact_packets(container, stream, run):
             if starts_range:
                 intact_ranges.append([pts, pts])
+
+            # Packets come in decoding order, so keep the latest time. A frame of unknown duration is assumed to last
+            # one frame at the stream's rate, or else at 25 fps.
             if pts >= intact_ranges[-1][1]:
                 intact_ranges[-1][1] = pts
                 last_frame_ticks = packet.duration or round(TICKS_PER_SECOND / (stream.guessed_rate or 25))
@@ -143,6 +153,8 @@ def _assign_shifts(spans: list[_VideoSpan]) -> list[tuple[Fraction, Fraction]]:
         missing_ticks = round((after.run.start_s - before.run.stop_s) * TICKS_PER_SECOND)
         clock_gap_ticks = after.start - before.stop
         # If the clock continues across the missing segments, it measures the gap more exactly than the playlist does.
+        # It is taken to continue if it advances, and exceeds the playlist's gap by less than two segment durations (at
+        # least 2 s).
         if (
             missing_ticks
             and 0 < clock_gap_ticks < missing_ticks + max(1, before.run.first.seconds) * 2 * TICKS_PER_SECOND
@@ -151,6 +163,8 @@ def _assign_shifts(spans: list[_VideoSpan]) -> list[tuple[Fraction, Fraction]]:
         after.shift = before.stop + before.shift + missing_ticks - after.start
         if missing_ticks:
             gaps.append((before.whole[-1][1] + before.shift, after.start + after.shift))
+
+    # Add the gaps that damage has left within each run.
     gaps += [
         (earlier_range[1] + span.shift, later_range[0] + span.shift)
         for span in spans
@@ -191,6 +205,8 @@ def _has_packet_loss(group: list["av.Packet[Any]"], next_group: list["av.Packet[
     segment.
     """
     segment_indices = [bisect_right(run.joints, packet.pos or 0) for packet in (*group, *next_group[:2])]
+
+    # A flagged packet counts only if it and the next two packets all lie in the same segment.
     return any(
         packet.is_corrupt and len(set(segment_indices[index : index + 3])) == 1 for index, packet in enumerate(group)
     )
@@ -272,6 +288,7 @@ def _make_run_display_tag(run: SegmentRun) -> dict[str, str]:
     Other runs get no tag, because a transport stream carries these properties in its packets.
     """
     if run.kind == "mp4":
+        # `salvage` skips packets that cannot be decoded, and `as_stored` returns the frame without deinterlacing it.
         with open_footage(str(run.file), salvage=True) as container:
             if (stream := _find_video_stream(container)) and (
                 first_frame := next(frames_of(container, stream, as_stored=True), None)
@@ -299,6 +316,7 @@ def _copy_audio(
     min_next_pts = 0
     for run, spans in audio_sources:
         with suppress(av.InvalidDataError, av.EOFError), open_footage(str(run.file)) as container:
+            # Use only the track that a player would choose, if there is any.
             for track in list_audio_tracks(container)[:1]:
                 track_format = track.codec_context.name, track.codec_context.extradata if run.kind == "mp4" else None
                 for pts, packet in _shift_audio(
@@ -310,6 +328,8 @@ def _copy_audio(
                     if track_format != out_format:
                         raise Unusable(f"changes its audio format after {float(run.start_s):.1f} s; split it there")
                     if pts >= min_next_pts and _can_decode(track, packet):
+                        # The next packet must not begin before the middle of this one. An unknown duration is taken to
+                        # be 12.5 ms.
                         min_next_pts = pts + (packet.duration or _PRIMING_TICKS // 4) // 2
                         packet.stream = out_stream
                         packet.pts = pts
@@ -338,7 +358,10 @@ def _shift_audio(
     """
     last_match: list[_VideoSpan] = []
     for packet in packets:
+        # Try the span of the previous packet first, because it usually matches again.
         for span in chain(last_match, spans):
+            # The modulo allows for a clock that has wrapped around. Audio may begin up to `_PRIMING_TICKS` before the
+            # video. Any earlier packet wraps to a huge value, and so fails the test below.
             ticks_into_span = (
                 (packet.pts or 0) + clock_offset - span.start + _PRIMING_TICKS
             ) % _CLOCK_WRAP_TICKS - _PRIMING_TICKS

@@ -145,6 +145,9 @@ class Playlist:
         entries = list(_parse_entries(lines))
         if len(entries) > MAX_VARIANTS:
             raise Unusable(f"has more than {MAX_VARIANTS} variants and audio tracks")
+
+        # Parse each entry whose playlist exists. Audio tracks have a `TYPE`, and variants do not. A faulty entry is
+        # skipped, and its error is raised only if no variant remains.
         for entry in entries:
             try:
                 if "URI" not in entry:  # the audio is in the variant's own segments
@@ -167,6 +170,9 @@ class Playlist:
         best_attributes, video_stream = self._choose_complete_variant(
             sorted(variants, key=lambda variant: _rank_variant(variant[0]), reverse=True)
         )
+
+        # A variant's `AUDIO` attribute names the group of its audio tracks. Prefer the one that is marked as the
+        # default.
         audio_tracks = [
             rendition for rendition in renditions if rendition[0].get("GROUP-ID") == best_attributes.get("AUDIO")
         ]
@@ -290,6 +296,9 @@ class Playlist:
         names = [
             posixpath.normpath(posixpath.join(posixpath.dirname(playlist_name), spelling)) for spelling in spellings
         ]
+
+        # A leading `..` is allowed here, because a playlist in a subfolder may point to a sibling. It is checked below,
+        # once the name has been joined and normalised.
         is_absolute = any(_OUTSIDE_FOLDER.match(spelling) and not spelling.startswith("..") for spelling in spellings)
         # A web server would decode the name once more, so that form must stay inside the folder too.
         decoded_names = (posixpath.normpath(unquote(name.partition("?")[0])) for name in names)
@@ -299,6 +308,8 @@ class Playlist:
             and not any(map(_OUTSIDE_FOLDER.match, [*names, *decoded_names]))
         ):
             name = names[0] if len(names) == 1 else next(filter(self.has, names), names[0])
+
+            # fsspec would read `::` as a chain of URLs.
             if "\0" not in name and "::" not in name and not self._links_outside(name):
                 return name
         raise Unusable(

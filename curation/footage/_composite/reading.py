@@ -61,9 +61,13 @@ def is_file(path: Path) -> bool:
     """Return whether a regular file exists. A failure of remote storage is raised, so that it is not mistaken for a gap."""
     if not is_remote(path):
         return os.path.isfile(path)  # noqa: PTH113 - also accepts names that no file can have
+
+    # A path of the form `ARCHIVE!/name` is a member of an archive.
     if split_member_path(str(path)):
         return path.is_file()
     remote_path: Any = path
+
+    # `current().run` makes the request, and retries it after transient errors of the storage.
     try:
         return bool(current().run(f"reading {path}", lambda: remote_path.fs.info(remote_path.path))["type"] == "file")
     except FileNotFoundError:
@@ -81,6 +85,8 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
     """
     if not is_remote(path) and not is_file(path):
         return b""
+
+    # Request one byte more than the maximum, which reveals a file that is too large.
     try:
         data = read_range(path, start, most + 1 if size is None else min(size, most + 1))
     except (FileNotFoundError, ArchiveError):

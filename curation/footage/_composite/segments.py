@@ -78,6 +78,9 @@ def copy_segment_runs(
         start_s = stop_s
         stop_s = stop_s + Fraction(round(segment.seconds * TICKS_PER_SECOND), TICKS_PER_SECOND)
         checksum.add(data, "")
+
+        # A segment without usable media ends the current run. One that begins with an `ftyp` box is an MP4 file with
+        # its own header, and so starts a new run. A segment's `period` counts the discontinuities before it.
         kind, begin, end = _find_media(data)
         if not end:
             run = None
@@ -92,6 +95,9 @@ def copy_segment_runs(
             clock_match = _AUDIO_CLOCK.search(data, 0, begin) if kind == "audio" else None
             clock_s = Fraction(int.from_bytes(clock_match[1]) if clock_match else 0, TICKS_PER_SECOND)
             runs.append(run := SegmentRun(scratch / str(len(runs)), kind, segment, start_s, stop_s, clock_s))
+
+            # The run's file begins with the initialisation section (`EXT-X-MAP`), if there is one. The run's place in
+            # the playlist enters the checksum too.
             checksum.add(header := read_header(segment.header), f"{start_s} {segment.period}")
             run.file.write_bytes(header)
         run.stop_s = stop_s
@@ -111,6 +117,8 @@ def _find_media(data: bytes) -> tuple[str, int, int]:
 
     The end is 0 if the segment holds no media or is truncated.
     """
+    # Walk through the MP4 boxes. A size of 1 means that a 64-bit size follows the type, and 0 that the box extends to
+    # the end of the data. A box that ends beyond the data shows that the segment is truncated.
     if data[4:8] in _MP4_BOX_TYPES:
         end = 0
         while len(data) - end > _PADDING_BYTES:
@@ -122,9 +130,13 @@ def _find_media(data: bytes) -> tuple[str, int, int]:
     begin = 0
     while data.startswith(b"ID3", begin):
         begin += 10 + sum(byte << 7 * position for position, byte in enumerate(reversed(data[begin + 6 : begin + 10])))
+
+    # After ID3 tags, anything but the sync byte of a transport stream is packed audio.
     if begin and not data.startswith(b"G", begin):
         return "audio", begin, len(data)
     if (packets_match := _TS_PACKETS.search(data, begin, begin + _DISGUISE_BYTES)) is None:
         return "", 0, 0
+
+    # Keep whole transport packets. A remainder that begins with a sync byte is a packet that was cut short.
     end = len(data) - (len(data) - packets_match.start()) % _TS_PACKET_BYTES
     return "ts", packets_match.start(), 0 if data.startswith(b"G", end) else end

@@ -4,7 +4,10 @@ The samples of a mix are indexed dataset after dataset. A batch must have a sing
 so each shape gets its own order over the datasets that have it. Without weights, that order contains each sample once
 per epoch. With weights, each dataset has a *quota*, the number of draws that it gets out of every ``PERIOD``.
 
-A *plan* is a pure function from each position of an endless sequence to a sample.
+A *plan* is a pure function from each position of an endless sequence to a sample. A *run* is the samples of one shape
+in one dataset. ``DatasetShape`` is not a sample's shape, but what a plan must know about a dataset: a name that seeds
+its order, the number of samples in each shard, and a weight. Samples are shuffled within groups of shards, which
+``fixed_windows=False`` enlarges if the shards are small.
 """
 
 import hashlib
@@ -91,10 +94,13 @@ class MixLayout:
             key: The seed of the random order.
         """
         original_run = self._runs[bisect_right(self._runs, own, key=lambda run: run.first) - 1]
+
+        # Sort the runs: the original's own, the others of its shape, the later shapes, and then the earlier shapes.
         for run in sorted(
             self._runs, key=lambda run: (run.shape < original_run.shape, run.shape, run is not original_run)
         ):
             if dataset in (None, run.dataset):
+                # Shuffle the offsets within the run, and omit the original sample.
                 numbers = _draw_numbers(sum(run.sizes), own - run.first if run is original_run else None, *key)
                 yield from (self.locate(run.first + number) for number in numbers)
 
@@ -160,6 +166,8 @@ class MixPlan(ShapePlan):
         """
         layout = self._layout
         batch = self._batch if len(layout.shapes) > 1 else None
+
+        # `super(ShapePlan, self)` skips the digest of `ShapePlan`, which always includes the batch size.
         parts = [
             super(ShapePlan, self).digest,
             [list(dataset_sizes.items()) for dataset_sizes in layout.sizes],
@@ -175,6 +183,7 @@ class MixPlan(ShapePlan):
 
     def _draw(self, position: int) -> tuple[int, int]:
         """Return the epoch and the index in the mix of the sample at ``position``."""
+        # `_shapes` holds the order of each shape. With only one, positions need not be grouped into batches.
         return super()._draw(position) if len(self._shapes) > 1 else self._shapes[0].at(position)
 
     def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:

@@ -2,6 +2,10 @@
 
 A *layer* is a group of fields with its own tars, such as latents. A *takedown* removes samples for good, possibly while
 they are being read.
+
+Each member of the mix is a :class:`ClipDataset`, whose ``_reader`` reads a sample's stored fields, and whose
+``_decoder`` turns them into the requested ones. A :class:`MixLayout` (``_groups``) numbers the samples dataset after
+dataset, and creates their shuffled order. A *plan* is the endless sample order of the resumable loader.
 """
 
 import operator
@@ -65,10 +69,15 @@ class MixedClipDataset(ClipDataset):
             raise IndexError(f"sample {index} of {len(self)}")
         mix_index = index % len(self)
         layout = self._groups
+
+        # Try the sample itself, and then the others of any dataset (None), in an order that the last two arguments
+        # seed.
         for dataset, sample in chain(
             [layout.locate(mix_index)], layout.draw_replacements(mix_index, None, "stand-in", mix_index)
         ):
             member = self._parts[dataset]
+
+            # The reader must raise instead of choosing a replacement itself, because it knows only its own dataset.
             with suppress(TakenDown):
                 clip = member._decoder(member._reader._read_without_fallback(sample, member._reader._read_sample))
                 clip[DATASET_INDEX_KEY] = self._places[dataset]
@@ -117,20 +126,32 @@ def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
     """
     reader = clips._reader
     facts = dict[str, object]()
+
+    # These are the requested metadata columns. The value that replaces null reveals the type, unless it is None.
     for key, null_value in clips._decoder.keys.items():
         if null_value is not None:
             facts[key] = "a text" if isinstance(null_value, str) else "a number"
+
+    # The reader knows the arrays of only one sample, which is representative only if all have one shape. That shape is
+    # part of the name, so datasets of different shapes are not compared.
     if len(clips.shapes) == 1:
         for field, (dtype, shape) in reader.arrays.items():
             facts[f"{field} of samples {list(*clips.shapes)}"] = f"{dtype} {list(shape)}"
+
+    # A field of a separate layer, such as latents, is named `layer/field`. A layer's record holds its settings.
     layers = {field.partition("/")[0] for field in reader.fields if "/" in field}
     if layers or _FACE_TOKENS_FIELD in reader.fields:
         base_record, records, _ = load_records(reader.root, layers)
         if _FACE_TOKENS_FIELD in reader.fields:
+            # Tokens that `faceloom add` has stored in their own layer are always SigLIP's. Others come from the encoder
+            # with which the dataset was curated.
             has_tokens_layer = TOKENS_LAYER in reader._join.layers
             facts["the encoder of face tokens"] = (
                 "siglip" if has_tokens_layer else base_record.config.get("face", {}).get("encoder")
             )
+
+        # Compare the codec that made the latents and which frames it encoded (`layout`). The settings for drawing
+        # landmarks matter only if a landmark field is read.
         landmark_keys = ["landmarks"] * any("/landmark" in field for field in reader.fields)
         for layer, record in records.items():
             for key in ("codec_fingerprint", "layout", *landmark_keys):

@@ -3,6 +3,10 @@
 A *copy* is a near-duplicate. This module compares no footage, but uses the *relations* that ``faceloom copies`` has
 stored, in which ``copy_of`` names the better version. A *track* is one face tracked through one shot, and the *ledger*
 is the table of per-clip results.
+
+The relations refer to tracks: both their ``clip_id`` and ``copy_of`` hold the id of a track, which
+:func:`get_track_ids` derives from a sample's columns ``track``, ``of_clip`` and ``clip_id``. A ``copy_of`` may name a
+track of another dataset. ``file_checksum`` identifies the content of the video file that a sample was cut from.
 """
 
 from collections.abc import Mapping
@@ -35,6 +39,8 @@ def find_cross_dataset_copies(tables: Mapping[int, SampleTable]) -> dict[int, pa
     relations = {index: rows for index, table in tables.items() if (rows := table.sources.relations) is not None}
     if len(relations) < 2:
         return {}
+
+    # Read the samples that training gets from each dataset, and find their tracks that are not copies of anything.
     samples = {index: tables[index].read(_NEEDED_COLUMNS) for index in relations}
     best_tracks = {
         index: pc.unique(get_track_ids(rows.filter(rows["copy_of"].is_null()))) for index, rows in samples.items()
@@ -49,6 +55,9 @@ def find_cross_dataset_copies(tables: Mapping[int, SampleTable]) -> dict[int, pa
         best_elsewhere = best_elsewhere.filter(pc.invert(is_among(best_elsewhere, relations[index]["clip_id"])))
         # The search for copies does not compare videos with the same name, so compare their checksums here.
         content_keys = pc.binary_join_element_wise(rows["clip_id"], rows["file_checksum"].cast(pa.string()), " ")
+
+        # A sample is left out if its better version is in another dataset, or if an earlier dataset has the same clip
+        # of the same file.
         is_copy = pc.or_(is_among(rows["copy_of"], best_elsewhere), is_among(content_keys, earlier_keys))
         copies[index] = left_out._make_left_out_rows(rows.filter(is_copy), _LEFT_OUT_REASON)
         earlier_keys = pa.concat_arrays([earlier_keys, content_keys.drop_null().combine_chunks()])

@@ -2,6 +2,9 @@
 
 A *scope* selects samples by their review status; see :class:`Dataset`. A *copy* is a near-duplicate of other footage. A
 member of a mix can also be an *export*, which holds clips that were cut for another trainer.
+
+The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``_open_clips`` and ``_select_samples``,
+which the mix overrides to combine the results of its members.
 """
 
 import copy
@@ -49,12 +52,17 @@ class DatasetMix(Dataset):
     def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
         self.datasets = tuple(datasets)
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
+
+        # Convert the weights to quotas: each dataset's whole number of draws out of every 4096. Only the weight and a
+        # name for errors are needed, so the shard sizes are empty.
         weighted_datasets = zip(datasets, self.weights or (), strict=False)
         self._quotas = (
             _compute_quotas([DatasetShape(str(dataset.path), (), weight) for dataset, weight in weighted_datasets])
             if self.weights
             else None
         )
+
+        # Reject a dataset that is listed twice. The checksum of its list of tars reveals it even under another path.
         datasets_by_checksum: dict[str, Dataset] = {}
         for dataset in datasets:
             if (first := datasets_by_checksum.setdefault(dataset._read_checksum(), dataset)) is not dataset:
@@ -79,6 +87,9 @@ class DatasetMix(Dataset):
         If all columns are read, those that a dataset lacks are null in its rows.
         """
         requested_columns = [columns] if isinstance(columns, str) else columns
+
+        # The members do not have the column `__dataset__`. If only that is requested, read the clip ids to get the
+        # rows.
         member_columns = (
             None
             if requested_columns is None
@@ -161,6 +172,9 @@ class DatasetMix(Dataset):
 
         if not state:
             return MixedClipDataset(self._map_datasets(open_clips), self._quotas)
+
+        # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
+        # The state of a run on a single dataset counts as a list of one.
         states = state.get(DATASET_STATES_KEY, [state])
         if len(states) != len(self.datasets) or (self.weights and not all(states)):
             raise UserError(
@@ -200,11 +214,15 @@ class DatasetMix(Dataset):
     def _exclude_duplicates(self) -> list[Dataset]:
         """Return shallow copies of the datasets whose training scope excludes the duplicates of other datasets' footage."""
         datasets = [copy.copy(dataset) for dataset in self.datasets]
+
+        # Exports are not compared, because they lack the tables that record copies.
         tables = {
             index: dataset._read_table()
             for index, dataset in enumerate(datasets)
             if not isinstance(dataset, ExportDataset)
         }
+
+        # A dataset treats the rows in its `_copies` as left out of training.
         for index, rows in find_cross_dataset_copies(tables).items():
             datasets[index]._copies = rows
         return datasets

@@ -1,6 +1,10 @@
 """The selected samples of a *mix* (several datasets read as one), for streaming with ``webdataset()``.
 
 A *part* is the files of one group of consecutive clips. The parts of all datasets are renumbered into one sequence.
+
+A *selection* holds the samples and the stored fields (``_fields``) to read from one dataset. Its ``sizes`` count the
+selected samples in each part, and the inherited ``len`` and ``slice`` need nothing else. A *span* is a range of the
+selected samples within one part.
 """
 
 from collections import Counter
@@ -36,6 +40,7 @@ class MixedSelection(SelectedSamples):
         self._parts = [
             (dataset_index, part) for dataset_index, selection in selections.items() for part in selection.sizes
         ]
+        """For each part number of the mix, the index of its dataset and the part's number there."""
         self.sizes = Counter(
             {
                 mix_part: selections[dataset_index].sizes[part]
