@@ -2,6 +2,9 @@
 
 Their aspect ratios can differ because the model sees a centre crop of a wide portrait, and pads a narrow one with black
 bars.
+
+A :class:`Footage` yields a video's frames each time it is iterated, by calling its ``_read``. A :class:`FaceTrack`
+holds one face per frame, and its ``found`` says which frames show that face.
 """
 
 from dataclasses import astuple, replace
@@ -27,6 +30,8 @@ def crop_to_same_shape(
     A crop is accepted if it aligns the faces in the first frames, or else if it removes only black bars. If no crop
     does, both videos are returned unchanged.
     """
+    # Each candidate is a pair (result, truth). In the first, the result is cropped, and in the second, the ground
+    # truth. So ``candidates[i][i]`` is the video that candidate i has cropped.
     candidates = (_centre_crop(result, truth), truth), (result, _centre_crop(truth, result))
 
     # Prefer a crop that puts the two faces in the same place.

@@ -42,6 +42,9 @@ class PortraitFace:
         self._faces = faces
         self._box: Box | None = None
         self._people = 0
+
+        # The face comes as a track of one frame. ``_people`` is the number of faces in the portrait, and ``_box`` is
+        # the box of the animated one.
         if portrait is not None:
             face_track, self._people = faces._find_portrait(portrait)
             self._box = face_track.box(0) if face_track.found[0] else None
@@ -54,6 +57,7 @@ class PortraitFace:
         """Return a message if the result seems to have panels that make the animated face ambiguous, or else an empty
         string.
         """
+        # Take the largest number of faces that about a quarter of the sampled frames reach.
         num_faces_shown = int(np.quantile([*map(len, casting.looks.values())], 1 - _MIN_FRAME_FRACTION, method="lower"))
         if num_faces_shown <= max(1, self._people) or self._is_framed_like_portrait(result, casting):
             return ""
@@ -69,9 +73,14 @@ class PortraitFace:
 
     def describe_ambiguity(self, result: Footage, casting: DrivingFaceSelector) -> list[str]:
         """Return a list with one note if the measured face may be the wrong one, and otherwise an empty list."""
+        # The selector gives a note on whom it chose if the video shows several people at once. The words passed here
+        # come before "the one on the left" in that note.
         notes = casting.describe_people(Path(result.name), "the scores are of")
         if notes or self._portrait is None or self._box is None or self._is_framed_like_portrait(result, casting):
             return notes
+
+        # The result is not framed like the portrait. With one person and a similar aspect ratio, there is still no sign
+        # of another face or of panels.
         height, width = self._portrait.shape[:2]
         aspect_change = result.width * height / (result.height * width)
         if self._people == 1 and max(aspect_change, 1 / aspect_change) < _MIN_PANELS_ASPECT_CHANGE:
@@ -88,6 +97,8 @@ class PortraitFace:
         expected_box = self._map_box(self._box, result)
         portrait_area = self._map_box(Box(0, 0, width, height), result)
         face_boxes = [face.box for faces in casting.looks.values() for face in faces]
+
+        # One box *continues* another if they overlap well, or are close and of a similar size.
         return any(map(expected_box.continues, face_boxes)) and all(
             portrait_area.holds(box.centre) for box in face_boxes
         )

@@ -2,7 +2,8 @@
 
 Frames are matched by presentation time, at the result's frame rate. Face metrics skip frames without a face, so each
 value is a :class:`Measure`, which also says how many of the result's frames it covers. A *curve* holds one value per
-frame.
+frame. A :class:`FaceTrack` holds one face's values per frame, with NaN where the face is missing, and its
+``read(start, length)`` returns a slice that is padded with NaN.
 """
 
 from collections.abc import Mapping
@@ -100,6 +101,9 @@ def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth
     if _explain_size_mismatch(result, truth):
         result, truth = crop_to_same_shape(result, result_face, truth, truth_face)
     pixel_measures, mae_curve = _compare_pixels(result, truth)
+
+    # ``METRICS`` lists the metrics that are reported. For the ground truth, it has no single axes and no relative
+    # poses.
     face_measures = {name: measure for name, measure in face_comparison.measures.items() if name in METRICS}
     return Compared(face_measures | pixel_measures, face_comparison.curves | {"truth_mae": mae_curve})
 
@@ -119,6 +123,8 @@ def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_
         result_mean.total,
         reason=result_mean.reason or driver_mean.reason,
     )
+
+    # Each value belongs to the later of its two frames, so the first frame has none.
     curve = np.concatenate([[np.nan], result_flicker])[: len(result)]
     return Compared({"flicker": result_mean, "flicker_excess": excess}, {"flicker": curve})
 
@@ -144,6 +150,9 @@ def _compare_faces(result: FaceTrack, other: FaceTrack, role: str, prefix: str, 
     expression = expression_distance(result.blendshapes, other.blendshapes)
     shared_frames = np.flatnonzero(np.isfinite(expression))
     pose_errors = pose_distance_deg(result.pose, other.pose)
+
+    # The ``relative_*`` metrics compare how each head has turned since the first frame that shows both faces, so a
+    # constant difference in pose does not count.
     turn_errors = np.full_like(pose_errors, np.nan)
     if len(shared_frames):
         turn_errors = pose_distance_deg(since(result.pose, shared_frames[0]), since(other.pose, shared_frames[0]))
@@ -184,6 +193,8 @@ def _compare_pixels(result: Footage, truth: Footage) -> tuple[dict[str, Measure]
         ssim_values[frame_index] = structural_similarity(result_frame, resized_truth)
 
     mse = mean_of(squared_errors, "the ground truth has no frames")
+
+    # Without a mean squared error, the PSNR is missing for the same reason.
     psnr = mse
     if mse.value is not None:
         db = psnr_db(mse.value)

@@ -11,6 +11,7 @@ from faceloom.host.device import Device
 class EvaluateConfig(Section):
     """How results are measured and shown."""
 
+    # A configuration file holds these settings under this key.
     part: ClassVar[str | None] = "evaluate"
 
     held_out_samples: int = Field(64, ge=1)

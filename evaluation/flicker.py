@@ -87,6 +87,7 @@ def _compute_warping_error(
     target_y = y + forward_flow[..., 1]
 
     # A pixel is visible in both crops if following the flow there and back returns to it, and it stays inside the crop.
+    # The tolerances 0.01 and 0.5 are those of Ruder et al.
     return_flow = cv2.remap(backward_flow, target_x, target_y, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
     round_trip_error = ((forward_flow + return_flow) ** 2).sum(axis=2)
     is_visible = round_trip_error <= 0.01 * ((forward_flow**2).sum(axis=2) + (return_flow**2).sum(axis=2)) + 0.5

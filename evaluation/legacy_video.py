@@ -2,6 +2,9 @@
 
 This module runs the scripts' models on the frames that the scripts choose. The arithmetic of these *legacy* metrics is
 in :mod:`faceloom.evaluation.legacy`. The *reference* is the portrait that was animated.
+
+A :class:`Measure` takes a value, the number of frames that could be measured, and the number that were considered. It
+discards a value that rests on fewer than :data:`LEAST_FRAMES` frames.
 """
 
 from collections.abc import Callable
@@ -84,6 +87,8 @@ def _measure_similarities(
     num_face_frames = len(
         {frame_index for frame_index, face in zip(frame_indices, detections, strict=True) if face is not None}
     )
+
+    # The "FID" is a distance between features. The other two scores are cosine similarities.
     score_functions = {"legacy_fid": legacy.inception_distance}
     return {
         name: Measure(
@@ -126,6 +131,9 @@ def _measure_pose(result: Path, driving: Path, pose_model: "OpenPose") -> Measur
     num_result_frames, num_driver_frames = (
         sum(bool(len(peaks)) for peaks in video_joints) for video_joints in (result_joints, driver_joints)
     )
+
+    # If the driving video has too few frames with a joint, report no more than that number, so that the value is
+    # discarded.
     return Measure(
         legacy.pose(result_joints, driver_joints),
         num_result_frames if num_driver_frames >= LEAST_FRAMES else min(num_result_frames, num_driver_frames),

@@ -35,6 +35,7 @@ class Measure:
     reason: str = ""
 
     def __post_init__(self) -> None:
+        # A measure that already has no value and a reason keeps that reason.
         if self.frames < LEAST_FRAMES and (self.value is not None or not self.reason):
             reason = f"{pluralize(self.frames, 'frame')} could be measured, but {LEAST_FRAMES} are needed"
             object.__setattr__(self, "value", None)

@@ -105,6 +105,9 @@ def lip_gap_correlation(result_cm: Values, other_cm: Values, other: str, offset:
 
     result_gaps = result_cm[has_both_faces]
     other_gaps = other_cm[has_both_faces]
+
+    # The lips' range is the distance from the 5th to the 95th percentile. ``noise`` is the range that image noise alone
+    # causes on a motionless face.
     other_range_cm = float(np.subtract(*np.percentile(other_gaps, [95, 5])))
     noise_cm = STATISTICS["lip_gap_range_cm"].noise or 0.0
     if other_range_cm <= noise_cm:

@@ -1,7 +1,9 @@
 """Find and load the models that metrics need, and explain what is missing if a metric cannot be computed.
 
 The user supplies most of the weight files, which are named as in ``faceloom/weights/models.toml``. Some have a
-*stand-in*, which is a model from the Hugging Face hub that is used if the user's file is missing.
+*stand-in*, which is a model from the Hugging Face hub that is used if the user's file is missing. dlib's weights are
+the exception: Faceloom downloads them itself, so no metric lists them in ``needs``. The string ``"faceloom evaluate"``
+tells the loaders which command to name in their error messages.
 """
 
 from collections.abc import Collection, Iterable

@@ -20,6 +20,7 @@ from faceloom.storage.location import AnyPath, location
 
 _NUM_BODY_PARTS = 18
 _INPUT_HEIGHT_PX = 368 * 0.5
+"""The height to which frames are resized: OpenPose's nominal input size times the one scale that is searched."""
 _STRIDE = 8
 """The number of input px per cell of a heat map, along each side."""
 _PEAK_THRESHOLD = 0.1
@@ -57,6 +58,7 @@ class OpenPoseBody(nn.Module):
                     f"conv5_{layer_number}_CPM_{branch}", nn.Conv2d(layer_in, layer_out, kernel, padding=kernel // 2)
                 )
             for stage in _REFINEMENT_STAGES:
+                # A stage's input is the output of both branches and the features: 38 + 19 + 128 = 185 channels.
                 refinement_layers = ((185, 128, 7), *[(128, 128, 7)] * 4, (128, 128, 1), (128, out_channels, 1))
                 for layer_number, (layer_in, layer_out, kernel) in enumerate(refinement_layers, 1):
                     self.add_module(

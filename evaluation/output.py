@@ -1,7 +1,9 @@
 """Write an evaluation to files: a Parquet table of metrics, a Parquet table of curves, and a JSON summary.
 
 A *curve* holds one value for each frame of a generated video. A *pooled* metric is computed once over all videos, and
-*coverage* is the fraction of the frames on which a metric could be measured.
+*coverage* is the fraction of the frames on which a metric could be measured. An :class:`Evaluation` has one *report*
+per video, which holds either a failure or the video's curves and *measures*. A measure is one metric's value, or None
+with a reason, together with how many ``frames`` out of a ``total`` were measured.
 """
 
 import io
@@ -59,6 +61,8 @@ def check_folder(folder: AnyPath) -> None:
         make_folder(folder.absolute())
     except OSError as error:
         raise UserError(f"cannot create {folder}: {error.strerror}; choose another --out") from None
+
+    # An existing file counts as an earlier evaluation's if it has the same columns, first bytes or page title.
     for name, is_ours in {
         METRICS_FILE: has_columns(lambda names: names == _METRICS_SCHEMA.names),
         CURVES_FILE: has_columns(lambda names: names[:3] == ["video", "frame", "time_s"]),
@@ -165,6 +169,8 @@ def _summarise_metric(metric: Metric, evaluation: Evaluation) -> dict[str, Any]:
     if metric.pooled:
         measures = [evaluation.pooled[metric.name]]
     values = [measure.value for measure in measures if measure.value is not None]
+
+    # Every value counts, except a ``legacy_pose`` of 0.0001 or less, which SkyReels-A1's script leaves out too.
     counted_values = [value for value in values if counts_in_the_mean(metric.name, value)]
     num_frames = sum(measure.total for measure in measures)
     reasons = {measure.reason for measure in measures if measure.value is None}
@@ -185,6 +191,8 @@ def _summarise_metric(metric: Metric, evaluation: Evaluation) -> dict[str, Any]:
 
 def _list_model_hashes(evaluation: Evaluation) -> Mapping[str, str]:
     """Return the SHA-256 of the weights of every model that was used, keyed by name."""
+    # First come the files that the user supplies. Faceloom downloads dlib's model and MediaPipe's landmarker itself, so
+    # their hashes are already known. dlib's is listed only if it gave a value.
     hashes = {name: file_sha256(_find_weights(name)) for name in sorted(present(evaluation.metrics))}
     distances = (report.measures.get("identity_distance") for report in evaluation.reports)
     if any(distance is not None and distance.value is not None for distance in distances):

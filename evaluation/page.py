@@ -69,6 +69,9 @@ def write_page(
     ]
     num_workers = config.workers or cores()
     video_entries = []
+
+    # ``apart`` runs ``panels`` on each task in subprocesses, which call ``start`` first. It yields the results in
+    # order, with None for a task that crashed or timed out.
     for report_index, rendered in zip(
         report_indices, apart(panels, tasks, num_workers, _DEADLINE_S, start), strict=True
     ):

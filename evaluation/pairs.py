@@ -77,6 +77,7 @@ def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth:
     )
     expected_results = result_paths | {name: results / f"{name}.mp4" for name in missing_names}
 
+    # A single file serves every result, and a folder's files are looked up by name.
     reference_paths, driving_paths, truth_paths = (
         dict.fromkeys(expected_results, path) if path and path.is_file() else listing
         for (path, _, _), listing in zip(inputs, listings, strict=True)
@@ -105,6 +106,8 @@ def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) 
         UserError: If the table is empty or invalid. The message names the bad row.
     """
     table = location(table)
+
+    # The first four columns are required, and ``held`` loads all rows at once. ``others`` lists the unknown columns.
     input_table = tables.Table(table, _COLUMN_ALIASES, tuple(_COLUMN_ALIASES)[:4], "--pairs", held=True)
     if input_table.others:
         say(f"{table}: not used: {', '.join(input_table.others)}")

@@ -17,6 +17,7 @@ from faceloom.host._stderr import silence_stderr
 
 _PANEL_HEIGHT_PX = 240
 _CRF = 26
+"""x264's constant rate factor for the side-by-side video, which is embedded in the page."""
 
 
 @dataclass(frozen=True)

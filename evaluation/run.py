@@ -62,6 +62,9 @@ def evaluate(
     """
     active_modes = {*modes, *(["truth"] if any(pair.truth is not None for pair in pairs) else [])}
     metrics = tuple(metric for metric in METRICS.values() if metric.mode in active_modes)
+
+    # Find the weight files that the user has supplied. MediaPipe's bundle is always needed, and dlib's weights, which
+    # are downloaded if necessary, only for the mode ``v2``.
     available_models = present(metrics)
     task_file = landmarker_file("faceloom evaluate")
     if "v2" in modes:
@@ -72,6 +75,9 @@ def evaluate(
     num_workers = config.workers or cores()
     start_worker = partial(start, task_file, frozenset(available_models), frozenset(modes), config)
     reports = []
+
+    # ``apart`` runs ``measure`` in subprocesses and yields the results in order, with None after a crash or a timeout.
+    # A GPU failure comes back as a value, and stops the whole evaluation.
     for pair, report in zip(pairs, apart(measure, pairs, num_workers, config.deadline_s, start_worker), strict=True):
         if isinstance(report, GpuError):
             raise report
@@ -99,6 +105,8 @@ def _add_missing_measures(
     for metric in metrics:
         if metric.pooled or metric.name in report.measures:
             continue
+
+        # If no model file is missing, the metric can only lack the video that it compares with.
         reason = why_absent(metric, available_models)
         if not reason:
             reason = "there is no ground truth" if metric.mode == "truth" else "there is no driving video"
@@ -112,6 +120,9 @@ def _compute_face_fid(
     """Compute the FID between all generated faces and all real ones. It is the only pooled metric."""
     if reason := why_absent(metric, available_models):
         return absent(reason)
+
+    # ``made`` holds the Inception features of a generated video's faces, and ``real`` those of its ground truth, or
+    # else of its driving video.
     generated_features, real_features = (
         _concatenate_features([getattr(report, attribute) for report in reports]) for attribute in ("made", "real")
     )

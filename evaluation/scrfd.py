@@ -43,6 +43,7 @@ class Scrfd:
         """Return the five key points ``[5, 2]`` in px of the largest face in a frame (uint8 RGB), or None if there is
         no face.
         """
+        # Fit the frame into the top left corner of a black square, keeping its aspect ratio.
         height, width = frame.shape[:2]
         ratio = height / width
         resized_wh = (int(_SIDE_PX / ratio), _SIDE_PX) if ratio > 1 else (_SIDE_PX, int(_SIDE_PX * ratio))
@@ -83,6 +84,8 @@ def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
     for stride in _STRIDES:
         cells_per_side = side_px // stride
         num_anchors = _ANCHORS_PER_CELL * cells_per_side**2
+
+        # List the (x, y) of each grid cell in px, row by row. The anchors of one cell share this position.
         anchor_centres = (
             np.stack([*np.mgrid[:cells_per_side, :cells_per_side][::-1]], axis=-1).reshape(-1, 2).astype(np.float32)
             * stride
@@ -110,6 +113,8 @@ def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
 def _suppress_overlaps(boxes: Floats) -> list[int]:
     """Run non-maximum suppression on boxes that are sorted best first, and return the indices of those that remain."""
     kept_indices: list[int] = []
+
+    # As in InsightFace, a box includes its last row and column of pixels, hence each ``+ 1``.
     areas = (boxes[:, 2] - boxes[:, 0] + 1) * (boxes[:, 3] - boxes[:, 1] + 1)
     remaining = np.arange(len(boxes))
     while len(remaining):

@@ -1,7 +1,8 @@
 """Track the main face of a video with MediaPipe, and extract the per-frame values that the metrics compare.
 
 A landmark *record* is the raw result of tracking. A ``casting`` is the :class:`DrivingFaceSelector` that has chosen
-which of a video's people to track, in the way that ``faceloom animate`` does.
+which of a video's people to track, in the way that ``faceloom animate`` does. The :class:`FaceReader` runs MediaPipe.
+Its ``_canonical`` is MediaPipe's average face in cm, against which poses and distances are measured.
 """
 
 from collections.abc import Callable
@@ -47,6 +48,7 @@ class FaceTrack:
 
     def box(self, frame: int) -> Box:
         """Return the face's bounding box in px, in the frame with this index."""
+        # The points are already in px, so they are scaled by a frame size of 1×1.
         return landmark_box(self.points_px[frame], 1, 1)
 
     def read(self, offset: int, frames: int) -> "FaceTrack":
@@ -99,6 +101,8 @@ class FaceTracker:
             record, faces = find_portrait(picture, self._reader)
         except UserError:
             return _make_empty_track(1), 0
+
+        # The reader may find a face that the separate search for all faces has missed, so count at least one.
         return track_of(record, self._reader._canonical), max(1, len(faces))
 
     def _make_casting(self, footage: Footage, place: Box | None = None) -> DrivingFaceSelector:

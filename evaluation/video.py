@@ -2,7 +2,8 @@
 
 A *pair* is a result with its portrait (the *reference*), its driving video and its ground truth. A *mode* is a group of
 metrics: ``v2`` follows SkyReels-A1's paper, and ``legacy`` reproduces its scripts. A result has *panels* if it shows
-several videos side by side.
+several videos side by side. A ``casting`` is the choice of which person to track in a video, made by scanning some of
+its frames. In the result and the ground truth, it prefers the person who is where the portrait has its face.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -108,6 +109,8 @@ class Measurer:
         if "legacy" in self._modes:
             measures |= legacy_measures(pair.result, reference, pair.driving, self._networks)
         if "v2" in self._modes or pair.truth is not None:
+            # The metrics of ``v2``, and those against a ground truth, need the tracked face. The legacy metrics detect
+            # faces by themselves.
             result_face = self._faces._track_person(result, result_casting)
             notes += (
                 portrait_face.describe_ambiguity(result, result_casting)
@@ -119,6 +122,7 @@ class Measurer:
                 measures |= self._measure_similarities(result, result_face, reference)
 
             if "v2" in self._modes and pair.driving is not None:
+                # Read a few frames beyond the result's end, because the comparison searches for the best time offset.
                 driving_video = of_file(pair.driving, result.fps, len(result) + self._config.max_offset)
                 driving_casting = self._faces._make_casting(driving_video)
                 driving_face = self._faces._track_person(driving_video, driving_casting)
@@ -141,6 +145,8 @@ class Measurer:
                 comparison = against_truth(result, result_face, truth_video, truth_face)
                 measures |= comparison.measures
                 curves |= comparison.curves
+
+                # The ground truth replaces the driving video as the source of real faces for the FID.
                 real_features = self._extract_features(truth_video, truth_face)
 
             generated_features = self._extract_features(result, result_face)
@@ -198,6 +204,9 @@ class Measurer:
         inception = self._networks.inception
         if inception is None or "v2" not in self._modes:
             return None
+
+        # Start with an empty array ``[0, 2048]``. Each face is aligned as for the face tokens of a training sample,
+        # whose template is ``FACE``.
         batch: list[Frame] = []
         feature_batches = [inception.features([], normalised=True)]
         for frame_index, frame in enumerate(footage):
@@ -230,6 +239,8 @@ def _compare_lengths(result: Path, other: Path) -> list[str]:
     """Return a list with one note if two videos differ in length by more than resampling explains, or else an empty list."""
     video_infos = [probe(str(path)) for path in (result, other)]
     frame_intervals_s = [1 / video_info.fps if video_info.fps else 0.0 for video_info in video_infos]
+
+    # ``duration_s`` runs from the first frame to the last, so add the time for which the last one is shown.
     result_s, other_s = (
         video_info.duration_s + interval_s
         for video_info, interval_s in zip(video_infos, frame_intervals_s, strict=True)

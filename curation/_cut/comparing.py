@@ -41,6 +41,7 @@ def source_matches_sample(probed: Probe, meta: dict[str, Any], video: bytes, crf
         video: The sample's ``video.mp4``.
         crf: The quality setting with which that video was encoded.
     """
+    # Spread the compared frames over the first ``n_valid``, because the others are padding.
     try:
         sample_frames = _decode_selected_frames(
             video, np.linspace(0, meta["n_valid"] - 1, _NUM_COMPARED_FRAMES).astype(int).tolist()
@@ -49,6 +50,9 @@ def source_matches_sample(probed: Probe, meta: dict[str, Any], video: bytes, crf
         return True
     if {frame.shape[:2] for frame in sample_frames.values()} != {(HEIGHT, WIDTH)}:
         return True
+
+    # The source has several ``parts`` if its frame size changes midway, and is ``joined`` if it holds several
+    # recordings with their own clocks.
     if len(probed.parts) > 1 or (probed.joined and not meta.get("source_joined")):
         return True  # Earlier versions gave such files other sizes and times.
     if meta["source_wh"] != [probed.width, probed.height]:
@@ -65,10 +69,15 @@ def _measure_difference(probed: Probe, meta: dict[str, Any], sample_frames: dict
     Args:
         sample_frames: Decoded frames of the sample, by their index in it.
     """
+    # ``crop_xywh`` is in px of the source, and ``valid_x0x1`` gives the sample's columns between its black side bars.
+    # In an enlarged crop, a cell grows so that it still spans 4 px of the source.
     x, y, w, h = meta["crop_xywh"]
     left, right = meta["valid_x0x1"]
     cell_px = max(_MIN_CELL_PX, 4 * HEIGHT / h)
     size = max(1, round((right - left) / cell_px)), max(1, round(HEIGHT / cell_px))
+
+    # Cut the same crop from the source frames whose times are nearest to the sample's. The mode ``wide`` is only a
+    # label, and the last argument allows all columns of the source.
     window = CropWindow(x, y, w, h, "wide", (0, probed.width))
     source_frames = FrameReader(probed).frames(
         [int(np.abs(probed.pts_s - meta["pts_s"][frame_index]).argmin()) for frame_index in sample_frames]

@@ -4,6 +4,11 @@ A *window* is a range of a clip's sampled frames that has been chosen to become 
 sample before optical flow and face tokens are added. A sample always has 49 frames: a shorter window is padded with its
 last frame, and of a longer one only the beginning is used. SMIRK is an optional model that estimates 3D face
 parameters.
+
+The *sampled frames* are the source's frames at the dataset's frame rate. ``sampling.indices`` gives their numbers in
+the source, and ``sampling.times_s`` their times. A window's ``_hearing`` names the audio file, track, channel and gain
+with which its voice is read. Its ``longer`` is a longer window around it that also passes the filters, if there is one.
+An *export* is a set of clips for another trainer, which may need more frames or another crop than the sample has.
 """
 
 from collections import deque
@@ -86,6 +91,8 @@ def cut_draft(
         videos: The cache of encoded videos. An earlier build's video is reused if possible, and this one is recorded.
     """
     with clock.step("crop"):
+        # An earlier build's sample with the same key has exactly this video, so it need not be cropped and encoded
+        # again.
         video_key = video_inputs(window, probed, sampling, config)
         earlier_sample = None if videos is None else videos.load_earlier_sample(video_key)
         frame_indices = sample_frames(window)
@@ -166,7 +173,7 @@ def shown_frames(
         record: The landmarks of the window.
         at: The position within the window of each frame of ``source``.
         smirk: The SMIRK encoder, or None to skip it. It does not see the padding.
-        quick: The setting ``sample_video.quick``.
+        quick: Shrink the frames in a quicker way, which gives other bytes (the setting ``sample_video.quick``).
 
     Returns:
         The cropped frames, and their landmarks with SMIRK's parameters if it ran. Both include the padding.
@@ -286,9 +293,12 @@ def _assemble_draft(
         meta[_EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
     if window._hearing.from_file and probed._audio_file is not None:
         meta["audio_file_bytes"] = Path(probed._audio_file.path).stat().st_size
+
+    # The audio was shifted by this much to bring it into sync with the lips.
     if audio_delay_ms and audio_status == "kept":
         meta["audio_moved_ms"] = round(audio_delay_ms)
     if window.longer is not None:
+        # Record the longer window's first and last time and its crop, and whether somebody else is heard in it.
         longer_crop = _sample_crop(window.longer)
         meta["longer"] = {
             "pts_s": [
@@ -304,6 +314,8 @@ def _assemble_draft(
     # The remaining entries describe the longer window if there is one, since exports may cut all of it.
     full_window = window.longer or window
     if config.export.frames:
+        # If the window is the whole clip, the source may have frames after the last sampled one, which an export can
+        # use.
         last_s = round(
             float(sampling.times_s[full_window.start])
             + sampling._span_s(full_window.start, full_window.stop, probed.fps),
@@ -311,10 +323,15 @@ def _assemble_draft(
         )
         if last_s > sampling.times_s[full_window.stop - 1] + 1e-6:
             meta["last_pts_s"] = last_s
+
+    # ``framed`` is the crop that was chosen for the export's size, from which the sample's crop was derived.
     if config.export.sizes:
         meta["framed"] = _describe_crop(window.crop)
         if window.longer is not None:
             meta["longer"]["framed"] = _describe_crop(window.longer.crop)
+
+    # Record what an export's crop should avoid, in px of the source: other people's heads, overlays such as captions
+    # and logos, things that may be overlays or part of the scene, and areas that passers-by cross.
     avoided_boxes = {
         "others": full_window.others,
         "overlays": full_window._overlays,
@@ -324,8 +341,13 @@ def _assemble_draft(
     for kind, boxes in avoided_boxes.items():
         if boxes:
             meta[f"{kind}_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
+
+    # This is the source's rate of distinct frames, without repeated ones. It is infinite if it was not measured.
     if np.isfinite(full_window._pictures_per_s):
         meta["pictures_per_s"] = round(full_window._pictures_per_s, 3)
+
+    # ``may_show`` is a person who is named for the whole source, but need not be in this clip. ``hdr`` is the name of
+    # an HDR transfer curve, and a ``joined`` file holds several recordings on one continued timeline.
     if clip.may_show is not None:
         meta["may_show"] = clip.may_show
     if probed.hdr is not None:
@@ -365,6 +387,8 @@ def _sample_crop(window: Candidate) -> CropWindow:
     """
     if window.crop.size == (WIDTH, HEIGHT):
         return window.crop
+
+    # The second argument is the face's horizontal position in px of the source: the median x of its landmarks.
     return to_sample_crop(window.crop, float(np.nanmedian(window.record.points[..., 0])) * window.record.width)
 
 

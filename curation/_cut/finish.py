@@ -5,6 +5,11 @@ and the face encoder.
 
 Everything here is computed from the *decoded* video of the sample, so that all fields of a sample describe the same
 pixels, and so that flow and tokens can be computed later from the stored sample, with the same result.
+
+A draft's ``meta`` becomes ``meta.json``. In it, ``n_valid`` is the number of frames before the padding, ``found`` says
+which frames show the face, and ``valid_x0x1`` gives the columns between the black side bars. If the draft's video was
+reused from an earlier build, ``draft._earlier`` holds the fields of that build's sample which were made as they would
+be now.
 """
 
 import gc
@@ -74,6 +79,7 @@ class FlowTools:
         cv2.setNumThreads(1)
         bring_to_node(flow_weights(config))
         with _pause_collector():
+            # PyTorch is needed only if RAFT or SigLIP runs. Setting its threads would import it.
             if needs_flow_pool(config):
                 _set_threads(config)
             return cls.load(config, planned)
@@ -174,6 +180,8 @@ def finish(
     meta = {**draft.meta, "flow": None}
     fields = dict(draft.fields)
     num_valid = meta["n_valid"]
+
+    # The earlier fields are usable only with their metadata, which says how they were made.
     earlier_fields = draft._earlier if "meta.json" in draft._earlier else {}
     earlier_meta = decode_field("meta.json", earlier_fields["meta.json"]) if earlier_fields else {}
 
@@ -199,10 +207,16 @@ def finish(
     with clock.step("identity"):
         meta["face_frame"] = _choose_identity_frame(draft, "face", config)
         meta["reference_frame"] = _choose_identity_frame(draft, "reference", config)
+
+        # To save passes of the encoder, samples of one person in one shot may share tokens. This key then names the
+        # sample that computes them.
         borrows_tokens = _TOKENS_FROM_KEY in meta
 
         # Reuse the earlier images and tokens if they come from the same frame, and compute what is still missing.
         reusable_names = ["reference.jpg"] if earlier_meta.get("reference_frame") == meta["reference_frame"] else []
+
+        # The face is aligned by the landmarks, so they must be unchanged too. Tokens are reused only if they were the
+        # earlier sample's own, and this sample needs its own.
         if (
             earlier_meta.get("face_frame") == meta["face_frame"]
             and earlier_fields.get(_LANDMARKS_FIELD) == fields[_LANDMARKS_FIELD]
@@ -280,6 +294,8 @@ def sample_flow(
 
 def _compute_flow_statistics(pairs: np.ndarray, num_valid: int, p995: float) -> dict[str, float]:
     """Return the mean flow over the frame pairs before the padding, and the flow's 99.5th percentile ``p995``, in pixels."""
+    # Each row of ``pairs`` describes one pair of consecutive frames. Its first column is tau, the mean magnitude of the
+    # flow.
     return {"flow_mean_px": float(pairs[: num_valid - 1, 0].mean()), "flow_p995_px": p995}
 
 

@@ -19,6 +19,8 @@ class CustomFlowEstimator(FlowEstimator):
     """A flow estimator that passes the frames that RAFT would get to a user's function. All other steps stay the same."""
 
     def __init__(self, config: FlowConfig, network: FlowNetwork) -> None:
+        # The base class's constructor would load RAFT, so set the attributes that its other methods read instead. The
+        # model's name in `config` is recorded with each sample, and `_quick` would turn on shortcuts for RAFT on a CPU.
         self.config = config.model_copy(update={"model": _name_network(network), "iterations": None})
         self.device = torch.device("cpu")
         self.dtype = "fp32"

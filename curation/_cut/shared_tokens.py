@@ -1,9 +1,9 @@
 """Share face tokens among the samples of one person in one shot, so that the face encoder runs once for all of them.
 
-A sample that borrows tokens names their source, the *lender*, in its ``meta.json``. The workers finish a shot's samples
-in parallel, so the tokens are copied only where the samples meet: in the task that writes their *block*, a group of
-consecutive clips. If the lender has failed, the first borrower computes its own tokens and becomes the lender's
-*stand-in*.
+A sample that borrows tokens names the sample that computes them, its *token source*, in its ``meta.json``. The workers
+finish a shot's samples in parallel, so the tokens are copied only where the samples meet: in the task that writes their
+*block*, a group of consecutive clips. If the token source has failed, the first borrower computes its own tokens and
+becomes the source's *stand-in*.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -87,5 +87,6 @@ class SharedTokens:
             assert encoder is not None
             tokens = encode_field(_TOKENS_FIELD, encoder(face))
             self._stand_ins[token_source] = key, tokens
+            # The key exists only if `face.open_eyes` is on. Without it, the first stand-in is never replaced.
             self._stand_in_has_open_eyes[token_source] = meta.get(_EYES_OPEN_KEY, True)
         return {**fields, _TOKENS_FIELD: tokens, "meta.json": encode_field("meta.json", meta)}

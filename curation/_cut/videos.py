@@ -1,6 +1,7 @@
 """Record which sample holds the video for which frames and crop, so that a later build need not encode it again.
 
-The records are a table in the *store*, the cache of a clip's analysis results.
+The records are a table in the *store*, the cache of a clip's analysis results. Its ``peek`` looks up what an earlier
+build has recorded under a key, and ``record_result`` saves a result with this build.
 """
 
 import hashlib
@@ -48,7 +49,10 @@ VIDEOS: AnalysisTable[SampleVideoRecord] = AnalysisTable(
     vars,
     lambda row: SampleVideoRecord(row["sample"], row["sha256"], row["audio"]),
 )
-"""The table of the stored analysis that holds these references."""
+"""The table of the stored analysis that holds these references.
+
+The arguments are its name, the revision of its format, its columns, and the conversions of a record to a row and back.
+"""
 
 
 @dataclass(frozen=True)

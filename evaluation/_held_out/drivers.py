@@ -50,6 +50,8 @@ def choose_driving_samples(
     driver_by_portrait = dict[str, str]()
     use_counts = Counter[str]()
     for index, sample_id in enumerate(portrait_ids):
+        # Start with the next portrait and wrap around. The sort is stable, so this order decides among equally used
+        # samples.
         candidate_groups = portrait_ids[index + 1 :] + portrait_ids[:index], spare_ids
         candidates = chain.from_iterable(sorted(group, key=use_counts.__getitem__) for group in candidate_groups)
         if driver_id := next(
@@ -66,6 +68,8 @@ def choose_driving_samples(
         )
     if num_unpaired := len(portrait_ids) - len(driver_by_portrait):
         say(f"left out: {pluralize(num_unpaired, 'sample')} for which no video shows only other people")
+
+    # A set with one entry holds only the source's name, so nobody in that source has been identified.
     if any(len(get_identities(sample_id)) == 1 for sample_id in (*driver_by_portrait, *use_counts)):
         people_command = format_command("people", root)
         say(f"some people are unknown, so a pair may show one person in two videos; find them with: {people_command}")

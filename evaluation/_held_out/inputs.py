@@ -2,7 +2,9 @@
 
 Each sample gives a portrait, which is its first frame, and a driving video. A *pair* of the two is named after the
 portrait's sample, as ``ID`` or, if another sample drives it, as ``ID.driven-by.OTHER_ID``. A video that drives its own
-first frame is also the ground truth.
+first frame is also the ground truth. Ids are hashes, so the lowest ones are a random choice that is the same in every
+run. A sample has :data:`FRAMES` frames, of which the first ``n_valid`` are real and the others repeat the last real
+one.
 """
 
 import heapq
@@ -53,7 +55,9 @@ def write_inputs(
     The files of samples that an earlier call chose, but this one does not, are deleted.
 
     Args:
-        skipped: If a training run has split the dataset, the samples that its validation skips.
+        max_pairs: The maximum number of portraits.
+        skipped: If a training run has split the dataset into training and validation samples, those that its validation
+            skips, which leaves the held-out ones.
         motion: ``self`` to drive each portrait with its own video, or ``other`` to use another person's.
         say: Receives notes for the user.
 
@@ -66,11 +70,17 @@ def write_inputs(
     """
     try:
         cache = shared_cache() if is_remote(dataset) else None
+
+        # Read the samples that training would read (``leave_out``). With ``skipped``, pose as the resumed run, so that
+        # the reader has exactly the samples with which that run's validation began.
         reader_state = None if skipped is None else {LEFT_OUT_KEY: skipped}
         samples = ShardedDataset(
             dataset, ["video.mp4", "meta.json"], cache=cache, leave_out=True, resuming=reader_state
         )
         index_by_id = {samples.key(index): index for index in range(len(samples))}
+
+        # A resumed reader ignores later reviews, so remove the samples that have been dropped or replaced since. These
+        # are the ones outside the scope ``not_dropped``.
         dropped_ids = set(SampleTable(dataset).read_left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
         candidate_indices = {
             sample_id: index_by_id[sample_id]
@@ -91,6 +101,9 @@ def write_inputs(
             ]
 
         _claim_files(folder, pair_names)
+
+        # Record in the dataset that this folder holds copies of its samples, so that a later removal of footage can
+        # find them.
         register_evaluation(find_dataset(dataset), folder)
         for sample_id in sorted(_list_sample_ids(pair_names)):
             video_bytes = _drop_padding(
@@ -156,6 +169,9 @@ def _claim_files(folder: Path, names: Collection[str]) -> None:
     lines = table.read_text("utf-8", "replace").splitlines() if table.is_file() else []
     first_cells = (line.partition(",")[0] for line in lines)
     previous_names = [name for name in first_cells if all(map(CLIP_ID.fullmatch, name.split(DRIVEN_BY_SEPARATOR)))]
+
+    # ``refuse_foreign`` raises if a file exists, is not empty, and fails the test. The table passes only if it is
+    # exactly what this module would write, and a file that the table does not list never passes.
     refuse_foreign(table, lambda path: path.read_bytes() == _format_table(previous_names))
     for name in _list_sample_ids(names) - _list_sample_ids(previous_names):
         for path in _get_input_paths(folder, name):

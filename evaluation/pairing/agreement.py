@@ -2,7 +2,8 @@
 
 A useful pair has faces that look different but move in sync. The motion of each face is reduced to 55 signals
 (blendshapes, head rotation and the gap between the lips), slow changes are removed, and the two are cross-correlated
-over time offsets.
+over time offsets. A :class:`View` holds a video's tracked face (``face``) and small luma thumbnails of it (``looks``),
+with NaN where there is no face.
 """
 
 import numpy as np
@@ -48,10 +49,13 @@ def compare(video: View, driving: View) -> dict[str, float | None]:
     statistics["likeness"] = likeness(video.looks, driving.looks)
     video_motion = movements(video_face)
     driving_motion = movements(driving_face)
+
+    # ``motion`` is the root mean square of the signals of whichever face moves less.
     statistics["motion"] = min(float(np.sqrt((motion**2).mean())) for motion in (video_motion, driving_motion))
     statistics["agreement"], offset = best_agreement(video_motion, driving_motion)
     statistics["offset_ms"] = 1000 * offset / FPS
 
+    # Compare expression, head rotation and lips frame by frame. The 0 allows no time offset.
     comparison = against_driver(video_face, driving_face, 0)
     # Average these even over a few frames, because a value of None would pass every rule.
     for name in ("expression", "relative_pose_deg"):
@@ -78,6 +82,9 @@ def likeness(one: NDArray[np.float32], other: NDArray[np.float32]) -> float | No
     if not has_both_faces.any():
         return None
     features = _extract_features(one[:num_thumbnails][has_both_faces])
+
+    # The features have length 1, so the sum of their products is a correlation. Take its median over time, for the
+    # other video as it is and mirrored.
     return max(
         float(np.median((features * _extract_features(other_variant)).sum(axis=(1, 2))))
         for other_variant in (
@@ -102,6 +109,8 @@ def movements(face: FaceTrack) -> Values:
     Frames without a face are interpolated, and at least one frame must have a face.
     """
     face_frames = np.flatnonzero(face.found)
+
+    # Express each head rotation as a rotation vector, relative to the first frame that has a face.
     rotations_deg = Rotation.from_matrix(since(face.pose[face_frames], 0)[:, :3, :3]).as_rotvec(degrees=True)
     signals = (
         np.column_stack([face.blendshapes[face_frames], rotations_deg, face.lip_gap_cm[face_frames]]) / _TYPICAL_CHANGES

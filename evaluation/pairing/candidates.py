@@ -37,6 +37,9 @@ def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: N
         UserError: If the table is empty or invalid. The message names the bad line and the remedy.
     """
     table = location(table)
+
+    # Only ``driving`` is required. ``held`` loads all rows at once, and ``full`` rejects rows that lack cells.
+    # ``taken`` then has the known columns that were found, and ``others`` the unknown ones.
     input_table = tables.Table(table, _COLUMN_ALIASES, ("driving",), "TABLE", held=True, full=True)
     video_column = "video" if "video" in input_table.taken else "name"
     if video_column not in input_table.taken:

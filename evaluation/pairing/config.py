@@ -10,6 +10,7 @@ from faceloom.config import Section
 class PairsConfig(Section):
     """When two videos count as one motion in two appearances."""
 
+    # A configuration file holds these settings under this key.
     part: ClassVar[str | None] = "pairs"
 
     min_seconds: float = Field(2.0, gt=0)
@@ -20,6 +21,7 @@ class PairsConfig(Section):
     """Smallest share of the frames in which both videos show a face."""
     max_likeness: float = Field(0.87, ge=-1, le=1)
     """Maximum similarity of the two faces, where 1 is the same image. Copies of one clip score above 0.9."""
+    # Motion is the root mean square of the fast changes of expression, head and lips. 1 is typical of lively talk.
     min_motion: float = Field(0.15, ge=0)
     """Minimum motion of both faces. Two still faces cannot be compared."""
     min_agreement: float = Field(0.15, ge=-1, le=1)

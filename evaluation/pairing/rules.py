@@ -36,6 +36,9 @@ RULES = (
 )
 """The rules in the order in which they are checked.
 
+``likeness`` is 1 for the same face image, and ``motion`` is 1 for a face in lively talk. ``agreement`` is the
+correlation of the two motions at the best time offset, ``offset_ms``, minus the best one at a clearly different offset.
+
 A statistic that could not be measured passes its rule, as the lip correlation does if the lips in the driving video do
 not move.
 """

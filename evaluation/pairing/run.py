@@ -70,6 +70,7 @@ def judge(
         except OSError as error:
             raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
 
+    # Write once before measuring, so that an unwritable path fails at once.
     write_ledger()
     last_write_time = time.monotonic()
     if not remaining:
@@ -77,6 +78,8 @@ def judge(
 
     measure_pair = partial(measure, max_seconds=config.max_seconds)
     num_workers = config.workers or cores()
+
+    # ``apart`` measures in subprocesses and yields the rows in order, with None after a crash or a timeout.
     measured_rows = apart(
         measure_pair, remaining, num_workers, config.deadline_s, partial(start, landmarker_file("faceloom pairs"))
     )
@@ -109,6 +112,9 @@ def _load_reusable_rows(ledger_path: Path, candidates: Sequence[Candidate], max_
         (row["video"], row["driving"]): row for row in read_pairs(ledger_path) if row["outcome"] != "failed"
     }
     rows = {candidate: rows_by_paths.get((str(candidate.video), str(candidate.driving))) for candidate in candidates}
+
+    # A file's *state* is its size, its modification time and ``max_seconds``. The ledger stores it with a checksum
+    # appended, which ``_split_state`` separates.
     return {
         candidate: row
         for candidate, row in rows.items()
@@ -121,6 +127,8 @@ def _apply_rules(row: Row, config: PairsConfig) -> dict[str, Any]:
     """Return a complete ledger row, with its outcome decided afresh from its statistics. A failed pair stays failed."""
     if row.get("outcome") == "failed":
         return dict.fromkeys(SCHEMA.names) | dict(row)
+
+    # Start with None in every column, and clear the details of an earlier rejection before deciding again.
     return (
         dict.fromkeys(SCHEMA.names)
         | dict(row)

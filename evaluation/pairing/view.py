@@ -51,9 +51,12 @@ def view(footage: Footage, faces: FaceTracker) -> View:
                 )
             yield frame
 
+    # A ``Footage`` gets its frames from ``_read``. Replacing that lets one decoding pass serve both tracking and
+    # buffering.
     face = faces.track(replace(footage, _read=iter_and_buffer_frames))
     thumbnails = np.full((len(buffered_frames), 32, 32), np.nan, np.float32)
     for thumbnail_index, luma in enumerate(buffered_frames):
+        # Scale the landmarks to the shrunk frame. They are in px, so ``landmark_box`` gets a frame size of 1×1.
         points = face.points_px[thumbnail_index * EVERY] * (luma.shape[1] / footage.width)
         thumbnail = upright_face(luma, points, landmark_box(points, 1, 1)) if np.isfinite(points).all() else None
         if thumbnail is not None:

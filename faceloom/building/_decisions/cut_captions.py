@@ -54,8 +54,11 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat
             if caption := captions.get(row["clip_id"]):
                 earlier_captions[tuple(map(row.get, _LANE_COLUMNS))].append((_with_sample_time(row), caption))
 
+    # New captions are generated only if the dataset has saved settings for its prompts.
     prompts = read_prompts(dataset)
     describe = None if prompts is None else partial(caption_sample, clip_format, prompts.caption)
+
+    # The empty tuple says that no block is exempt from captioning.
     return BlockCaptioning(partial(_find_caption, earlier_captions, describe), ())
 
 
@@ -83,11 +86,17 @@ def _find_caption(
 
     Args:
         describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
+        decision: The outcome of curation for the new sample, from which its ledger row is made. It is not a reviewer's.
+        fields: The sample's encoded fields, for ``describe``.
+        analysis: Returns the stored analysis of the sample's piece, for ``describe``.
     """
     new_row = _with_sample_time(ledger.row(decision, None))
     candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
     middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2
     user_caption = None
+
+    # Go from the newest sample to the oldest. One that is known to come from another version of the file does not
+    # count.
     for old_row, caption in candidates:
         if (
             old_row.get("file_checksum") in (None, new_row["file_checksum"])
@@ -95,6 +104,9 @@ def _find_caption(
         ):
             if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN):
                 return caption
+
+            # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
+            # sample's statistics.
             if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
                 user_caption = user_caption or caption
     return user_caption or (describe(decision, fields, analysis) if describe else None)

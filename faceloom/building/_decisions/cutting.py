@@ -4,6 +4,9 @@ A *cut* is a review decision that defines a sample's time or crop, whatever the 
 spans that it refers to. To apply or undo it, its *piece* (the clip of the manifest that contains it) is curated again
 from the dataset's own stored analysis. The new rows form a *revision*, which replaces the piece's old rows in the
 *ledger*, the table of outcomes. The ledger is stored in *blocks* (or *parts*).
+
+While a run adds blocks to a complete dataset, it keeps a record of its own beside the dataset's. ``record.in_work``
+returns that record if such a run is unfinished, and otherwise the dataset's.
 """
 
 from collections import defaultdict
@@ -58,6 +61,9 @@ def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
         return []
     record = DatasetRecord.load(dataset)
     unfinished_revisions = record.in_work(dataset).revisions[len(record.revisions) :]
+
+    # A revision is marked ``recut`` if only cuts have changed, and not the footage. ``replaced`` lists the ids of its
+    # old rows, and ``parts`` their blocks.
     if (
         len(unfinished_revisions) == 1
         and unfinished_revisions[0].recut
@@ -82,6 +88,10 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     """
     decisions = read_decisions(dataset)
     lines = []
+
+    # This is the state of the cuts according to the ledger. ``waiting`` cuts have not been tried, ``undone`` ones were
+    # taken back but are still in the dataset, and ``refused`` maps a cut to why it is impossible. ``outdated`` maps
+    # each piece that must be curated again to its block.
     cuts_before = cuts_after = read_cuts(dataset, decisions)
     if cuts_before.outdated:
         if not DatasetRecord.load(dataset).in_work(dataset).complete:
@@ -118,6 +128,9 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
     """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
     rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
+
+    # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
+    # columns.
     pieces = [names | row for row in rows_by_id.values() if not row.get("of_clip")]
     return list(MovedSources(dataset).update_paths(pa.Table.from_pylist(pieces)).to_pylist())
 
@@ -155,10 +168,14 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, r
     """
     resources = connect(request.address)
     config = request.recipe.make_config(ClusterHardware.from_cluster(request.address), read_settings(dataset))
+
+    # List only these pieces, without their earlier revision, in a temporary manifest. ``continues`` makes the plan
+    # accept that manifest as an addition to the dataset.
     manifest = current().scratch.file(".parquet")
     write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
     plan = _prepare_plan(config, manifest, dataset, revision=revision, continues=True)
 
+    # The cuts reach the workers together with the stored analysis.
     reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
     clip_format = ClipFormat.from_request(request, request.make_export_options(config), config)
     captioning = carry_captions(dataset, rows, clip_format)
@@ -166,6 +183,7 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, r
         Runner(plan, pool_sizes(config.run, resources, config), lambda _: None, reusable_analysis, captioning).run()
     update_catalogue(dataset)
 
+    # The blocks of this run follow those of the earlier manifests.
     new_blocks = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
     return _describe_lacking(dataset, request) + [
         f"note: {row['source_key']} failed when it was cut again ({row['message']}); run `build` with --retry-failed"
@@ -178,9 +196,13 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, r
 def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
     """Return a note for each added measure or layer that the new samples lack, with how to add it.
 
+    A *measure* is a set of added columns, and a *layer* a set of added fields in tars of their own, such as latents.
+
     What other commands have added stays with the old sample ids. Only transcripts and search vectors follow by
     themselves.
     """
+    # Skip the transcripts if this build has a later step that adds them. A measure without a ``declaration`` was
+    # imported from a table, and one that ``has_vectors`` holds the search vectors.
     measures = read_measures(dataset, but=TRANSCRIPT_MEASURE if LateTranscripts.split_off(request)[1] else None)
     format_rerun_advice = "run the same `{}` command again".format
     table_advice = "add their rows, and run `faceloom measure --table` again"
@@ -210,6 +232,8 @@ def _assign_cuts(dataset: Path, rows: list[Row]) -> dict[str, list[ReviewDecisio
     pieces = SourcePieceIndex(dataset, places, parts, ReplacedRows(dataset, DatasetRecord.load(dataset)))
     for cut in cuts:
         for place in cut.places:
+            # ``find`` returns the row of the piece at this place and the index of a stretch. It raises if none of the
+            # indexed pieces can be cut there.
             with suppress(UserError):
                 cuts_by_piece[pieces.find(place)[0]["clip_id"]].append(cut.model_copy(update={"places": (place,)}))
     return {replace(_as_clip(row), revision=None).clip_id: cuts_by_piece[row["clip_id"]] for row in rows}

@@ -2,7 +2,9 @@
 
 A *decision* refers to footage by *places*: time spans of one face in a source. It has two sets of them, ``places`` and
 ``others``. A *lane* is one face tracked through one shot. A decision about a person identifies them by a few of their
-lanes, its *anchors*.
+lanes, its *anchors*. ``action`` says what a decision does, and ``of`` whether that applies to a clip, a shot, a stretch
+(a time span) or a person. ``others`` holds the second party: the other person of a ``merge`` or a ``split``, or the
+clip that a ``cut`` replaces. An ``undo`` has no places, but names another decision in ``undoes``.
 
 Sources may have been renamed, overwritten or omitted since the earlier build. So places are translated where that is
 possible, and dropped where they would now mean other footage. A *takedown* removes footage for good, and its *receipt*
@@ -55,10 +57,17 @@ def find_decisions_to_inherit(
         return []
 
     new_decisions = _drop_replaced_places(earlier, new_decisions)
+
+    # ``renaming`` matches the sources of the two datasets by the checksums of their files. The steps run from the
+    # inside out: give the places times, move them to the new sources, add missing anchors, and remove those in
+    # overwritten videos.
     renaming = SourceRenaming(earlier, dataset)
     new_decisions = _drop_overwritten_anchors(
         _add_anchors(earlier, _trace_decisions(_add_times(earlier, new_decisions), renaming), renaming), renaming
     )
+
+    # ``keys`` identify the footage that was taken down. This tests whether the new dataset has a takedown that the
+    # earlier one lacks, so that the earlier decisions may still refer to that footage.
     if kept_out(dataset).keys - kept_out(earlier).keys:
         new_decisions = _drop_taken_down_places(dataset, new_decisions)
 
@@ -87,6 +96,9 @@ def merge_decisions(
     positions = {decision.id: index for index, decision in enumerate(current_decisions)}
     inherited_by_id = {decision.id: decision for decision in inherited}
     position = 0
+
+    # Walk through the earlier decisions, and let ``position`` advance through the current ones. It moves past any
+    # decision that both datasets have, and before an inherited one, past the current decisions that are not newer.
     for decision in earlier_decisions:
         start = position
         position = max(position, positions.get(decision.id, -1) + 1)
@@ -156,6 +168,9 @@ def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> lis
     """
     if not (replaced := read_replaced(earlier)):
         return decisions
+
+    # ``people`` has one row per lane, with its person. A replaced sample is *outdated* unless it was merely cut again
+    # from the same footage.
     people = read_people(earlier)
     outdated_sample_ids = set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
     lanes = FaceSpanIndex(people)
@@ -163,6 +178,7 @@ def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> lis
     current_lanes = replaced.drop_replaced(people)
 
     def keep_current(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
+        # Drop a place only if it matches some lanes, and all of them are replaced.
         return tuple(place for place in places if set(is_replaced[lanes.match_lanes(place)]) != {True})
 
     def reanchor(places: tuple[FaceSpan, ...]) -> tuple[FaceSpan, ...]:
@@ -173,6 +189,8 @@ def _drop_replaced_places(earlier: Path, decisions: list[ReviewDecision]) -> lis
             return keep_current(places)
         return choose_anchor_spans(current_lanes.filter(pc.equal(current_lanes["person"], person_ids[0])))
 
+    # A place with ``file`` is already marked as lying in an overwritten video, so it does not cause a caption to be
+    # dropped here.
     return _keep_with_places(
         (
             decision,

@@ -3,6 +3,9 @@
 A *decision* is something that a reviewer did, such as dropping a clip. It refers to footage by *places*, which are time
 spans in sources. When a dataset grows, its decisions are *traced*: they get further places wherever the new files show
 the same footage. The dataset's *inventory* remembers the first *block* (group of clips) that has not been traced yet.
+
+A *lease* is a lock file. An open review holds the one for the decisions, and a build takes another to change the
+dataset.
 """
 
 from pathlib import Path
@@ -60,6 +63,7 @@ def sync_decisions(dataset: Path, earlier: Path | None) -> list[str]:
     except UserError as error:
         raise UserError(f"the new decisions of {earlier} cannot be taken over: {error}") from None
 
+    # A ``check`` is a step of a spot check and changes no sample, so it is not counted.
     num_inherited = sum(decision.action != "check" for decision in inherited)
     return (
         [*lines, f"took over {pluralize(num_inherited, 'decision', grouped=True)} from {earlier}"]
@@ -77,6 +81,7 @@ def mark_dataset_growing(dataset: Path) -> None:
 
 def _trace_pending_blocks(dataset: Path) -> list[str]:
     """Trace the decisions into the blocks that are pending, if the dataset is complete, and return the lines to print."""
+    # ``in_work`` returns the record of an unfinished run that adds clips, if there is one.
     if (first_block := read_inventory(dataset).untraced) is None or not DatasetRecord.load(dataset).in_work(
         dataset
     ).complete:
@@ -98,8 +103,13 @@ def _trace_decisions(dataset: Path, first_block: int, decisions: list[ReviewDeci
     """
     from faceloom.managing._copies.tracing import DecisionTracer  # imports SciPy
 
+    # New files are matched with old ones by their checksums, so first update the cached table of those. The renaming
+    # then maps the sources before ``first_block`` to the later ones that have the same video.
     Catalogue(dataset).update([FILES_CATALOGUE_TABLE], map_tasks)
     trace = DecisionTracer(SourceRenaming(dataset, dataset, first_block), decisions).trace_decision
+
+    # Take the lease only if something changes. Read the decisions again under it, because a reviewer may have added
+    # some.
     if all(trace(decision) == decision for decision in decisions):
         return []
     try:
@@ -108,6 +118,8 @@ def _trace_decisions(dataset: Path, first_block: int, decisions: list[ReviewDeci
     except UserError as error:
         raise UserError(f"decisions must follow the new footage; end the review, and run this again: {error}") from None
 
+    # For each decision that has not been undone, compare its places before and after tracing. Places in overwritten
+    # videos do not count, so a decision that is left without any has lost its footage.
     place_pairs = [
         [set(version.without_overwritten().places) for version in (decision, trace(decision))]
         for decision in list_active_decisions(decisions)

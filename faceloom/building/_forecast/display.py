@@ -4,6 +4,9 @@ A *piece* is a part of a long clip that one worker processes, and a *block* is a
 together. The *closing steps* run after the last block, for example to find people and near-duplicates. The *driver* is
 the process that runs the command. An export is *precut* if its clips are cut during curation, while the frames are in
 memory.
+
+A *plan* lists the clips of a run, and ``plan.done`` holds the blocks that earlier runs have finished. ``plan._pieces``
+is None unless long clips are split, and ``plan._original_manifest`` lists the clips before that split.
 """
 
 from collections.abc import Iterator, Sequence
@@ -88,6 +91,8 @@ def format_forecast(
     wall_time = estimate_wall_time(work, footage, hardware, plan.config.run, sizes, overhead_estimate)
 
     rows = _format_rows(footage, work, wall_time)
+
+    # ``busy_s`` lists only the resources that have work, so this tests whether any GPU is used.
     if GPUS_LABEL in wall_time.busy_s:
         name = gpu.name if gpu else f"{A800.name}, because yours is not known"
         rows["GPU times"] = f"from counted operations and assumed speeds for the model {name}"
@@ -117,6 +122,9 @@ def _estimate_run_size(
     num_files: float = plan._original_manifest.clips
     num_unread: float = footage.unread
     num_blocks: float = plan.blocks_left
+
+    # ``clip_s`` is the mean duration of the files that were read, or 0 if there are none. Hypothetical footage has no
+    # stored durations, so all its files count as unread.
     if hours:
         num_files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
         num_unread = num_files if footage.clip_s else 0
@@ -126,6 +134,8 @@ def _estimate_run_size(
         num_blocks_by_length = (
             overhead.estimate_num_blocks(footage.seconds / 3600, piece_s, tokens=has_tokens) if plan._pieces else 1.0
         )
+
+        # A block is limited both in its duration and in its number of clips, so take the larger of the two counts.
         num_blocks = max(num_blocks_by_length, footage.pieces / block_clips(round(footage.pieces)))
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_PER_S_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.RunSize(
@@ -151,8 +161,13 @@ def _format_rows(footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEs
     if footage.pixels_per_s:
         size_text = f"with {_format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
     unread_text = f"; the mean length is assumed for {pluralize(footage.unread, 'clip')}" if footage.unread else ""
+
+    # ``added_s`` has the phases that come on top of curation and export.
     phase_seconds = {"curation": wall_time.curation_s, "export": wall_time.export_s}
     phase_seconds |= {name: seconds for name, seconds in wall_time.added_s.items() if seconds >= 1}
+
+    # ``busy_s`` says how long each resource is occupied during curation. The longest piece is only a lower limit on the
+    # time, not a resource.
     busy_percent = {
         name: 100 * seconds / wall_time.curation_s
         for name, seconds in wall_time.busy_s.items()
@@ -186,6 +201,7 @@ def _describe_bottleneck(wall_time: WallTimeEstimate) -> str:
 
 def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None, plan: CurationPlan) -> Iterator[str]:
     """Yield a phrase for each cost or saving that the forecast ignores because of an option or an earlier run."""
+    # Without ``--captioner``, the captioning model of an earlier run still applies.
     stored_prompts = read_prompts(request.dataset)
     captioner = stored_prompts.captioner if stored_prompts and request.captioner is None else request.captioner
     if captioner and str(captioner).lower() != "none":
@@ -197,6 +213,8 @@ def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None
             yield "exporting the samples of earlier runs"
         if target_of(request.target, None)._has_transcripts and "transcript" not in plan.config.measures:
             yield "transcripts"
+
+    # ``--take`` is not listed, because the estimate of the export already applies it.
     selection_limits = options.selection.limits if options and options.selection else {}
     saving_options = {"--reuse": request.reuse, "--person": request.person, **selection_limits}
     yield from (f"what {option} saves" for option, value in saving_options.items() if value and option != "--take")

@@ -1,6 +1,9 @@
 """Estimate the duration and pixel rate of the footage that a plan has still to curate.
 
 A *piece* is what one face worker processes at a time: a part of a long clip, or a whole clip that is not split.
+A *plan* groups the clips or pieces of a run into *blocks*. ``plan.done`` holds the finished blocks, and
+``plan.blocks()`` yields the others. ``plan._pieces`` is set only if long clips are split, for which durations have
+already been read.
 """
 
 import math
@@ -62,6 +65,8 @@ def estimate_remaining_footage(plan: CurationPlan) -> FootageSize | None:
     known_footage = FootageSize(
         known_s, int(np.count_nonzero(lengths_s)), float(lengths_s.max()), _estimate_pixel_rate(plan, lengths_s)
     )
+
+    # Add the unread clips at the mean duration. Scaling resets ``unread``, so it is set afterwards.
     return replace(
         known_footage.scale_to_duration(known_s + num_unread * mean_clip_s),
         unread=num_unread,
@@ -92,10 +97,15 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
         num_unread = plan._pieces.unread
     else:
         clips = (clip for _, block in plan.blocks() for clip in block)
+
+        # ``math.inf`` trusts the duration in an MP4 header however long it is. An unreadable file gives NaN, which
+        # counts as 0.
         with closing(LengthReader(plan.config.storage, math.inf, _DEADLINE_S)) as reader:
             clip_lengths_s = lengths_s = np.nan_to_num(
                 np.array(reader.lengths(list(islice(clips, _NUM_PROBES))), np.float64)
             )
+
+        # The generator now holds only the clips that were not read.
         num_unread = sum(1 for _ in clips)
     return lengths_s, num_unread, float(clip_lengths_s.sum()) / max(1, len(clip_lengths_s))
 
@@ -108,10 +118,13 @@ def _estimate_pixel_rate(plan: CurationPlan, lengths_s: NDArray[np.float64]) -> 
     Args:
         lengths_s: The durations of the plan's remaining clips or pieces, in order.
     """
+    # Lay the clips end to end, and count how many of the moments fall into each clip, and then into each file.
     moments_s = (np.arange(_NUM_PROBES) + 0.5) / _NUM_PROBES * lengths_s.sum()
     hits_by_clip = Counter(np.searchsorted(lengths_s.cumsum(), moments_s).tolist())
     clips = islice((clip for _, block in plan.blocks() for clip in block), max(hits_by_clip) + 1)
     hits_by_path = Counter(clip.path for index, clip in enumerate(clips) for _ in range(hits_by_clip[index]))
+
+    # Read each file once, in subprocesses: one, plus one per 16 files. A crash or a timeout gives None.
     rates = apart(read_pixel_rate, list(hits_by_path), 1 + len(hits_by_path) // 16, _DEADLINE_S)
     known_rates = [
         rate for rate, num_hits in zip(rates, hits_by_path.values(), strict=True) if rate for _ in range(num_hits)

@@ -33,6 +33,9 @@ def parse_machine_spec(text: str) -> ClusterHardware:
 def find_slowest_gpu(hardware: ClusterHardware) -> GpuKind | None:
     """Return the cluster's GPU model with the lowest memory bandwidth, or None if it has no GPU or any unknown model."""
     resource_names = [name for node in hardware.nodes for name in node if name.startswith(_GPU_RESOURCE_PREFIX)]
+
+    # ``hardware.gpus`` is filled only if the cluster is this one machine. Otherwise the names come from Ray's
+    # resources.
     kinds = [find_gpu_kind(name) for name in [gpu.name for gpu in hardware.gpus] or resource_names]
     return None if None in kinds else min(filter(None, kinds), key=lambda kind: kind.bandwidth, default=None)
 
@@ -60,6 +63,8 @@ def _parse_values(text: str) -> dict[str, str]:
 def _make_hardware(values: dict[str, str]) -> ClusterHardware:
     """Build the cluster that the parsed values describe. Raise ``ValueError`` for an unknown GPU model."""
     num_cores = int(values["cores"])
+
+    # Naming a GPU model without a number means one GPU.
     num_gpus = int(values.get("gpus", "gpu" in values))
     num_nodes = int(values.get("nodes", 1))
     gpu_name = values.get("gpu", A800.name)
@@ -76,4 +81,5 @@ def _make_hardware(values: dict[str, str]) -> ClusterHardware:
     )
     # A build cannot ask the GPUs of a multi-node cluster for their memory, so those get no details here either.
     num_local_gpus = num_gpus if num_nodes == 1 else 0
+    # A `Gpu` has a name, its total and its free memory in MiB, and a driver version.
     return ClusterHardware([node] * num_nodes, [Gpu(kind.name, kind.gib << 10, kind.gib << 10, None)] * num_local_gpus)

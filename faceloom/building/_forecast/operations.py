@@ -73,12 +73,18 @@ def count_raft_operations(config: FlowConfig, width: int = WIDTH, frames: int = 
         * _round_up_raft_side(round(HEIGHT * config.scale))
         // RAFT_MULTIPLE**2
     )
+
+    # RAFT sees only keyframes: the first and the last frame, and from frame 1 on, one in ``config.every`` within each
+    # group of ``STRIDE`` frames that share a latent frame. The counts are of frames, pairs and iterations, in the order
+    # of the costs.
     num_pairs = 1 + sum(index % STRIDE % config.every == 0 for index in range(frames - 2))
     counts = num_pairs + 1, num_pairs, num_pairs * config.iterations
     convolutions, moved = (
         num_cells * sum(count * cost for count, cost in zip(counts, unit_costs, strict=True))
         for unit_costs in (cell_costs.convolutions, cell_costs.moved)
     )
+
+    # For each pair, RAFT correlates every cell with every other.
     num_correlations = num_pairs * num_cells**2
     return OperationCounts(
         convolutions, 2 * cell_costs.features * num_correlations, moved + _PYRAMID_BYTES * num_correlations
@@ -87,6 +93,7 @@ def count_raft_operations(config: FlowConfig, width: int = WIDTH, frames: int = 
 
 def count_siglip_operations() -> OperationCounts:
     """Count the operations of the 27 transformer layers of the paper's SigLIP model, for one face."""
+    # 4304 is the width of the model's MLP.
     return OperationCounts(products=27 * _count_layer_flop(FACE_TOKENS, FACE_DIM, 4304))
 
 
@@ -98,11 +105,14 @@ def count_whisper_operations(model: str, tokens: float) -> OperationCounts:
         tokens: The number of tokens in the transcript.
     """
     width, num_encoder_layers, num_decoder_layers = WHISPER_DIMENSIONS[model]
+
+    # The encoder runs once, and each decoder layer projects its output to keys and values once.
     fixed_flop = (
         num_encoder_layers * _count_layer_flop(_AUDIO_STEPS, width, 4 * width)
         + num_decoder_layers * 4 * _AUDIO_STEPS * width**2
     )
-    # Each token reads the decoder's weights, and the keys and values of the audio, as float32.
+    # Each token reads the decoder's weights, and the keys and values of the audio, as float32. A layer has 14 width²
+    # such weights: 4 for self-attention, 2 for the query and output of cross-attention, and 8 for the MLP.
     num_values_read = tokens * width * (num_decoder_layers * (14 * width + 2 * _AUDIO_STEPS) + _VOCABULARY_SIZE)
     return OperationCounts(products=fixed_flop + 2 * num_values_read, moved=4 * num_values_read)
 

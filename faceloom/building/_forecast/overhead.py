@@ -31,11 +31,13 @@ REMOTE_LISTING_S_PER_FILE = 0.00028
 LENGTH_S_PER_FILE = 0.003
 """The time to read the duration of a local file."""
 REMOTE_LENGTH_S_PER_FILE = 0.012
+"""The time to read the duration of a remote file, without waiting for its requests."""
 DISPATCH_S_PER_CALL = 0.0027
 """The time of a node's engine per call to a worker. Each piece and each sample takes one call."""
 DEALING_S_PER_BLOCK = 0.057
 """The driver's time to assign a block to a node, on a cluster of several nodes."""
 WRITER_S_PER_GB = 6.1
+"""The time of a writer per GB of the dataset."""
 CLOSING_S_PER_SAMPLE = 0.000057
 """The part of the closing steps that runs in one process at a time."""
 PEOPLE_S_PER_SAMPLE = 0.00013
@@ -49,8 +51,11 @@ LISTS_S_PER_CLIP = 0.00002
 PLACING_S_PER_CLIP = 0.0007
 """The time in tasks per clip of a local export."""
 REMOTE_PLACING_S_PER_CLIP = 0.015
+"""The time in tasks per clip of a remote export, without waiting for its requests."""
 DRIVER_S_PER_STILL = 0.003
+"""The driver's time per still."""
 STILLS_S_PER_LANE = 0.053
+"""The time to search one lane for candidates."""
 STILLS_S_PER_TRY = 0.6
 """The time to examine one candidate for a still."""
 
@@ -77,7 +82,9 @@ NODE_BYTES_PER_S = 1e9
 SOURCE_BYTES_PER_PIXEL = 0.1 / 8
 """The size of compressed footage: 0.1 bits per pixel of each frame."""
 _LISTED_FILES_PER_BLOCK = 10
+"""The number of remote objects that an export lists per block."""
 _LIST_BYTES_PER_CLIP = 145
+"""The bytes that each clip adds to the export's lists of clips, which are uploaded serially."""
 _LANES_PER_STILL = 3
 _TRIES_PER_STILL = 2
 _REQUESTS_PER_LANE = 20
@@ -164,9 +171,14 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
     """
     is_footage_remote = load.fetched_bytes > 0
     num_tasks = min(cores, MAX_CONCURRENT_TASKS)
+
+    # Durations are read by the driver's own subprocesses, or by tasks if there are several nodes and enough unread
+    # files. Computing is limited by the cores, whereas all readers can wait for requests at once.
     num_readers = num_tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _NUM_READERS
     length_s_per_file = (REMOTE_LENGTH_S_PER_FILE if is_footage_remote else LENGTH_S_PER_FILE) / min(num_readers, cores)
     length_s_per_file += is_footage_remote * LENGTH_REQUESTS_PER_FILE * REQUEST_LATENCY_S / num_readers
+
+    # On several nodes, tasks share the listing of a remote folder after its first keys.
     num_serial_keys = min(load.files, _SERIAL_KEYS + load.files / num_tasks) if nodes > 1 else load.files
 
     # Workers are idle during their transfers. An export that is not precut fetches the footage a second time.
@@ -202,9 +214,12 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
 
 def _estimate_closing_s(run_size: RunSize, cores: float) -> float:
     """Estimate the wall-clock seconds of the closing steps."""
+    # The parallel work includes waiting for requests, of which each task makes ``_CONNECTIONS`` at a time.
     parallel_s = run_size.samples * (TASKS_S_PER_SAMPLE + run_size.samples * COPIES_S_PER_PAIR)
     parallel_s += run_size.remote_out * run_size.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_LATENCY_S / _CONNECTIONS
     sample_s = CLOSING_S_PER_SAMPLE + PEOPLE_S_PER_SAMPLE / min(cores, _MAX_PEOPLE_TASKS)
+
+    # The parallel work is divided into at most one task per ``VOLUME_BLOCKS`` consecutive blocks.
     return run_size.samples * sample_s + parallel_s / min(
         cores, _MAX_CLOSING_TASKS, math.ceil(run_size.blocks / VOLUME_BLOCKS)
     )
@@ -213,7 +228,12 @@ def _estimate_closing_s(run_size: RunSize, cores: float) -> float:
 def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
     """Estimate the wall-clock seconds for finding the stills, with at most ``num_tasks`` concurrent tasks."""
     lane_s = STILLS_S_PER_LANE + run_size.remote_out * _REQUESTS_PER_LANE * REQUEST_LATENCY_S
+
+    # With remote footage, each try is assumed to fetch one source file of the mean size.
     try_s = STILLS_S_PER_TRY + run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
+
+    # The people are divided among the tasks. There are at least ``_MIN_TASKS`` if there are so many people, and more if
+    # a task would get too many.
     num_parallel = max(1.0, min(num_tasks, run_size.people, max(_MIN_TASKS, run_size.people / _MAX_PEOPLE_PER_TASK)))
     return run_size.stills * (
         DRIVER_S_PER_STILL + (_LANES_PER_STILL * lane_s + _TRIES_PER_STILL * try_s) / num_parallel
@@ -231,6 +251,8 @@ def _estimate_placing_s(run_size: RunSize, num_nodes: int, num_tasks: float) -> 
             run_size.clips * PLACING_REQUESTS_PER_CLIP / _CONNECTIONS + run_size.blocks * PLACING_REQUESTS_PER_BLOCK
         )
         parallel_s = run_size.clips * REMOTE_PLACING_S_PER_CLIP + num_requests * REQUEST_LATENCY_S
+
+    # A clip that was not cut during curation needs a call to a worker of its own.
     if not run_size.is_precut:
         serial_s += run_size.clips * DISPATCH_S_PER_CALL / num_nodes
     return serial_s + parallel_s / min(num_tasks, run_size.blocks)

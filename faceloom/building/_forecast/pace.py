@@ -63,17 +63,30 @@ def estimate_wall_time(
     """Estimate how long a build takes, and how busy each resource is.
 
     If the pools have more workers than the hardware can hold, the estimate assumes that nodes have joined for them.
+
+    Args:
+        work: The total seconds of one core that each kind of work takes, or of one GPU if the name says so.
+        run: Says how many CPUs and GPUs one worker of each pool reserves. These may be fractions.
+        sizes: The number of workers in each pool.
+        overhead: The time of everything but the workers' computation. Its ``busy_s`` runs concurrently with them, and
+            its ``added_s`` comes on top.
     """
     pools = (sizes.face, run.face.gpus), (sizes.flow, run.flow.gpus), (sizes.measure, run.measure.gpus)
     # A worker uses one GPU at most, and Ray fills one GPU after the other.
     face_gpus, flow_gpus, measure_gpus = (
         num_workers * min(1.0, gpus_per_worker) for num_workers, gpus_per_worker in pools
     )
+
+    # Whisper runs on the measure workers' GPUs, or else on the face workers'. Each load is a pair (seconds, GPUs): for
+    # flow, for Whisper, and for both together.
     whisper_gpus = measure_gpus or face_gpus
     gpu_s = work.flow_gpu_s + work.whisper_gpu_s
     gpu_loads = (work.flow_gpu_s, flow_gpus), (work.whisper_gpu_s, whisper_gpus), (gpu_s, flow_gpus + whisper_gpus)
 
     num_cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
+
+    # Whisper's GPU time counts for the face workers too. Work that is done per sample cannot occupy more workers than
+    # there are samples.
     face_s = work.face_s + work.whisper_gpu_s
     max_parallel = max(1.0, work.samples)
     # Without a flow pool, the face workers do its work too.
@@ -85,6 +98,7 @@ def estimate_wall_time(
         FACE: face_s / sizes.face,
         FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, max_parallel) if sizes.flow else 0.0,
         MEASURE_WORKERS_LABEL: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
+        # One worker processes a whole piece, so curation takes at least as long as the longest one.
         LONGEST_PIECE_LABEL: face_s * footage.longest_s / footage.seconds,
         **overhead.busy_s,
     }

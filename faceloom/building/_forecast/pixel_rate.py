@@ -27,6 +27,9 @@ def read_pixel_rate(path: str) -> float | None:
     try:
         with ExitStack() as stack:
             source: Any = location(path)
+
+            # A *composite* is a playlist or a sequence of numbered frames, and its first file stands for all. The path
+            # of a sequence ends in its frame rate, so only the size of one frame has to be read.
             if is_composite(path):
                 from faceloom.curation.footage._composite.frames import pack_frame
                 from faceloom.curation.footage._composite.sources import read_first_media
@@ -38,9 +41,10 @@ def read_pixel_rate(path: str) -> float | None:
                     # The form of a packed frame is (codec, width, height).
                     return math.prod(packet_and_form[1][1:]) * pattern_and_fps[1] if packet_and_form else None
                 container = _open_stream(io.BytesIO(first_media))
-            elif split_member_path(path):
+            elif split_member_path(path):  # The video is inside an archive.
                 container = _open_stream(stack.enter_context(source.open("rb")))
             elif is_remote(source):
+                # Fetch only the byte ranges that the demuxer reads. ``plain`` asks a web server not to compress them.
                 file = stack.enter_context(
                     source.fs.open(source.path, "rb", block_size=_RANGE_BYTES, **plain(source.fs))
                 )

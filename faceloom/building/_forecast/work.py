@@ -2,6 +2,10 @@
 
 *Face workers* analyse the footage and cut a sample from each accepted *window* (run of frames). *Flow workers* add RAFT
 flow and SigLIP face tokens. A *measure* is a plug-in that scores windows.
+
+``costs`` holds benchmark results in CPU seconds and bytes, for two kinds of build: the paper's ``dataset``, and one
+that exports clips ``for_trainer``. A *target* is such a trainer, and its ``parts`` are the kinds of data that it reads
+per clip.
 """
 
 from collections.abc import Iterator
@@ -82,12 +86,15 @@ def estimate_curation_work(
     Args:
         gpu: The GPU model. It matters only for the workers to which ``config`` assigns GPUs.
     """
+    # Only a build for a trainer has export sizes.
     build_costs = costs.for_trainer if config.export.sizes else costs.dataset
     footage_s = footage.seconds
     sample_yield = estimate_yield(footage, config, build_costs.kept, costs.faces)
     num_samples = sample_yield.samples
     window_s = sample_yield.filled * config.window.frames / config.video.fps
     decoding_s = build_costs.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9
+
+    # The audio cost follows the setting ``sound.measure`` (speech detection and lip sync), and not the kind of build.
     audio_s = (costs.dataset if config.sound.measure else costs.for_trainer).audio_s
     whisper_s, whisper_gpu_s = _estimate_whisper_s(config, window_s, gpu)
     flow_s, flow_gpu_s = _estimate_flow_worker_s(config, gpu, costs, sample_yield)
@@ -119,17 +126,24 @@ def add_export_work(
     Args:
         is_precut: Whether the clips are cut during curation. Otherwise the time for decoding them again is added.
     """
+    # ``options.frames`` lists the clip lengths in ascending order. A clip shrinks with the mean sample, but not below
+    # the shortest length. ``written`` adds the extra frames that some trainers need in order to use that many.
     clip_frames = max(work.filled * target.written(options.frames[-1]), target.written(options.frames[0]))
     num_clips = work.samples
     if options.selection and (take := options.selection.take):
         num_clips = min(num_clips, take.value * target.fps / clip_frames if take.unit == "s" else take.value)
     size = target.sizes_of(options.size)[0] if options.size else (schema.WIDTH, schema.HEIGHT)
+
+    # The clip and its driving video have the export's size, and the video of the face alone has a fixed one.
     pixels_per_frame = area(size) * len(target.parts & {"video", "driver"}) + schema.FACE_SIZE**2 * (
         "face" in target.parts
     )
     gigapixels = num_clips * clip_frames * pixels_per_frame / 1e9
     cost_per_exported_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
     export_s = gigapixels * costs.export_s + cost_per_exported_s * num_clips * clip_frames / target.fps
+
+    # ``MEASURED`` names the parts that are made from landmarks. All but ``landmarks`` itself are videos that have to be
+    # drawn.
     if landmark_parts := target.parts & MEASURED:
         export_s += (
             num_clips
@@ -149,6 +163,8 @@ def estimate_feature_bytes(config: CurationConfig) -> int:
 
 def list_unknown_costs(config: CurationConfig) -> Iterator[str]:
     """Yield a phrase for each enabled model or measure whose cost the forecast does not include."""
+    # These built-in measures count as covered by the benchmark's times, unless a user's own measure has taken the name.
+    # Whisper is estimated separately, if its model is known.
     counted_measures = _list_packaged_measures(config) & {
         "acoustics",
         "backlight",
@@ -185,6 +201,8 @@ def _estimate_flow_worker_s(
     else:
         cpu_s += costs.raft_s * raft_operations.flop / 1e12
 
+    # With ``face.per=shot``, one person's samples in a shot share their tokens, and ``sample_yield.faces`` is the mean
+    # number of passes per sample.
     siglip_passes = (face.encoder == "siglip") * (sample_yield.faces if face.per == "shot" else 1.0)
     if config.run.flow.gpus and face.device != "cpu":
         return cpu_s, gpu_s + siglip_passes * gpu.estimate_seconds(operations.count_siglip_operations())

@@ -38,6 +38,8 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
     """
     window = config.window
     fps = config.video.fps
+
+    # ``footage.lengths_s`` may cover only some of the pieces. The count is scaled up to the whole footage at the end.
     lengths_s = np.array([footage.seconds / footage.pieces]) if footage.lengths_s is None else footage.lengths_s
     piece_frames = np.ceil(np.round(lengths_s * fps, 3))
 
@@ -54,6 +56,7 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
         is_short, num_full_windows + has_partial_window * leftover_frames / window.frames, typical_windows
     )
 
+    # ``window.most`` is the maximum number of samples per piece.
     num_samples = np.minimum(num_windows, window.most)
     if window.per_minute:
         num_samples = np.minimum(num_samples, window.per_minute * np.ceil(lengths_s / 60))

@@ -2,7 +2,11 @@
 
 The candidates are looser thresholds for *rules* (filters), and other clip lengths. The most promising ones are tested
 by *reselecting*: choosing windows again from the stored analysis of some clips. A *recipe* is the set of options that a
-build is made with, and a *measure* is a plug-in that scores windows and adds rules.
+build is made with, and a *measure* is a plug-in that scores windows and adds rules. A *window* is a run of frames that
+becomes a sample.
+
+A build either makes a plain dataset, or also exports clips for the trainer that ``--for`` names (``request.target``).
+``config.export.seconds`` is the duration of such a clip, so it is non-zero only if the build was begun for a trainer.
 """
 
 from collections.abc import Callable, Iterator
@@ -78,7 +82,11 @@ _SHORTER_CLIP_FRACTION = 0.6
 _SHORT_TAKE_FRAMES = 17
 """The suggested minimum length for videos that are too short for a full sample, as in the config ``skyreels_a1``."""
 _GAIN_TEMPLATES = ("about {} more", "up to {} that was not analysed", "perhaps {} more")
-"""The wording for each field of a :class:`GainEstimate`, in order."""
+"""The wording for each field of a :class:`GainEstimate`, in order.
+
+These are the seconds that reselecting has shown to be gained (``sure_s``), those that may pass but lack the analysis
+that would tell (``open_s``), and a guess from the recorded losses if too little was reselected (``untried_s``).
+"""
 
 
 @dataclass(frozen=True, eq=False)
@@ -142,9 +150,15 @@ def _suggest_best_changes(
         """Return the seconds that the change's rules have rejected, counting each person separately."""
         return sum(reason.full_seconds for reason in result.reasons if reason.name in change.rules)
 
+    # ``seconds_in`` is the duration of all footage, ``seconds_out`` that of the kept footage, and ``reasons`` has the
+    # losses.
     min_gain_s = _MIN_GAIN_FRACTION * result.seconds_in
+
+    # A recovered recipe has only placeholders for the user's own measures, so this run's measures are preferred.
     recipe = recover_recipe(request.dataset, config)
     recipe = replace(recipe, measures=request.measures or recipe.measures)
+
+    # ``--frames auto`` lets the clips have several lengths. If it applies, no single shorter length is tried.
     auto_changes = list(_iter_auto_length_change(recipe, config))
     candidates = [
         *_list_looser_limits(recipe, config, steps),
@@ -165,6 +179,8 @@ def _suggest_best_changes(
         result.seconds_in,
         min(work_s, _MAX_WORK_S),
     )
+
+    # Keep a change if any of its three estimates is worthwhile, unless reselecting has shown a loss.
     gains = {
         change: gain
         for change, gain in zip(tried_changes, estimates, strict=True)
@@ -183,6 +199,9 @@ def _suggest_best_changes(
             for template, seconds in templates_and_seconds
             if seconds > min_gain_s
         )
+
+        # ``full_seconds`` counts simultaneous people separately and ``seconds`` does not. Mention this if it makes a
+        # difference.
         counts_each_person = sum_lost_s(change) > min_gain_s + sum(
             reason.seconds for reason in result.reasons if reason.name in change.rules
         )
@@ -230,6 +249,9 @@ def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int)
     """Yield a change for each adjustable threshold, including those of added measures, loosened by ``steps`` steps."""
     rules = rules_under(config)
     fixed_prefixes = tuple(f"measures.{name}." for name in _list_packaged_measures(config) & _FIXED_MEASURES)
+
+    # The rules of added measures follow the built-in ``RULES``. Such a rule can be loosened if its threshold is a plain
+    # setting, whose key is ``threshold.path``.
     rules_by_measure_setting = {
         rule.threshold.path: (rule.name,)
         for rule in rules[len(RULES) :]
@@ -240,6 +262,8 @@ def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int)
             continue
         factor = (_ANGLE_LOOSENING_FACTOR if key.endswith("_deg") else _LOOSENING_FACTOR) ** steps
         is_upper_limit = next(rule.at_most for rule in rules if rule.name == rule_names[0])
+
+        # Raise an upper limit or reduce a lower one, and round it to two significant digits.
         override = f"{key}={float(f'{value * factor if is_upper_limit else value / factor:.2g}'):g}"
         with suppress(UserError):  # The new value may be outside the range that the setting accepts.
             query = ReselectionQuery(reconfigured(config, None, [override]), frozenset(rule_names))
@@ -252,6 +276,8 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
     """Yield the suggestion to build again for the trainer, if this build was begun without ``--for`` and its export
     lacks samples.
     """
+    # There is nothing to suggest without an export, if the build was begun for the trainer, or if the user has limited
+    # the number of clips (``selection``).
     if result.exported is None or config.export.seconds or request.selection:
         return
     if result.exported < SampleTable(request.dataset).count():
@@ -259,9 +285,13 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
         recipe = replace(
             request.recipe, overrides=original_recipe.overrides, measures=request.measures or original_recipe.measures
         )
+
+        # If the trainer can mix clips of different lengths, allow several unless the user has chosen the length.
         if target_of(str(request.target), request.fps).loader.several_lengths:
             recipe = override_recipe(recipe, frames=request.frames or AUTO)
         yield f"try:  this build was begun without --for; one that cuts and crops for {request.target} may export more:"
+
+        # The last argument picks a folder name that the other suggestions have not used.
         command = format_rebuild_command(
             request.footage, request.out, recipe, list_rebuild_options(request, recipe), _MAX_CHANGES_SHOWN
         )

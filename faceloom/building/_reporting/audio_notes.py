@@ -27,6 +27,9 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
     reason_by_source: dict[str, str] = {}
     num_amplified = 0
     max_gain_and_source = (0.0, "")
+
+    # The ledger's ``audio_unused`` says why a video's audio file was not used, and ``audio_gain_db`` by how much speech
+    # was amplified. Both are null otherwise. Rows with the outcome ``kept`` are samples.
     for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
         if "audio_unused" not in batch.column_names:
             continue
@@ -62,9 +65,13 @@ def describe_music(dataset: Path, config: CurationConfig) -> list[str]:
     """Return a note if some samples have music, whether the build or a later ``faceloom measure`` detected it, or an
     empty list.
     """
+    # The *measure* (scoring plug-in) that detects music is either in the build's settings, or was added later with a
+    # record of its own.
     added_measure = find_measure(dataset, ACOUSTICS_MEASURE)
     if added_measure is None and ACOUSTICS_MEASURE not in config.measures:
         return []
+
+    # The note is cached in the dataset until its clips or the added measure's checksum change.
     return memoise_in_catalogue(
         dataset, "music", lambda: [*_iter_music_note(SampleTable(dataset))], added_measure and added_measure.checksum
     )
@@ -74,6 +81,8 @@ def _iter_music_note(table: SampleTable) -> Iterator[str]:
     """Yield a note with the number of stored samples that have music, if there are any."""
     if MUSIC_COLUMN not in table.schema.names or not pa.types.is_floating(table.schema.field(MUSIC_COLUMN).type):
         return
+
+    # The scope ``stored`` includes the samples that training leaves out, such as those dropped in review.
     batches = table.iter_batches([MUSIC_COLUMN], "stored")
     if num_with_music := sum(len(batch.filter(pc.field(MUSIC_COLUMN) > MIN_MUSIC_SCORE)) for batch in batches):
         yield (

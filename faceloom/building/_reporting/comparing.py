@@ -59,6 +59,10 @@ def compare_builds(dataset: Path, earlier: Path) -> dict[str, Any]:
         old_record = DatasetRecord.load(earlier)
         new_record = DatasetRecord.load(dataset)
         count_changes = partial(_count_changes, dataset, earlier)
+
+        # The counts are cached in the new dataset, under a name for each earlier one. They are outdated when the
+        # earlier dataset's table of results (``ledger``, a list of hashes) changes, or when it records another change.
+        # An unfinished dataset has no such hashes yet, so its counts are not cached.
         cache_dependencies = [old_record.ledger, len(old_record.revisions) + len(old_record.history)]
         cache_name = f"compared_{hash_texts(pa.array([identity['dataset']]))[0]:x}"
         counts = (
@@ -86,6 +90,8 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
         return
 
     overridden_keys = [override.partition("=")[0] for override in overrides]
+
+    # List the user's settings first. Within each group, those that are None or missing in one build come last.
     settings = sorted(
         comparison["settings"], key=lambda change: (change["setting"] not in overridden_keys, None in change.values())
     )
@@ -102,6 +108,7 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
         if comparison[key]["videos"]
     }
     if comparison["videos"]:
+        # Each of these is a pair (before, now).
         samples, seconds = (
             (comparison[f"{name}_before"], comparison[f"{name}_now"]) for name in ("samples", "seconds")
         )
@@ -127,6 +134,8 @@ def _list_changed_settings(old_record: DatasetRecord, new_record: DatasetRecord)
     """Return the settings that differ between two datasets and may affect a sample. A setting that one lacks is None
     there.
     """
+    # Flatten both configurations to dotted paths. ``EFFECTS`` classifies the settings, and the kind ``nothing`` marks
+    # those that change no result.
     old_values, new_values = (leaves(values(recorded_config(record.config))) for record in (old_record, new_record))
     irrelevant_effects = [effect for effect in EFFECTS if effect.kind == "nothing"]
     return [

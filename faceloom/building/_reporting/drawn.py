@@ -1,4 +1,8 @@
-"""Warn if a build has samples whose faces look drawn or rendered, using the SigLIP face tokens that they already store."""
+"""Warn if a build has samples whose faces look drawn or rendered, using the SigLIP face tokens that they already store.
+
+The score is that of the *measure* (scoring plug-in) ``words``. SigLIP compares the face with captions for drawings
+(``_DRAWN_FACE_PHRASE.text``) and for photographs (``against``), and the score is the softmax probability of the former.
+"""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -33,12 +37,16 @@ def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[st
     """
     if config.face.encoder != "siglip" or config.measures.get("words", {}).get("max_drawn") is not None:
         return
+
+    # The model is a Hugging Face id or a folder. Its tokenizer file shows whether the text tower is there.
     model = config.face.siglip_model
     if not ((hub.is_id(model) and hub.cached(model)) or Path(model)).joinpath("tokenizer.json").is_file():
         return
     try:
         record = DatasetRecord.load_complete(dataset)
         embeddings_path = config.weights.locate("drawn_captions")
+
+        # The result is cached in the dataset. The dataset's checksum changes when samples are added or removed.
         is_drawn_by_id = memoise_in_catalogue(
             dataset, "drawn", lambda: _classify_samples(dataset, record, model, embeddings_path), record.checksum
         )
@@ -78,6 +86,7 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
         embeddings_path: That model's embeddings of the captions that are compared, by text and multiplied by its logit
             scale. ``bench.drawn`` writes this file.
     """
+    # For any other model there are no stored caption embeddings, so the whole measure is loaded.
     if not (_is_paper_model(model) and (folder := hub.cached(model))):
         words_measure = Words(model=model)
         words_measure = words_measure.using(words_measure.load("cpu"))

@@ -7,6 +7,10 @@ is then extrapolated to the other losses, and to the whole footage.
 
 A loss is *within reach* if the ledger suggests that it would pass under the new settings. The *census* is the sparse
 face detection that precedes tracking.
+
+A *query* holds the new settings (``config``) and the names of the ``rules`` that they loosen. Its ``rules`` are None
+for another change, such as of the clip length. A stretch's ``value`` is what its rule measured, and its ``lane`` is the
+number of the tracked face, or None if it has none.
 """
 
 from collections import defaultdict
@@ -123,6 +127,8 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
     clips_by_part = pick_random_blocks(dataset, parts, _LEDGER_S)
+
+    # If only some parts were read, scale their gain up to the whole footage.
     scale = 1.0 if len(clips_by_part) == len(parts) else footage_s / sum(map(_count_footage_s, clips_by_part.values()))
     losses_by_query = [_list_losses(clips_by_part, query_index, query) for query_index, query in enumerate(questions)]
 
@@ -137,9 +143,12 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
 
     totals_by_query = [ReselectionTotals() for _ in questions]
     analysed_parts = set(list_analysed_parts(dataset))
+
+    # Footage that was removed for good (*taken down*) would give no samples in a new build.
     taken_down = kept_out(dataset)
     for (part, query_index), row_indices in rows_to_reselect.items():
         block = ReselectionBlock(part, clips_by_part[part].take(row_indices), part in analysed_parts)
+        # `reselect_block` returns (totals, samples) for each query, and there is only one query here.
         totals_by_query[query_index].add(
             reselect_block(dataset, block, [replace(questions[query_index], each_person=True)], taken_down)[0][0]
         )
@@ -163,6 +172,10 @@ def _extrapolate_gain(
     weight, tried_weight = (sum(loss.weight for loss in group) for group in (losses, tried_losses))
     if tried_weight <= _MIN_TRIED_FRACTION * weight:
         return GainEstimate(0.0, 0.0, sum(loss.likely_s for loss in losses))
+
+    # Footage that was never analysed cannot show a sure gain, so it is left out of the factor by which ``gain_s``, the
+    # net gain in the reselected clips, is scaled. If too little of the analysed losses was tried, the gain is not
+    # scaled at all.
     unseen_s, tried_unseen_s = (sum(loss.unseen_s for loss in group) for group in (losses, tried_losses))
     analysed_weight = weight - unseen_s
     tried_analysed_weight = tried_weight - tried_unseen_s
@@ -176,6 +189,9 @@ def _extrapolate_gain(
             else 1
         ),
     )
+
+    # ``totals.open_s`` is the reselected footage whose outcome the analysis cannot predict. Scale it up, but count at
+    # least the unanalysed footage that was not tried. Both gains together cannot exceed what was lost.
     open_s = max(totals.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
     return GainEstimate(sure_s, min(lost_s - sure_s, open_s), 0.0)
 
@@ -192,9 +208,12 @@ def _list_losses(
     is_in_reach = _make_reach_test(query)
     for part, rows in clips_by_part.items():
         for row_index, row in enumerate(rows.to_pylist()):
+            # A photo's stretch is recognised by its nominal duration. No setting turns it into a sample.
             stretches = [stretch for stretch in row.get("stretches") or () if stretch["t1_s"] != PHOTO_DURATION_S]
             kept_stretches = [stretch for stretch in stretches if stretch["outcome"] == "kept"]
             lost_stretches = [stretch for stretch in stretches if rules is None or stretch["rule"] in rules]
+
+            # Count only the lost time that the kept stretches do not cover as well.
             if lost_s := round(
                 _count_stretch_s([*kept_stretches, *lost_stretches]) - _count_stretch_s(kept_stretches), 3
             ):
@@ -230,6 +249,8 @@ def _make_reach_test(query: ReselectionQuery) -> Callable[[Stretch], bool]:
     def is_in_reach(stretch: Stretch) -> bool:
         rule = stretch["rule"]
         value = stretch["value"]
+
+        # For the rules about being too short, the value is a duration in seconds. N frames span N - 1 intervals.
         if query.rules is None:
             is_long_enough = (value or 0.0) * config.video.fps >= config.window.min_frames - 1
             return bool(rule == LEFTOVER_REASON or (rule in _TOO_SHORT_RULES and is_long_enough))

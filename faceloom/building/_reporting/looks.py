@@ -1,6 +1,9 @@
 """Write the summary's notes on image quality: ungraded colour, distorted faces, uneven motion and generated footage.
 
 Each function reads the *ledger*, the dataset's table of per-clip results, and raises :class:`UserError` if it cannot.
+Its rows with the outcome ``kept`` are the samples. The column ``picture_face_stretch`` is a face's width over its
+height, relative to the average face, and ``GENERATED_STATISTIC`` is 1 if the source file's metadata declares it as
+generated.
 """
 
 from collections.abc import Callable, Iterator
@@ -85,7 +88,8 @@ def describe_uneven_motion(dataset: Path, export: ExportConfig) -> Iterator[str]
 
     def is_uneven(source_fps: np.ndarray) -> np.ndarray:
         step = source_fps / export.fps
-        # Each step advances a whole number of source frames, and this fraction of them is rounded up.
+        # Each step advances a whole number of source frames, and this fraction p of the steps is rounded up. Their
+        # standard deviation is therefore sqrt(p (1 - p)), and their mean is `step`.
         rounded_up_fraction = step % 1
         return np.asarray(
             (step > 1) & (np.sqrt(rounded_up_fraction * (1 - rounded_up_fraction)) > _MAX_STEP_VARIATION * step)

@@ -1,4 +1,10 @@
-"""Assemble the summary that is printed at the end of a build, from the results of its steps."""
+"""Assemble the summary that is printed at the end of a build, from the results of its steps.
+
+A build makes a dataset, whose samples are stored in tars. With ``--for`` (``request.target``), it also exports clips
+for that trainer. ``--reuse`` names earlier builds whose work is reused. A *measure* is a plug-in that scores or
+transcribes samples. :func:`memoise_in_catalogue` caches a result in the dataset under a name, until the dataset's clips
+or the optional last argument change.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -59,7 +65,13 @@ def count_yield(
         reused: The datasets of ``--reuse``, with which this one is compared.
     """
     table = SampleTable(request.dataset)
+
+    # This updates the inventory (the record of the dataset's contents) and the card. It returns a note if the plain
+    # tars differ from what training gets.
     tar_notes = record_contents(table, exported=request.target is not None)
+
+    # ``barred`` lists the stored samples that reviewers have dropped, or that were replaced because their clip was
+    # processed again. Only the replaced ones are described here; ``describe_drops`` covers the dropped ones.
     replaced_rows = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
     replaced_notes = (
         [f"note: exports and training leave out {describe_barred(replaced_rows)}"] if len(replaced_rows) else []
@@ -94,6 +106,8 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
 
     dataset = setup.request.dataset
     voice_notes = []
+
+    # Transcripts are made either in a step after curation (``setup.transcripts``), or by a measure during it.
     has_transcripts = setup.transcripts is not None or TRANSCRIPT_MEASURE in setup.config.measures
     if (
         has_transcripts
@@ -118,6 +132,8 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
     )
     visual_notes = [*image_notes, *describe_drawn_samples(dataset, setup.config)]
     audio_notes = [*audio_notes, *describe_music(dataset, setup.config)]
+
+    # The name ``steps`` refers to the uneven steps between frames, not to the build's steps.
     visual_notes += memoise_in_catalogue(
         dataset, "steps", lambda: [*describe_uneven_motion(dataset, setup.config.export)]
     )
@@ -129,6 +145,7 @@ def _describe_other_voices_cached(dataset: Path) -> str | None:
     """Return a phrase that counts the samples with another person's voice, or None if there are none, using the
     dataset's cache.
     """
+    # The speaker measure may have been added after the build. Its checksum then belongs to the cache key.
     added_measure = find_measure(dataset, SPEAKER_MEASURE)
     return memoise_in_catalogue(
         dataset, "voices", lambda: describe_other_voices(dataset), added_measure and added_measure.checksum
@@ -161,6 +178,9 @@ def format_build_summary(
     left_out_lines = [*updated.copies, *totals.drops, *notes.other_voices]
     caption_lines = [*updated.file_notes, *notes.prompts]
     export_lines = [*updated.stills.lines, *updated.exported.report]
+
+    # If the suggested command uses one of the two small model configurations, say that it is not meant for training on
+    # GPUs.
     small_configs = [name for name in ("preview", "stand_in") if next_command.endswith(f"--config {name}")]
     small_model_notes = [
         f"note: {name} is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1"

@@ -1,4 +1,8 @@
-"""Warn if a model would learn something unintended from a dataset, such as the background of one dominant shot."""
+"""Warn if a model would learn something unintended from a dataset, such as the background of one dominant shot.
+
+The *trigger word* is put into every prompt, so that a model learns it as the name of one person. A *still* is a single
+training image. A sample's ``track`` identifies one face in one shot, and its ``source_key`` the video that it is from.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -27,6 +31,8 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
     rows = table.read([name for name in ("source_key", "track", "person") if name in table.schema.names]).to_pylist()
     review_command = f"faceloom review {quote_path(table.sources.root)}"
     trigger = table.sources.captions.trigger
+
+    # Stills get the trigger word too, so their people count, unless the still is left out of training.
     stills = [row for row in resolve_still_decisions(table.sources.root) if not row["left_out"]] if trigger else []
     counts_by_person = Counter(filter(None, (row.get("person") for row in rows + stills)))
     if trigger and len(counts_by_person) > 1:
@@ -40,6 +46,7 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
     if not rows:
         return
 
+    # A sample without a track counts as a shot of its own.
     counts_by_shot = Counter((row["source_key"], row.get("track") or index) for index, row in enumerate(rows))
     counts_by_source = Counter(row["source_key"] for row in rows)
     (source, _), count = counts_by_shot.most_common(1)[0]

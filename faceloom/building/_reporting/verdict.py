@@ -1,6 +1,8 @@
 """Report the end of a build to scripts: whether it has met the user's limits, and its summary as JSON.
 
-The *yield* is the fraction of the footage's seconds that became samples.
+The *yield* is the fraction of the footage's seconds that became samples. ``result`` counts the clips of the footage,
+each of which is kept, rejected by a filter, or failed with an error. ``exported`` counts the clips that were written
+for a trainer, and its ``clips`` is None if there is no export.
 """
 
 import logging
@@ -63,10 +65,14 @@ def report_build_verdict(
     breaches = list(limits.list_breaches(result, exported))
     failure = describe_failure(result)
     totals = _count_totals(result, exported)
-    # Unlike ``failure``, this line names no source, so a takedown need not erase it.
+    # ``failure`` says why the build as a whole has failed, and may name a source file. The logged line names none, so a
+    # takedown (the removal of a source and its traces) need not erase it. ``_JSON_ONLY`` keeps the line out of the
+    # human-readable log.
     faults = ["there is no sample"] * bool(failure) + breaches
     message = f"build failed: {'; '.join(faults)}" if faults else "build complete"
     logger.log(logging.ERROR if faults else logging.INFO, "%s", message, extra=totals | _JSON_ONLY)
+
+    # Each reason says why some footage or photos were lost: because of a filter, for example, or an error.
     reasons = [asdict(reason) for reason in (*result.reasons, *result.photo_reasons)]
     paths = {"manifest": result.manifest, "dataset": result.dataset, "audit": result.audit, "export": result.export}
     return {
@@ -82,6 +88,7 @@ def report_build_verdict(
 
 def _count_totals(result: BuildResult, exported: ExportSummary) -> dict[str, Any]:
     """Return the build's counts as JSON values, for both the log and ``build --json``."""
+    # ``left_out`` counts the samples that were not exported. ``estimated`` says whether the seconds are only estimates.
     export = {"clips": exported.clips, "left_out": exported.left_out, "failed": exported.failed}
     return {
         "videos": result.videos,

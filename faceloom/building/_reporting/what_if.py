@@ -3,6 +3,8 @@ give.
 
 The *analysis* holds the shots and face tracks of the footage, so the windows (runs of frames that become samples) can
 be selected again from it. The *ledger* is the table of per-clip results, from which simpler questions are answered.
+A *recipe* is the set of command-line options of a build, such as ``--for`` (``target``), from which its settings
+follow.
 """
 
 from dataclasses import dataclass
@@ -72,6 +74,9 @@ def predict_rebuild(
     if not (changes_export or asked.config or asked.overrides or samples):
         return None
 
+    # A dataset in a build folder has a manifest beside it, and also an export if it was built for a trainer
+    # (``export.seconds`` is then not 0). Its recipe can then be recovered. For any other dataset, plain overrides are
+    # applied directly to its recorded settings.
     outputs = BuildOutputs.from_dataset(dataset)
     recipe = None
     is_build = outputs.manifest is not None and (outputs.export is not None or not old_config.export.seconds)
@@ -84,7 +89,9 @@ def predict_rebuild(
         reconfigured(old_config, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, old_config)
     )
 
-    # The analysis applies only if long clips are split into the same pieces, and shots are filled with windows.
+    # The analysis is stored per *piece*, a part of a long clip, so it applies only if clips are split into the same
+    # pieces. A ``piece_frames`` of 0 sets no exact length. Shots must also be filled with windows, as opposed to taking
+    # only a clip's best windows.
     has_same_pieces = config.video.piece_s == old_config.video.piece_s and config.video.piece_frames in (
         0,
         old_config.video.piece_frames,
