@@ -3,6 +3,9 @@
 These are the transformer, the projector of face tokens (the embedding of the portrait's face), the guider that encodes
 landmark drawings, the VAE and the SigLIP image encoder. An *adapter* is a set of LoRA weights that is merged into the
 model.
+
+A :class:`Found` holds the folders of a checkpoint's parts, and in ``trained_on`` the input format of the model. The
+*codec* turns frames into latents and back: it is a VAE, or ``pixels`` for small test models, which need none.
 """
 
 from pathlib import Path
@@ -49,6 +52,8 @@ def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
 
 def _load_model_with_adapter(checkpoint: Found, adapter: Path) -> PortraitModel:
     """Load the checkpoint's model and merge an adapter into it, after checking that the adapter was trained on it."""
+    # The adapter's export record holds its training configuration, and under ``BASE`` the hash of the weights that it
+    # was trained on.
     record = read_json(adapter / EXPORT_RECORD)
     adapter_weights = read_adapter(adapter)
     config = TrainConfig.model_validate(record["config"])
@@ -61,7 +66,12 @@ def _load_model_with_adapter(checkpoint: Found, adapter: Path) -> PortraitModel:
 def _load_base_model(checkpoint: Found) -> PortraitModel:
     """Load the checkpoint's transformer, face projector and guider, without any adapter."""
     transformer_config = read_json(checkpoint.folder / "transformer" / CONFIG)
+
+    # The defaults are the height and width of the latents of a 480×720 frame.
     latent_grid = (transformer_config.get("sample_height", 60), transformer_config.get("sample_width", 90))
+
+    # Training's model builder is reused, with the checkpoint as its initial weights. ``preview`` selects the small CPU
+    # model of ``--config preview``, which has another structure.
     scratch_config = ScratchConfig(preview=checkpoint.trained_on.is_preview)
     model_config = ModelConfig(init=str(checkpoint.folder), guider=str(checkpoint.guider), scratch=scratch_config)
     try:

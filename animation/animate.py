@@ -156,8 +156,8 @@ class Prepared:
     sound: bool
     notes: tuple[str, ...]
     _is_sample: bool = False
-    """Whether the pair comes from a held-out dataset, and so gets the timing of training (see
-    :mod:`faceloom.animation.windows`).
+    """Whether the pair is an evaluation sample from a held-out dataset. As in training, the portrait then takes the
+    place of driving frame 0, instead of preceding it (see :mod:`faceloom.animation.windows`).
     """
 
 
@@ -174,6 +174,8 @@ def prepare(
         UserError: If an input is unusable, an output cannot be written, or memory runs out. The message names the
             remedy, and the file if one is at fault.
     """
+    # Check the outputs before the slow work. ``refuse_foreign`` rejects a path that is one of the inputs, or that holds
+    # a non-empty file other than a video of Faceloom's.
     for path, option in ((pair.out, "out"), (pair.side_by_side, "side-by-side")):
         if path is not None:
             check_writable(path, option)
@@ -187,12 +189,18 @@ def prepare(
     fps = min(config.fps or model.fps, model.fps)
     driving = read_driving_video(pair.driving, fps, reader, lambda num_done, total: report(FINDING, num_done, total))
     inertia = model.inertia if config.inertia is None else config.inertia
+
+    # ``travels`` says that the model was trained on drawings in which the head changes its position and size, as the
+    # driving head does. For other models, the head stays where it is in the portrait.
     has_head_translation = _has_trait(model, "travels")
     points_px, num_faceless_frames = drive(
         portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils, has_head_translation
     )
 
     notes = [*portrait.notes, *([driving.note] if driving.note else []), *driving._cut_notes]
+
+    # Relative motion measures head turns from the first driving frame, so tell the user if a later frame matches the
+    # portrait's pose much better.
     if config.motion == "relative":
         notes += describe_start_pose(pair.driving, driving.record, portrait.record, fps, reader)
     if num_faceless_frames:
@@ -243,9 +251,14 @@ def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConf
         **timing_kwargs,
     )
 
-    # If the black side bars had no weight in the loss, the model may have drawn anything there.
+    # A narrow portrait is padded with black side bars, and `valid_x0x1` are the canvas columns between them. If the bars
+    # had no weight in the loss, the model may have drawn anything there.
     if _has_trait(model, "ignores_bars"):
         frames = _blacken_bars(frames, *portrait.window.valid_x0x1)
+
+    # The model made its frames at ``driving.fps``. ``places`` gives each output frame's fractional index among them.
+    # The driving video is then resampled too, because the writer takes the frame rate and the side-by-side frames from
+    # it.
     if config.fps is not None and config.fps > driving.fps:
         frames = interpolated(frames, places(driving, config.fps))
         driving = at_rate(driving, config.fps)

@@ -46,6 +46,9 @@ class Studio:
         self.folder = folder
         self._checkpoint = checkpoint
         self._config = config
+
+        # An `Apart` creates its handler (`Previewer` or `Maker`) in a child process on the first request, and `ask`
+        # waits for the handler's answer. A child that crashes or misses the deadline is replaced for the next request.
         self._previewer: Apart[PreviewAsk, Preview] = Apart(Previewer, folder, deadline_s=config.app.preview_deadline_s)
         self._maker: Apart[AnimateAsk, Any] = Apart(Maker, checkpoint, config, folder, deadline_s=config.app.deadline_s)
 
@@ -117,6 +120,8 @@ class Studio:
             f"{animation.width}×{animation.height} px, {'with' if animation.sound else 'without'} audio; "
             f"made in {duration(animation.took_s)} with seed {animation.seed}.{notes}"
         )
+
+        # A toy model is too small to draw good faces, and ``described`` is the warning that says so.
         checkpoint = find_checkpoint(self._checkpoint, config.load.siglip_model, config.load.adapter)
         if checkpoint.is_toy:
             summary += f"\n\n**Note:** {checkpoint.described}."
@@ -139,7 +144,11 @@ class Studio:
 
 
 def page(studio: Studio, config: AnimateConfig) -> Any:
-    """Build the page and connect its events to ``studio``. Return it as ``gradio.Blocks``."""
+    """Build the page and connect its events to ``studio``. Return it as ``gradio.Blocks``.
+
+    The CSS class ``told`` marks status text, and ``amiss`` makes it red for an error. Each upload is previewed when it
+    changes, and the button is enabled only while both previews have succeeded.
+    """
     import gradio as gr
 
     limits = config.app
@@ -242,6 +251,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
         event_options: dict[str, Any] = {"preprocess": False, "api_visibility": "private"}
         preview_handlers = {"portrait": look_at_portrait, "driving": look_at_driver}
         for kind, handler in preview_handlers.items():
+            # The portrait's preview outlines the animated crop, so it is also redone when ``stitch`` changes.
             triggers = [inputs[kind].change, *([stitch.change] if kind == "portrait" else [])]
             gr.on(
                 triggers,
@@ -271,6 +281,9 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
 @contextmanager
 def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Iterator[str]:
     """Serve the app for the duration of a ``with`` block, and yield its URL.
+
+    Uploads and results are kept in a temporary folder. The middleware :class:`Gate` closes those of Gradio's routes
+    that the page does not need.
 
     Raises:
         UserError: If Gradio is not installed, or the server cannot start.

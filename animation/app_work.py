@@ -2,7 +2,8 @@
 
 This code decodes users' uploads, so it runs in processes that are separate from the server (see
 :mod:`faceloom.animation.upload_process`). A portrait is *stitched* if only a crop around its face is animated, and then
-blended back into the image.
+blended back into the image. A landmark *record* holds a face's landmarks in ``points``, ``[T, 478, 3]``, with x and y
+as fractions of the image's width and height.
 """
 
 import secrets
@@ -106,6 +107,7 @@ class Previewer:
             # Search beyond the first frame, because many videos begin with a fade or a title.
             frame_indices = sample_indices(video_info.pts_s, _SEARCH_FPS)[:_MAX_SEARCH_FRAMES]
             for index, frame in zip(frame_indices.tolist(), FrameReader(video_info).frames(frame_indices), strict=True):
+                # ``still`` returns the landmarks of one image, and raises if it finds no face.
                 try:
                     record = self._reader.still(frame)
                 except UserError:
@@ -113,6 +115,8 @@ class Previewer:
                 time_s = float(video_info.pts_s[index] - video_info.pts_s[0])
                 time_phrase = "in the first frame" if index == 0 else f"at {time_s:.1f} s"
                 audio_phrase = "with audio" if video_info.has_audio else "without audio"
+
+                # ``duration_s`` ends where the last frame starts, so add the length of that frame.
                 length_s = video_info.duration_s + (1 / video_info.fps if video_info.fps else 0)
                 return marked(frame, record, None), (
                     f"Face found {time_phrase}. The video is {length_s:.1f} s long, {size_of(frame)}, {audio_phrase}."
@@ -201,5 +205,8 @@ def _get_animated_region(portrait: Portrait) -> Box | None:
     if not portrait.stitched:
         return None
     window = portrait.window
+
+    # The crop window of a narrow image extends beyond its sides. ``shown`` is the range of columns that lie in the
+    # image.
     x0, x1 = window.shown
     return Box(x0, window.y, x1, window.y + window.h)

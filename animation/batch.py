@@ -5,7 +5,8 @@ pair's row to the table of results. The table is therefore correct at any moment
 resumed.
 
 :mod:`faceloom.runtime.engine` makes the calls to the workers, and handles lost workers and deadlines. It commits work
-in *blocks*, and here each pair is a block of its own.
+in *blocks*, and here each pair is a block of its own. A worker is *lost* if it dies, misses its deadline or raises an
+error, such as running out of memory. The engine then retries the pair, and *gives it up* after repeated losses.
 """
 
 import json
@@ -97,8 +98,9 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
     config = _make_model_paths_absolute(config)
 
     sample_flags = [is_sample_file(row.portrait) and is_sample_file(row.driving) for row in rows]
-    # Pairs from a held-out dataset get the timing of training (see `faceloom.animation.windows`). A batch that has
-    # begun keeps its timing, so that its scores are not a mix of two.
+    # Evaluation samples from a held-out dataset, which are recognised by their paths, get the timing of training: the
+    # portrait takes the place of driving frame 0 instead of preceding it (see `faceloom.animation.windows`). A batch that
+    # has begun has recorded settings, and keeps its timing, so that its evaluation scores are not a mix of two.
     if (_read_settings(folder) or {"timed_as_samples": any(sample_flags)}).get("timed_as_samples"):
         output_settings["timed_as_samples"] = True
         rows = [replace(row, _is_sample=is_sample) for row, is_sample in zip(rows, sample_flags, strict=True)]
@@ -115,7 +117,11 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
 
 
 def _restore_keep_look(config: AnimateConfig, folder: Path) -> AnimateConfig:
-    """Return the settings with the ``keep_look`` of the batch that has begun in the folder, unless the user has set it."""
+    """Return the settings with the ``keep_look`` of the batch that has begun in the folder, unless the user has set it.
+
+    ``portrait.keep_look`` changes how a portrait is cropped and blended, so all videos of a batch must agree on it. It
+    is on by default, but is recorded only if it is on, so recorded settings without it mean False.
+    """
     saved_portrait_settings = _read_settings(folder).get("portrait")
     if not saved_portrait_settings or "keep_look" in config.portrait.model_fields_set:
         return config
@@ -194,11 +200,23 @@ def _check_overwrites(plan: BatchPlan) -> None:
     input_paths = {path.resolve() for row in plan.rows for path in (row.portrait, row.driving)}
     for row in plan.left:
         out = row.pair(plan.folder).out
+
+        # ``refuse_foreign`` compares the output with each of ``inputs`` on disk. The set has already answered that
+        # question, so pass the output itself if it is an input, which raises the right error.
         refuse_foreign(out, is_video, inputs=[out] if out.resolve() in input_paths else ())
 
 
 class BatchRunner(SinglePoolRunner[Row, Outcome]):
-    """Runs a :class:`BatchPlan` on the Ray cluster that this process is connected to."""
+    """Runs a :class:`BatchPlan` on the Ray cluster that this process is connected to.
+
+    The engine calls :meth:`identity` and :meth:`given_up`, and through the base class :meth:`_commit`. The base class
+    also provides ``_watch``, a context manager that holds the lock file and supervises the run, and counts successful
+    pairs under ``_label``.
+
+    Args:
+        workers: The initial number of workers.
+        report: Called to display the progress.
+    """
 
     _label = "animated"
 
@@ -234,6 +252,9 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
     def given_up(self, row: Row, _outcome: Outcome | None, loss: Loss) -> Outcome:
         """Return the failed outcome of a pair that the engine has given up because workers were lost on it."""
         remedies = dict(_REMEDIES)
+
+        # ``loss.error`` names how the last worker was lost, and ``loss.told`` is its message. An out-of-memory message
+        # ends with the settings that need less memory, which become the advice.
         if loss.error == OutOfMemoryError.__name__:
             remedies[loss.error] = OutOfMemoryError(loss.told).remedy
         return self._make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))
@@ -260,6 +281,9 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
         folder = str(plan.folder)
         blocks = ((block_index, [row]) for block_index, row in enumerate(plan.left))
         get_pool_size = partial(batch_pool_size, plan.config)
+
+        # ``animation`` is the name of the pool, and ``animate`` the method of a worker that is called with each pair.
+        # ``files`` lists the files that a worker opens for a pair.
         return self._make_single_pool_engine(
             "animation",
             blocks,

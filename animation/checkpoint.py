@@ -7,6 +7,10 @@ written by ``faceloom export``. The checkpoints of a training run must be export
 - The *codec* turns images into latents and back. It is a VAE, or ``pixels`` for small test models.
 - *Face tokens* are the embedding of the portrait's face, usually from SigLIP's vision encoder (its *tower*).
 - An *adapter* is a set of LoRA weights that was trained on top of a checkpoint.
+- An export's *record* is its ``faceloom.json``, which holds the training configuration. The release has none.
+- SMIRK is the landmark backend that fits a 3D head model (FLAME).
+- The drawing *mode* says how training drew the landmarks. With ``self`` and ``first``, each frame's face is drawn where
+  it is, and ``first`` also takes frame 0 as the portrait. With the others, the head keeps the portrait's place and size.
 """
 
 import hashlib
@@ -202,6 +206,8 @@ def find_checkpoint(
         raise UserError(f"{folder} lacks vae/, which decodes latents to frames; {REMEDY}")
 
     scheduler_config = read_json(_require_file(folder, "scheduler/scheduler_config.json", "the noise schedule"))
+
+    # In diffusers' ``model_index.json``, each part is a pair ``[library, class name]``.
     index_path = folder / "model_index.json"
     if index_path.is_file():
         scheduler_entry = read_json(index_path).get("scheduler")
@@ -251,6 +257,8 @@ def _choose_siglip(checkpoint: Found, requested_model: str | None) -> str:
     Raises:
         UserError: If the recorded weights cannot be found, or the requested model has other weights.
     """
+    # A tower is identified by its weights, so any copy of the right ones will do. Without a requested model, the
+    # candidates are the checkpoint's own folders, the local folders that the records name, and the default model.
     bundled_folders = sorted(path.parent for path in checkpoint.folder.glob(f"siglip*/{CONFIG}"))
     record_paths = [folder / EXPORT_RECORD for folder in (checkpoint.adapter, checkpoint.folder) if folder is not None]
     towers_per_record = [read_towers(read_json(path), path) for path in record_paths if path.is_file()]
@@ -363,7 +371,12 @@ def _read_input_format(path: Path) -> TrainedOn:
         config = TrainConfig.model_validate(record["config"])
         drawings = dict(record["drawings"])
         backend = drawings.pop("backend")
+
+        # A model that consists of the release with merged adapters gets the head smoothing and pupil placement of the
+        # release's inference code, unless it was trained in the mode ``first``, whose drawings have neither.
         is_like_release = bool(record.get(_FROM_RELEASE_KEY)) and drawings.get("mode") != "first"
+
+        # Only latents of the codec ``pixels`` can be pooled. The loss weight ``landmarks`` gives black bars no weight.
         return TrainedOn(
             layout=config.data.layout,
             backend=backend,
@@ -391,12 +404,18 @@ def _check_transformer(folder: Path, *, is_export: bool) -> int:
             missing.
     """
     shapes = Weights(folder / "transformer").shapes
+
+    # A plain CogVideoX takes two sets of latent channels, for the noise and the portrait. Ours has a third for the
+    # landmarks.
     num_input_channels = shapes.get("patch_embed.proj.weight", (0, 0))[1]
     if not is_export and num_input_channels == 2 * CHANNELS:
         raise UserError(
             f"{folder} is a plain CogVideoX, which takes neither landmarks nor faces; train it with `faceloom train`, "
             "then export the result and use that"
         )
+
+    # The release's layout stores the face projector inside the transformer, and the diffusers layout in a folder of its
+    # own.
     has_builtin_projector = any(name.startswith("patch_embed.pose_proj.") for name in shapes)
     if not has_builtin_projector:
         _require_file(folder, f"face_projector/{CONFIG}", "the projector of face tokens")

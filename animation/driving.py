@@ -118,6 +118,9 @@ def read_driving_video(
     with naming(path, "driving"):
         video_info = probe(str(path))
         frame_indices = sample_indices(video_info.pts_s, fps)
+
+        # ``iter_frames`` is called once per pass. The first pass counts its frames from 0, and the second continues
+        # from the number of frames.
         progress_offsets = chain([0], repeat(len(frame_indices)))
 
         def iter_frames() -> Iterator[NDArray[np.uint8]]:
@@ -128,6 +131,7 @@ def read_driving_video(
                     report(num_decoded // 2, len(frame_indices))
                 yield frame
 
+        # Creating the selector runs the first pass. In each scene, it chooses the face that is largest for longest.
         face_selector = DrivingFaceSelector(iter_frames, fps, reader)
         record = face_selector.read()
     note = next(iter(face_selector.describe_people(path)), None)
@@ -150,7 +154,8 @@ def drive(
     Args:
         inertia: How much the rotation of SMIRK's head is smoothed (see
             :meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`).
-        robust_pupils: Place SMIRK's pupils with :func:`faceloom.landmarks.smirk_backend.carry_robustly`.
+        robust_pupils: With SMIRK, move each pupil to the position that it has within its eye in the driving video, as
+            SkyReels-A1's inference does (see :func:`faceloom.landmarks.smirk_backend.carry_robustly`).
         travels: With ``relative`` motion, also transfer the head's changes of position and size.
 
     Returns:
@@ -161,18 +166,27 @@ def drive(
     """
     record = driving.record
     has_face = np.asarray(np.isfinite(record.points).all(axis=(1, 2)))
+
+    # ``record.smirk`` holds the parameters of the fitted head model, and is None with the MediaPipe backend.
     if record.smirk is not None and inertia:
         record = replace(record, smirk=record.smirk.steadied(has_face, inertia))
+
+    # ``own`` returns the driving face's landmarks where they are. ``onto`` returns the portrait's landmarks with the
+    # driving expression and head turns, but at the portrait's position and size. Both are normalised to the image.
     if motion == "self":
         _check_same_aspect_ratio(portrait, driving)
         points = backend.own(record)
     else:
         points = backend.onto(record, portrait.record)
 
+    # Map each frame to the frame with a face that stands in for it, and convert to canvas px in chunks, which keeps the
+    # intermediate arrays small.
     source_indices = forward_fill_indices(has_face)
     points_px = np.empty_like(points)
     for chunk in pieces(len(points)):
         points_px[chunk] = portrait.in_canvas(points[source_indices[chunk]])
+
+    # This modifies ``points_px`` in place. ``_face_bounds`` is the part of the canvas within which the face may move.
     if travels and motion == "relative":
         add_head_translation(points_px, record, source_indices, backend, portrait._face_bounds)
     if record.smirk is not None and robust_pupils:
@@ -192,7 +206,7 @@ def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, source
     for target_px, source_index in zip(points_px, source_indices, strict=True):
         source_px = record.points[source_index, :, :2] * frame_size
         for eye in EYES:
-            pupil = eye.iris[0]
+            pupil = eye.iris[0]  # The first landmark of the iris is its centre.
             contour = list(eye.contour)
             pupil_px = carry_robustly(source_px[pupil], source_px[contour], target_px[contour])
             if np.isfinite(pupil_px).all():

@@ -36,6 +36,8 @@ def places(driving: DrivingVideo, fps: int) -> NDArray[np.float64]:
     because a sampled frame was seldom recorded exactly at its regular time. Using its true time keeps the result in
     step with the driving video.
     """
+    # ``driving.shown`` holds the indices of the sampled frames in the file, ``probed.pts_s`` the times of all the
+    # file's frames, and ``start_s`` the first of these.
     regular_times_s = np.arange(len(driving)) / driving.fps
     true_times_s = driving.probed.pts_s[driving.shown] - driving.start_s
     max_shift_s = _MAX_TIME_SHIFT / driving.fps

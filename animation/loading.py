@@ -52,6 +52,8 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
             # Keep the VAE and the guider (the landmark encoder) in the default precision. In float32, they would not
             # fit a GPU of 16 GB.
             torch.nn.ModuleList([pipeline.vae, pipeline.guider]).to(default_dtype)
+
+        # ``blocks`` keeps one transformer block at a time on the GPU, and True one whole model at a time.
         if plan.offload == "blocks":
             _offload_blocks(pipeline)
         elif plan.offload:
@@ -71,9 +73,13 @@ def plan_loading(found: Found, config: LoadConfig, gpu_share: float = 1.0) -> Me
         gpu_share: The fraction of the GPU's memory to plan for.
     """
     sizes = sizes_of(found)
+
+    # The first two arguments are offloading, which needs a GPU, and tiling, for which ``auto`` means off on the CPU.
     if (device := torch_device(config.device, "device")).type == "cpu":
         return MemoryPlan(False, config.tiling is True, sizes, cpu=True, free=memory_bytes())
     free_bytes, total_bytes = torch.cuda.mem_get_info()
+
+    # GPUs below compute capability 8.0 have no fused attention for bf16, so they use fp16.
     dtype = "fp32" if config.dtype == "fp32" else "fp16" if is_old_gpu(device) else "bf16"
     return plan_memory(min(free_bytes, gpu_share * total_bytes), sizes, config.offload, config.tiling, dtype)
 

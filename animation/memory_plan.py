@@ -73,6 +73,9 @@ class MemoryPlan:
         sizes = self.sizes
         # A model that works on pixels in place of VAE latents needs almost no memory for encoding and decoding.
         encode_bytes, decode_bytes = (ENCODE, DECODE[self.tiling]) if sizes.vae else (0.0, 0.0)
+
+        # The sizes are for 16 bits, so they double in float32. SigLIP's size is for float32 already. The three stages
+        # run one after another, so only the largest counts.
         if self.cpu:
             weight_bytes = 2 * (sizes.transformer + sizes.vae + sizes.guider) + sizes.image_encoder
             return weight_bytes + 2 * max(STEP, encode_bytes, decode_bytes)
@@ -87,6 +90,8 @@ class MemoryPlan:
             return _OVERHEAD_BYTES + max(
                 transformer_bytes + sizes.vae + step_bytes, other_weight_bytes + encode_bytes, sizes.vae + decode_bytes
             )
+
+        # Here, offloading is either ``blocks`` or off, and the other models stay on the GPU.
         transformer_bytes *= _RESIDENT_FRACTION if self.offload else 1
         return _OVERHEAD_BYTES + transformer_bytes + other_weight_bytes + max(step_bytes, encode_bytes, decode_bytes)
 
@@ -121,6 +126,9 @@ class MemoryPlan:
         if not smaller_plans:
             device_text = "this machine" if self.cpu else "the GPU"
             return f"the model needs {gib(self.needed)}, and no setting needs less: end other programs on {device_text}"
+
+        # Offer the first and the last of the smaller plans: the one that would be tried first, and the last resort.
+        # They may be the same.
         options_text = ", or ".join(
             f"{plan._settings_text} ({gib(plan.needed)})"
             for plan in dict.fromkeys((smaller_plans[0], smaller_plans[-1]))

@@ -80,6 +80,8 @@ def _iter_audio_blocks(driving: DrivingVideo) -> Iterator[NDArray[np.float32]]:
     """
     if not driving.probed.has_audio:
         return iter(())
+
+    # ``joined`` says that the file consists of several concatenated recordings, each with its own clock.
     return sound_blocks(str(driving.path), driving.start_s, len(driving) / driving.fps, driving.probed.joined)
 
 

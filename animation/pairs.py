@@ -36,8 +36,8 @@ class Row:
     driving: Path
     seed: int
     _is_sample: bool = False
-    """Whether the pair comes from a held-out dataset, and so gets the timing of training (see
-    :mod:`faceloom.animation.windows`).
+    """Whether the pair is an evaluation sample from a held-out dataset. As in training, the portrait then takes the
+    place of driving frame 0, instead of preceding it (see :mod:`faceloom.animation.windows`).
     """
 
     def pair(self, folder: AnyPath) -> Pair:
@@ -60,6 +60,9 @@ def read_pairs(table: AnyPath, seed: int, say: Callable[[str], None] = lambda _n
         UserError: If the table is empty or invalid. The message names the bad line and the remedy.
     """
     table = location(table)
+
+    # ``held`` loads all rows at once, and ``full`` requires every line to have all cells, so that a stray comma in a
+    # path is noticed. ``others`` lists the headings that are not among the known columns.
     input_table = tables.Table(table, _COLUMN_ALIASES, COLUMNS, "--batch", held=True, full=True)
     if input_table.others:
         say(f"{table}: not used: {', '.join(input_table.others)}")

@@ -8,6 +8,11 @@ The transformer is conditioned on three inputs:
 
 A long video is generated in overlapping *windows* of 49 frames, which meet at *seams* (see
 :mod:`faceloom.animation.windows`). The *release* is SkyReels-A1's published weights and inference code.
+
+The model's *layout* says what a window holds: 49 driving frames (``contiguous49``), or the portrait followed by 48
+driving frames (``ref1+48``). The *codec* is a VAE, or ``pixels`` for small test models. These have no VAE, and their
+latents may be average-pooled by the factor ``trained_on.shrink``. One latent cell covers ``CELL`` × ``CELL`` = 8 × 8 px
+before that pooling.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -219,9 +224,11 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             seed: The seed of the noise, which is drawn on the CPU.
             overlap: The minimum number of frames that neighbouring windows share. They may share up to three more (see
                 :mod:`faceloom.animation.windows`).
-            seams: How neighbouring windows are joined.
+            seams: How neighbouring windows are joined. ``faded`` cross-fades their shared latents and frames.
+                ``release`` blends the latents in the middle steps only, and then cuts from one window to the next.
             on_step: Called with the number of finished steps, and the total number over all windows.
-            _is_sample: Whether the input comes from a held-out dataset, and so gets the timing of training.
+            _is_sample: Whether the input is an evaluation sample from a held-out dataset. In the layout ``ref1+48``,
+                the portrait then takes the place of drawing 0, as in training, if there are at most 49 drawings.
 
         Raises:
             UserError: Immediately if an image does not fit the model, or if ``steps`` or ``overlap`` is out of range.
@@ -261,9 +268,13 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         with repeatable_inference():
             face_tokens = self._face_tokens(face).to(device, self.transformer.dtype)
 
+        # ``ties`` remembers the last latents of each window at every step, so that the next window can blend the
+        # latents that they share. With ``faded`` seams, ``begin`` also gives these the same initial noise.
         ties = Ties(seams, steps)
         num_steps_done = 0
         num_steps = steps * len(window_plan)
+
+        # Classifier-free guidance takes two forward passes per step.
         if device.type == "cpu":
             _warn_if_slow_on_cpu(self.transformer, num_steps * (2 if guidance > 1 else 1))
         with self.progress_bar(total=num_steps) as bar:
@@ -305,6 +316,8 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                     )
                     return self._decode(latents)
 
+            # ``joined`` calls ``generate_window`` for one window at a time, and merges the frames that neighbours
+            # share.
             try:
                 yield from joined(window_plan, generate_window, seams)
             finally:
@@ -326,6 +339,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
 
     def _face_tokens(self, face: np.ndarray) -> Tensor:
         """Return the face tokens of an aligned face, ``[1, 729, 1152]``, rounded to float16 as they are in a dataset."""
+        # Without SigLIP, the tokens are made from raw pixel patches of the face.
         if self.image_encoder is None:
             return torch.from_numpy(PatchTokens()(face))[None]
         pixels = torch.from_numpy(siglip_pixels(face, self.image_encoder.config.image_size))[None]
@@ -336,6 +350,8 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
     def _decode(self, latents: Tensor) -> np.ndarray:
         """Decode scaled latents, float32 ``[1, F, 16, h, w]``, to frames, uint8 ``[4F−3, H, W, 3]``."""
         _check_finite(latents, "model")
+
+        # Latents of the codec ``pixels`` are not scaled, so their scaling factor is 1.
         if self.vae is None:
             return whole_frames(PixelsCodec().decode, latents, 1.0)
         vae_latents = latents.transpose(1, 2) / self.vae.config.scaling_factor
@@ -384,6 +400,9 @@ def _warn_if_slow_on_cpu(transformer: Any, num_forward_passes: int) -> None:
         config = transformer.config
         num_tokens = LATENT_FRAMES * config.sample_height * config.sample_width / config.patch_size**2
         hidden_size = config.num_attention_heads * config.attention_head_dim
+
+        # With hidden size d and n tokens, a layer takes 24·d² FLOPs per token for its linear maps, and 4·n·d for
+        # attention.
         warn_about_cpu_time(
             "this animation",
             num_forward_passes * config.num_layers * num_tokens * hidden_size * (24 * hidden_size + 4 * num_tokens),

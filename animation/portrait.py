@@ -3,6 +3,10 @@
 That part is the crop *window*. Resized to the model's 720×480 frame, it is the *canvas*, which has black side *bars* if
 the image is too narrow. A portrait is *stitched* if the generated frames are blended back into the full image. A *seam*
 is then an edge of the window that lies inside the image. The *release* is SkyReels-A1's published inference code.
+
+A :class:`CropWindow` is in px of the image, and extends beyond its sides where there are bars. Its ``valid_x0x1`` are
+the canvas columns between the bars, ``pad_share`` is the fraction of its width that they fill, ``upscale`` is canvas px
+per image px, and ``part_inside(box)`` is the fraction of a box's area that it shows.
 """
 
 from dataclasses import dataclass
@@ -128,6 +132,8 @@ class Portrait:
         # Leave room for the head on the left, top, right and bottom, in face heights, wherever that edge is a seam.
         head_margins_px = np.array([0.4, 0.7, 0.4, 0.3]) * face_height_px(self.record) * self.window.upscale
         margins = (head_margins_px + _FEATHER_FRACTION * HEIGHT) * self._seams
+
+        # Move each of the four edges inwards by its margin, which is 0 where there is no seam.
         return Box(*(margins * (1, 1, -1, -1) + (left, 0, right, HEIGHT)).tolist())
 
     def in_canvas(self, points: NDArray[np.floating]) -> NDArray[np.float32]:
@@ -187,6 +193,9 @@ def _choose_crop(record: LandmarkRecord, face_height: float, config: PortraitCon
     box = _get_clipped_face_box(record)
     boxes = np.array([[box.x0, box.y0, box.x1, box.y1]])
     image_region = (0, 0, record.width, record.height)
+
+    # The release takes a 3:2 crop from the centre, or pads a narrow image, wherever the face is. The empty string
+    # stands for a clip's id, which only seeds random choices.
     release_window = choose_window(boxes, face_height, image_region, "", CropConfig(mode="release"))
     is_small_or_cut_off = face_height / release_window.h < config.stitch_below or release_window.part_inside(box) < 1
 
@@ -199,6 +208,9 @@ def _choose_crop(record: LandmarkRecord, face_height: float, config: PortraitCon
         # For a narrow image, stitching only removes the bars, and there is no seam. For a wide one, a centre crop may
         # cut off the hair, so place the window around the face.
         return (release_window if release_window.pad_share else _place_window(record, record.height)), True
+
+    # From here on, the model sees a crop around the face, which is stitched. ``window_share`` is the face's height as a
+    # fraction of the crop's, before ``keep_look`` adds room for the hair.
     if config.keep_look:
         return _place_window(record, _HAIR_MARGIN_SCALE * face_height / config.window_share), True
     # Enlargement is not limited here, because faces that are too small have already been refused.
@@ -222,6 +234,8 @@ def _place_window(record: LandmarkRecord, height_px: float) -> CropWindow:
     spare_width = record.width - width
     x = spare_width // 2 if spare_width < 0 else np.clip(face_x - width / 2, 0, spare_width)
     y = np.clip(face_y - _FACE_CENTRE_Y * height, 0, record.height - height)
+
+    # The last two arguments are the name of the crop mode, and the image columns that may be shown.
     return CropWindow(int(x), int(y), width, height, "portrait", (0, record.width))
 
 

@@ -163,5 +163,7 @@ def _shorten_name(name: str) -> str:
     """Truncate a name that exceeds the length limit, and append a hash so that different names stay different."""
     if len(name.encode()) <= _MAX_NAME_BYTES:
         return name
+
+    # The dash and the eight hexadecimal digits take 9 bytes of the limit.
     digest = hashlib.blake2b(name.encode(), digest_size=4).hexdigest()
     return f"{name.encode()[: _MAX_NAME_BYTES - 9].decode(errors='ignore')}-{digest}"

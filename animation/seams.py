@@ -2,7 +2,11 @@
 
 A long video is generated in overlapping *windows* of 49 frames (see :mod:`faceloom.animation.windows`), which meet at
 *seams*. The last latents of each window are saved after every step, and the next window blends its first latents with
-them. The seam mode ``release`` does this as SkyReels-A1's published inference code does.
+them. The seam mode ``faded`` blends after every step, and ``release`` does it as SkyReels-A1's published inference code
+does.
+
+A window's ``shared_latents`` is the number of latent frames that it shares with the end of the previous window, at most
+``MOST_LATENTS``. They begin at its latent ``first_shared``, which is 1 if latent 0 holds the portrait, and otherwise 0.
 """
 
 import torch
@@ -52,6 +56,8 @@ class Ties:
         self._trajectory.append(latents[:, -MOST_LATENTS:])
         step = len(self._trajectory) - 1
         shared_stop = self._window.first_shared + self._window.shared_latents
+
+        # There is nothing to blend in the first window, or if no latent after latent 0 is shared.
         if not self._before or shared_stop < 2:
             return latents
         if self._seams == "faded":
@@ -63,6 +69,9 @@ class Ties:
             weight = torch.linspace(0, 1, shared_stop)[:-1]
         else:
             return latents
+
+        # Latents 1 to ``shared_stop - 1`` correspond to the last ``shared_stop - 1`` latents of the previous window.
+        # ``weight`` is this window's part in each of them.
         blended_latents = latents.clone()
         weight = weight[:, None, None, None].to(latents.device)
         blended_latents[:, 1:shared_stop] = torch.lerp(

@@ -3,6 +3,10 @@
 A *seam* is an edge of the window that lies inside the image. The frames are feathered there, and their colours can be
 matched to the image, which hides the model's colour shift. *Bars* are the black margins that pad a narrow image to the
 model's 720×480 frame.
+
+The crop window is in px of the image, and extends beyond its sides where there are bars. Its ``shown`` are the image
+columns ``[x0, x1)`` that it covers, ``valid_x0x1`` are the same columns in the model's frame, and ``upscale`` is frame
+px per image px. The portrait's ``canvas`` is the window resized to the model's frame.
 """
 
 from collections.abc import Iterable, Iterator
@@ -59,6 +63,8 @@ def _match_frames_to_image(frames: Iterable[NDArray[np.uint8]], portrait: Portra
     has_left_seam, has_top_seam, has_right_seam, has_bottom_seam = portrait._seams
     num_columns, num_rows = _GRID_SIZE
     ramp_cells = round(_FEATHER_FRACTION * num_rows)
+
+    # Compare colours in the cells that are feathered, which have a weight below 1, but not in those of the bars.
     seam_mask = (
         np.outer(
             edge_weight(num_rows, ramp_cells, has_top_seam, has_bottom_seam),
@@ -80,6 +86,8 @@ def _fill_bars(frame: NDArray[np.uint8], portrait: Portrait) -> NDArray[np.uint8
     Resizing would otherwise smear the bars into the image as a dark line.
     """
     x0, x1 = portrait.window.valid_x0x1
+
+    # Also replace the content next to each bar: 1.5 px of the image or of the frame, whichever is wider.
     margin_px = ceil(1.5 * max(1, portrait.window.upscale))
     left, right = (bar_width + margin_px if bar_width else 0 for bar_width in (x0, WIDTH - x1))
     return np.pad(frame[:, left : WIDTH - right], ((0, 0), (left, right), (0, 0)), "edge")
@@ -102,6 +110,10 @@ def _match_colours(frame: NDArray[np.uint8], target_colours: np.ndarray, seam_ma
     # wall by a gain and a dark one by an offset.
     scales = np.array([1 / 255, 0.25])
     regressors = np.stack([frame_colours, np.ones_like(frame_colours)], axis=-1)[seam_mask] * scales
+
+    # Each round weights the cells by how well the previous fit explains them, and solves one 2 × 2 ridge regression per
+    # channel. The penalty of 0.002 per cell pulls the correction towards none. ``gain`` is the deviation from a factor
+    # of 1.
     for tolerance in _COLOUR_TOLERANCES:
         cell_weights = seam_mask * np.exp(-np.square(residual / tolerance).mean(axis=-1))
         normal_matrix = np.einsum("n,nci,ncj->cij", cell_weights[seam_mask], regressors, regressors) + 0.002 * len(
@@ -112,6 +124,7 @@ def _match_colours(frame: NDArray[np.uint8], target_colours: np.ndarray, seam_ma
         residual = colour_error - gain * frame_colours - offset
 
     # Spread the remaining error from the seam into its surroundings, as a weighted mean that fades with distance.
+    # The 0.05 in the denominator causes the fading where the blurred weights approach 0.
     blurred = cv2.GaussianBlur(np.dstack([residual * cell_weights[..., None], cell_weights]), (0, 0), _BLUR_SIGMA_CELLS)
     offset_map = cv2.resize(offset + blurred[..., :3] / (blurred[..., 3:] + 0.05), (WIDTH, HEIGHT))
     return np.asarray(np.rint(frame * (1 + gain) + offset_map).clip(0, 255), np.uint8)

@@ -85,17 +85,23 @@ def windows(frames: int, layout: Layout, overlap: int, _is_sample: bool = False)
 
     lead = 1 if layout == "ref1+48" else 0
     frames_per_window = FRAMES - lead
-    # A sample has more than 49 frames if the model's frame rate is higher than the dataset's.
+    # A held-out sample that fits into one window has a lead of 0, so the reference overwrites its frame 0. A sample has
+    # more than 49 frames if the model's frame rate is higher than the dataset's.
     if lead and _is_sample and frames <= FRAMES:
         return [Window(0, frames, 0, 0, 1)]
+
+    # A short video has a lead of 2: the reference, and the extra copy of its first frame.
     if lead and frames < frames_per_window:
         return [Window(0, frames, 2, 0, 1)]
+    # Round the overlap up to whole latents, as in the table above: to 4n frames in `ref1+48`, and otherwise to 4n − 3.
     if lead:
         num_shared_latents = -(-overlap // STRIDE)
         num_shared_frames = STRIDE * num_shared_latents
     else:
         num_shared_latents = 1 - (1 - overlap) // STRIDE if overlap else 0
         num_shared_frames = STRIDE * (num_shared_latents - 1) + 1 if overlap else 0
+
+    # A window after the first is needed only if it has frames beyond those that it shares with the previous one.
     begins = range(0, max(1, frames - num_shared_frames), frames_per_window - num_shared_frames)
     return [
         Window(begin, min(begin + frames_per_window, frames), lead, num_shared_latents if begin else 0, lead)

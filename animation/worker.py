@@ -44,6 +44,7 @@ class PairAnimator:
         # Create the face reader first, so that its missing files are reported before the slow loading of the model.
         self._reader = FaceReader(backend, "faceloom animate", checkpoint_info.extra_models)
         try:
+            # Plan for the fraction of a GPU that this worker reserves, up to 1. If it reserves none, 1 is passed too.
             self._model: Animator = load_pipeline(checkpoint, config.load, min(1.0, config.batch.gpus) or 1.0)
         except OutOfMemoryError as error:
             # If a worker cannot start, the user sees its message only if it is a plain UserError.
@@ -63,10 +64,15 @@ class PairAnimator:
             prepared = prepare(row.pair(self._folder), self._model, self._reader, config)
             stage = "animate"
             animation = animate(replace(prepared, _is_sample=row._is_sample), self._model, config)
+
+            # The memory plan's ``told`` says how the GPU's memory is used, or warns that a CPU run lacks memory. It may
+            # be empty.
             if memory_note := getattr(getattr(self._model, "memory", None), "told", ""):
                 animation = replace(animation, notes=(*animation.notes, memory_note))
             return Outcome(row, animation, None, time.monotonic() - start_time), None
         except Exception as error:
+            # ``Failure.of`` raises the error again if the machine is to blame. ``of_item`` says that the pair is
+            # certainly at fault, rather than possibly the worker.
             failure = Failure.of(error, stage, of_item=isinstance(error, UserError))
             if failure.of_item and error.__context__ is not None:
                 # The class of the cause, such as TruncatedVideoError, says more than UserError.

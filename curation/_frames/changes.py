@@ -87,6 +87,9 @@ class FrameChanges:
             return self, None
         x, y, width, height = panel
         cell_width, cell_height = self.cell_px
+
+        # Shrink the panel by just under one cell on each side, so that it touches only the cells that were entirely
+        # inside.
         rows, columns = self.box_to_cells(
             Box(x + cell_width - 1, y + cell_height - 1, x + width - cell_width + 1, y + height - cell_height + 1)
         )
@@ -129,6 +132,9 @@ class ChangeFinder:
         self._times_s: list[float] = []
         self._cells: list[tuple[np.ndarray, np.ndarray]] = []
         self._last_frame: np.ndarray | None = None
+
+        # These are the differences into the frame before the latest and into the latest frame. They have half the size,
+        # because ``add`` halves each frame.
         self._before = self._now = np.zeros((self.shape[1] // 2, self.shape[0] // 2), np.float32)
 
     def __len__(self) -> int:
@@ -154,6 +160,8 @@ class ChangeFinder:
             last: Return only this many of the most recent frames.
         """
         first = 0 if last is None else len(self) - last
+
+        # The latest frame has no next difference yet, so it is measured with zeros in its place.
         change, surprise = zip(*self._cells[first:], self._measure_cells(np.zeros_like(self._now)), strict=True)
         return FrameChanges(np.array(self._times_s[first:]), self._size, np.stack(change), np.stack(surprise))
 
@@ -165,6 +173,8 @@ class ChangeFinder:
         """
         before = self._before
         now = self._now
+
+        # Stack the six products into one tall image, so that a single resize averages all of them over the cells.
         products = np.vstack([now * now, now * before, now * after, before * before, before * after, after * after])
         columns, rows = self._grid
         means = np.asarray(cv2.resize(products, (columns, 6 * rows), interpolation=cv2.INTER_AREA))

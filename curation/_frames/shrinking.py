@@ -42,8 +42,13 @@ def average_areas(picture: np.ndarray, size: Sequence[int]) -> np.ndarray:
     width, height = size
     rows, columns = picture.shape[:2]
     is_rgb = picture.dtype == np.uint8 and picture.shape[2:] == (3,)
+
+    # OpenCV handles other formats, enlargement, and sizes that divide both sides evenly.
     if not is_rgb or rows < height or columns < width or not (rows % height or columns % width):
         return np.asarray(cv2.resize(picture, size, interpolation=cv2.INTER_AREA))
+
+    # Average along x, and then along y, each as a product with a sparse matrix. The product works on the first axis, so
+    # each strip is transposed for the first pass, and transposed back into ``narrowed``.
     narrowed = np.empty((rows, width, 3), np.float32)
     for top in range(0, rows, _STRIP_ROWS):
         strip = cv2.transpose(picture[top : top + _STRIP_ROWS]).reshape(columns, -1).astype(np.float32)
@@ -59,6 +64,8 @@ def _make_area_weights(num_pixels: int, num_areas: int) -> "scipy.sparse.csr_arr
     """Return the sparse float32 matrix ``[num_areas, num_pixels]`` that averages a line of pixels into equal areas."""
     area_length = 1 / (num_areas / num_pixels)  # rounded as in OpenCV
     starts = np.arange(num_areas)[:, None] * area_length
+
+    # For each area, list the pixels that it can touch, and weight each by the length of their overlap.
     pixel_indices = starts.astype(int) + np.arange(int(area_length) + 2)
     coverage = np.minimum(starts + area_length, pixel_indices + 1) - np.maximum(starts, pixel_indices)
     is_counted = coverage > _SLIVER_PX

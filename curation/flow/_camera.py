@@ -54,6 +54,9 @@ def estimate_camera_flow(before: np.ndarray, after: np.ndarray, face: np.ndarray
     height, width = before.shape
     size = max(1, round(width * _TRACKING_HEIGHT / height)), _TRACKING_HEIGHT
     before, after = (cv2.resize(grey, size, interpolation=cv2.INTER_AREA) for grey in (before, after))
+
+    # Find corners in the textured background. The relative quality level of 1e-4 is low, so ``_MIN_TEXTURE`` does most
+    # of the filtering. The 3 is the side of the neighbourhood in px.
     is_usable = _mask_background(face, *size) & (cv2.cornerMinEigenVal(before, 3) > _MIN_TEXTURE)
     corners = cv2.goodFeaturesToTrack(
         before, _MAX_CORNERS, 1e-4, _MIN_CORNER_DISTANCE_PX, mask=is_usable.view(np.uint8)
@@ -89,6 +92,7 @@ def zero_border_flow(flow: np.ndarray, camera_flow: np.ndarray) -> np.ndarray:
     """Return a copy of ``flow`` that is 0 in the border that the camera moves into or out of the frame, where flow is a
     guess.
     """
+    # The border is twice the camera's largest displacement along an axis, but at most a sixteenth of the shorter side.
     border_px = min(round(2 * float(np.abs(camera_flow).max())), min(flow.shape[:2]) // 16)
     inner = np.s_[border_px : len(flow) - border_px, border_px : flow.shape[1] - border_px]
     cleared = np.zeros(flow.shape, np.float32)
@@ -125,6 +129,9 @@ def _mask_background(face: np.ndarray | None, width: int, height: int) -> np.nda
     left, top = points.min(axis=0)
     right, chin = points.max(axis=0)
     rows = np.arange(height)[:, None]
+
+    # The masked width grows from that of the head to that of the shoulders, between a quarter of a face height above
+    # the chin and an eighth below it.
     half_width = (right - left) * np.interp(
         rows, [chin - (chin - top) / 4, chin + (chin - top) / 8], [_HEAD_HALF_WIDTH, _SHOULDERS_HALF_WIDTH]
     )

@@ -1,6 +1,7 @@
 """Compute the optical flow of a sample, and reduce it to the foreground motion that weights the training loss.
 
-A sample's 49 frames become the stored field in these steps:
+A *sample* is one training video of 49 frames of 480×720 px, and a *pair* is two consecutive frames. The frames become
+the stored field in these steps:
 
 1. RAFT runs on consecutive frames. It sees only the *content*, the part of the frame without black bars.
 2. With ``subtract_camera``, the camera's motion is subtracted.
@@ -147,6 +148,9 @@ class FlowEstimator:
         else:
             self.dtype = config.dtype
         self._raft = load_raft(config.model, weights).to(self.device)
+
+        # ``_optimise_raft_layers`` folds the batch norms and switches to channels last. ``optimise_raft_for_cpu``
+        # builds on that, and adds Winograd convolutions.
         self._quick = config.quick and (self.device.type, self.dtype) == ("cpu", "fp32")
         if self._quick:
             from faceloom.curation.flow._quick_raft import optimise_raft_for_cpu
@@ -223,6 +227,7 @@ class FlowEstimator:
 
         The flow between two keyframes is divided among the pairs in between. No such step spans two latent frames.
         """
+        # Latent frames begin at the frames 0, 1, 5, 9, …, so the count to ``config.every`` restarts at 1, 5, 9, …
         last = len(frames) - 1
         keyframes = [
             index for index in range(last + 1) if index in (0, last) or (index - 1) % STRIDE % self.config.every == 0
@@ -400,6 +405,9 @@ def clip_flow(
         if i == 0:
             foregrounds = np.empty((n_valid - 1, *speed.shape), np.float32)
         foregrounds[i], stats = foreground(speed)
+
+        # Put the content back between the black bars, and average over cells. With ``flow.coarse``, the map may have
+        # RAFT's smaller size, and is enlarged first.
         if speed.shape == (height, x1 - x0):
             padded_foreground[:, x0:x1] = foregrounds[i]
             pooled[i] = pool(padded_foreground)

@@ -53,10 +53,14 @@ def iter_pair_flows(
     dis_flows = np.stack([dis.calc(before, after, None) for before, after in pairs])
     mean_flow = flow / len(dis_flows)
     errors = [_measure_warp_error(before, after, mean_flow) for before, after in pairs]
+
+    # The gain is by how much RAFT's flow matches a pair better than no motion does, in the pair where it helps most.
     if coarse:  # the small RAFT sees motion in static backgrounds, and the few refinements would not remove it
         changes = [cv2.absdiff(before, after) for before, after in pairs]
         gain = cv2.GaussianBlur(np.subtract(changes, errors).max(axis=0), (0, 0), _RAFT_GAIN_SIGMA_PX)
         mean_flow = _keep_where(gain > _MIN_RAFT_GAIN, mean_flow)
+
+    # DIS supplies only each pair's deviation from the mean of all pairs. The mean itself stays RAFT's.
     for (before, after), error, correction in zip(pairs, errors, dis_flows - dis_flows.mean(axis=0), strict=True):
         gain = cv2.GaussianBlur(
             error - _measure_warp_error(before, after, mean_flow + correction), (0, 0), _DIS_GAIN_SIGMA_PX

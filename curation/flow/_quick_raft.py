@@ -64,6 +64,9 @@ class _SplitConvGru:
     def __init__(self, gru: Any, motion_channels: int) -> None:
         convolutions = (gru.convz, gru.convr, gru.convq)
         hidden_size = gru.convq.out_channels
+
+        # Stack the update gate (z), the reset gate (r) and the candidate (q) along the output channels, and split the
+        # input channels. A convolution is linear, so the outputs of the two parts add up to the original's.
         weight = torch.cat([convolution.weight for convolution in convolutions])
         self.of_context = Winograd(
             weight[:, hidden_size:-motion_channels], torch.cat([convolution.bias for convolution in convolutions])

@@ -31,6 +31,8 @@ class Winograd(nn.Module):
 
         # `_into` transforms the input tiles, and `_back` the products. Each holds one matrix per spatial axis.
         self._into, kernel_transforms, self._back = zip(*map(_make_toom_cook_matrices, weight.shape[2:]), strict=True)
+
+        # Transform the kernels once, into one ``[in, out]`` matrix for each position in an input tile.
         taps = weight.detach().flatten(2).permute(2, 1, 0)
         self._weight = torch.tensordot(torch.kron(*kernel_transforms), taps, 1)
         self._bias = torch.zeros(len(weight)) if bias is None else bias.detach()
@@ -43,6 +45,9 @@ class Winograd(nn.Module):
         columns = math.ceil(width / out_tile_w)
         top = (in_tile_h - out_tile_h) // 2
         left = (in_tile_w - out_tile_w) // 2
+
+        # Pad the channels-last image by half a kernel on each side, and further at the right and the bottom to whole
+        # tiles.
         padding = 0, 0, left, left + -width % out_tile_w, top, top + -height % out_tile_h
         result = images.new_empty(batch_size, rows, out_tile_h, columns, out_tile_w, len(self._bias))
 
@@ -54,6 +59,9 @@ class Winograd(nn.Module):
         ):
             tiles = nn.functional.pad(chunk, padding).unfold(1, in_tile_h, out_tile_h).unfold(2, in_tile_w, out_tile_w)
             for band, out in zip(tiles.chunk(num_bands, dim=1), chunk_result.chunk(num_bands, dim=1), strict=True):
+                # ``band`` is ``[N, rows, columns, C, tile_h, tile_w]``. Move the tile axes to the front and transform
+                # them, multiply by the weights at each tile position, and transform back. Then interleave the tile axes
+                # with the rows and columns again, adding the bias while writing into ``result``.
                 values = _transform_tiles(band.permute(4, 5, 0, 1, 2, 3).contiguous(), *self._into)
                 values = _transform_tiles(values.view(len(self._weight), -1, channels) @ self._weight, *self._back)
                 torch.add(
@@ -83,6 +91,9 @@ def _make_toom_cook_matrices(kernel_size: int) -> list[Tensor]:
     """
     points = _POINTS if kernel_size > 1 else ()
     tile_size = len(points) + 1
+
+    # Each matrix evaluates a polynomial at the points. Its last row is the point at infinity, which picks the highest
+    # coefficient. Filtering is the transpose of polynomial multiplication, hence the transposes below.
     tile, kernel, result = (
         np.vstack([np.vander(points, num_terms, increasing=True), np.eye(num_terms)[-1]])
         for num_terms in (tile_size, kernel_size, tile_size - kernel_size + 1)

@@ -42,9 +42,12 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
         start_s, audio_s, rate = _read_audio_timing(path)
     except (av.FFmpegError, OSError) as error:
         raise UnpairedError(f"cannot be read ({error.strerror}); download or convert it again") from None
+
+    # ``duration_s`` ends where the last frame starts, so add the length of that frame.
     video_s = probed.duration_s + (1 / probed.fps if probed.fps else 0.0)
     # A salvaged video may be truncated while its audio file is complete, so compare with the length that it should
-    # have.
+    # have. To *salvage* a video is to read past its damage. Only then is `_packets` set, and its `end_s` is when the
+    # video would end if it were not truncated.
     if probed._packets is not None and audio_s > video_s:
         video_s = min(audio_s, probed._packets.end_s - float(probed.pts_s[0]))
     if abs(audio_s - video_s) > _MAX_LENGTH_DIFFERENCE_S:
@@ -53,6 +56,9 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
         )
     with open_footage(probed.path) as container:
         is_extract = is_beside and any(track.codec_context.rate > rate for track in list_audio_tracks(container))
+
+    # The arguments are the path, the seconds to add to a video time to get the same moment in the audio file, and
+    # whether the file is preferred to the video's own tracks.
     audio_file = _AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
     return replace(probed, has_audio=True, _audio_file=audio_file)
 

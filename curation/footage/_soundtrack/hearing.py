@@ -2,6 +2,9 @@
 
 A :class:`VoiceSource` records this choice, so that the measures (plug-ins that score the footage), the samples and the
 exports all get the same audio.
+
+A :class:`Probe` holds the properties of a video file. Its ``_audio_file`` is a separate file with the video's audio, if
+there is one, and that file's ``first`` says whether it is preferred to the video's own tracks.
 """
 
 from collections.abc import Iterator, Mapping
@@ -59,6 +62,8 @@ def list_voice_sources(probed: Probe) -> list[VoiceSource]:
         with open_footage(path) as container:
             stream_indices = [track.index for track in container.streams.audio]
             track_indices = [stream_indices.index(track.index) for track in list_audio_tracks(container)]
+
+        # A file's only usable track is left as None, the default, so that nothing has to be recorded for it.
         return [
             VoiceSource(from_file, track_index if len(track_indices) > 1 else None) for track_index in track_indices
         ]
@@ -115,6 +120,8 @@ def iter_voice_blocks(
         rate: The sample rate of the result in Hz.
         max_channels: The maximum number of channels. Further channels are mixed down.
     """
+    # A ``joined`` file consists of several concatenated recordings with their own clocks. ``_packets`` is set if the
+    # video is being salvaged, which means that its damaged parts are read past.
     path = probed.path
     joined = probed.joined
     salvage = probed._packets is not None
@@ -123,6 +130,8 @@ def iter_voice_blocks(
         path = probed._audio_file.path
         joined = False
         start_s = start_s + probed._audio_file.ahead_s
+
+    # To pick or add channels, both must be decoded, even if the result is to be mono.
     max_decoded_channels: Literal[1, 2] = 2 if voice_source.channel else max_channels
 
     def iter_blocks_of_track(track_index: int) -> Iterator[np.ndarray]:

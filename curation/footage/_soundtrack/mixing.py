@@ -31,6 +31,9 @@ def align_polarity(sound: np.ndarray) -> np.ndarray:
         return sound
     covariance = np.cov(sound, bias=True)
     power = covariance.diagonal()
+
+    # Test each channel's correlation with the loudest one. It is multiplied out, so that a silent channel causes no
+    # division by 0.
     is_inverted = covariance[power.argmax()] < _INVERTED_CORRELATION * np.sqrt(power * power.max())
     return np.where(is_inverted[:, None], -sound, sound) if is_inverted.any() else sound
 

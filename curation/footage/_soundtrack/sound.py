@@ -2,7 +2,8 @@
 
 A *broadcast* is an MPEG transport or program stream. It is *joined* if it consists of several *recordings* that were
 concatenated byte by byte, each with its own clock. A *tick* is 1/90,000 s. To *salvage* a file is to read past its
-damaged parts.
+damaged parts. A :class:`RecordingSpan` has the ticks on the file's common timeline at which a recording's video
+starts (``start``) and at which the next recording starts (``stop``). They are infinite at the ends of the file.
 """
 
 from collections.abc import Iterable, Iterator
@@ -87,6 +88,9 @@ def iter_track_blocks(
     """
     num_channels = min(max_channels, track.codec_context.channels or max_channels)
     frames = _decode_audio_frames(container, track, start_s - _SETTLING_S, joined)
+
+    # ``position`` is the first output sample that no block has covered yet. Each run of frames with one recording and
+    # format gets its own resampler, and ``end_s`` carries the time over from one run to the next.
     position = 0
     end_s = 0.0
     for (_, layout, *_), same_format_frames in groupby(frames, _get_format_key):
@@ -102,6 +106,9 @@ def iter_track_blocks(
             end_s = time_s + block.shape[1] / rate
             if block_start >= num_samples:
                 break
+
+            # Trim the block to the span, and drop what overlaps earlier blocks. Blocks are buffered, because polarity
+            # and gain are estimated from many seconds of audio.
             first_sample = max(position, block_start)
             stop_sample = min(num_samples, block_start + block.shape[1])
             if stop_sample > first_sample:
@@ -191,7 +198,7 @@ def _decode_audio_frames(
     """
     track.codec_context.thread_count = 1
     # The clock of a broadcast wraps around every 26.5 hours. If it does so in the first minute, FFmpeg's timestamps
-    # start below 0.
+    # start below 0. Such a broadcast, and a joined one, is read without seeking.
     starts_before_zero = from_s < 0 and (track.start_time or 0) < 0
     try:
         if track.time_base and not ((joined or starts_before_zero) and _is_broadcast(container)):
@@ -240,6 +247,8 @@ def _make_silent_frame(template: av.AudioFrame) -> av.AudioFrame:
     """
     frame = av.AudioFrame(template.format.name, template.layout, template.samples)
     frame.sample_rate = template.sample_rate
+
+    # 8-bit audio is unsigned, so its silence is 0x80.
     for plane in frame.planes:
         plane.update((b"\x80" if template.format.bytes == 1 else b"\0") * plane.buffer_size)
     return frame
@@ -248,6 +257,9 @@ def _make_silent_frame(template: av.AudioFrame) -> av.AudioFrame:
 def _choose_audio_decoder(packet: "av.Packet[Any]", decoder: av.AudioCodecContext) -> av.AudioCodecContext:
     """Return the current decoder, or a new one if the packet's sync word shows that the broadcast has changed its codec."""
     sync_word = int.from_bytes(bytes(packet)[:2], "big")
+
+    # The mask keeps the 12 sync bits and the two layer bits of an MPEG audio header, which tell AAC, MP3 and MP2 apart.
+    # E-AC-3 has the same sync word as AC-3, so ``endswith`` keeps its decoder.
     name = "ac3" if sync_word == 0x0B77 else {0xFFF0: "aac", 0xFFF2: "mp3", 0xFFF4: "mp2"}.get(sync_word & 0xFFF6)
     current_codec = decoder.codec.canonical_name
     if name is None or current_codec not in ("aac", "mp2", "mp3", "ac3", "eac3") or current_codec.endswith(name):
@@ -273,6 +285,9 @@ def _resample_frames(
     resampler = av.AudioResampler(format="flt", layout=layout, rate=rate)
     num_drifting_frames = 0
     max_drift_s = _CHANGED_DRIFT_S if time_s else _GAP_S / 2
+
+    # ``time_s`` advances by the samples that were output. It is reset to a frame's own timestamp at the first frame,
+    # after a lasting drift and after a pause. The final None flushes the resampler.
     for frame_index, frame in enumerate(chain(frames, [None])):
         if frame is not None and (stated_s := frame.time) is not None:
             num_drifting_frames = num_drifting_frames + 1 if abs(stated_s - time_s) > max_drift_s else 0

@@ -73,6 +73,9 @@ class FileResultCache:
         keys = [hashlib.blake2b(question.encode(), digest_size=16).digest() for question in questions]
         unread_paths = [path for path, key in zip(versions, keys, strict=True) if key not in stored_answers]
 
+        # The files without a stored answer are read on a cluster only if they are much work and one is running.
+        # ``new_answers`` has one answer for each of them, in order, so the loop below takes the next one on each cache
+        # miss.
         if wants_cluster := len(unread_paths) > 1 and is_much(unread_paths):
             self._join()
         new_answers = (_read_in_tasks if wants_cluster and is_connected() else _read_in_threads)(read, unread_paths)
@@ -96,6 +99,9 @@ class FileResultCache:
         """
         if self._dataset is None or not self._used_answers or self._used_answers == self._stored_answers:
             return
+
+        # The lease is the dataset's write lock. ``kept_out`` is non-empty if the dataset has had a takedown, which
+        # removes footage or a person for good.
         with lease_for_writing(self._dataset, "build", "build"):
             answers = dict(sorted(self._used_answers.items()))
             if kept_out(self._dataset):

@@ -2,6 +2,10 @@
 
 An archive counts as the folder that has its name without the suffix. In paths, ``talks.zip!`` is the root of an archive
 and ``talks.zip!/a.mp4`` is a member. A Parquet file that holds videos is treated like an archive.
+
+``contents.places`` maps each folder's path to its files: their ``names``, and the folder's ``prefix``, which is its path
+relative to the footage's root. The setting ``listing.as_shown`` enables Parquet files, and changes how the names in a
+zip are decoded, so an archive's cached root depends on it.
 """
 
 import re
@@ -57,6 +61,9 @@ def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list
                 for name in names
                 if get_archive_stem(name) not in archive_stems and not is_hidden(name)
             )
+
+    # ``read_cached`` yields each path with the result of ``_holds_videos``, or with the ``OSError`` that it raised, and
+    # reuses the results of an earlier build for unchanged files. ``table`` is the unit in the progress display.
     answers = listing_cache.answers.read_cached(
         _holds_videos, {path: listing_cache.version(path) for path in paths}, "table"
     )
@@ -77,6 +84,7 @@ def _holds_videos(path: str) -> bool | None:
 
     A placeholder that a download left in place of the file gives True, so that opening it later explains the problem.
     """
+    # Only pieces of the file are read, so refuse a web server that would answer each read with the whole file.
     (parts := ArchiveFiles.find(path)).require_range_requests()
     try:
         return bool(find_video_columns(parts))

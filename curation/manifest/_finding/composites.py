@@ -2,7 +2,11 @@
 
 A *composite* source is an HLS playlist with its segments, or a sequence of numbered frames. The path of a sequence is a
 pattern with a frame rate, such as ``talk/{n}.png@25fps``. A *stamp* is the ``(size, version)`` pair that shows whether
-a source has changed.
+a source has changed. A negative size is ``MISSING_SIZE`` or ``UNKNOWN``, and a version of 0 is unknown.
+
+``contents.places`` maps each folder's path to its files: ``names`` are those that nothing has claimed yet, ``sources``
+maps the name of each source that was found to its *key* (its path relative to the footage's root), and ``prefix`` is
+what these keys begin with. A ``top`` is the topmost folder of a group whose playlists are read together.
 """
 
 from collections import defaultdict
@@ -71,6 +75,8 @@ def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None
     def read_group(top: str) -> list[dict[str, Any]]:
         return [asdict(result) for result in _read_playlists(listing_cache, top, playlists_by_top[top])]
 
+    # The parsed playlists are cached between builds as JSON. Each answer holds the fields of a ``CompositeSource``, or
+    # of a ``RefusedComposite`` if it has a ``reason``. Its paths are relative to ``top``.
     used_names: defaultdict[str, set[str]] = defaultdict(set)
     gap_notes: list[str] = []
     for top, answers in listing_cache.answers.read_cached(
@@ -93,6 +99,9 @@ def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None
             folder_files.sources[name] = folder_files.prefix + name
             listing_cache.playlists[path] = _stamp_files(listing_cache, top, source.files)
             gap_notes += [contents.places[top].prefix + source.note] if source.note else []
+
+            # ``unused`` are the files of the playlist's other variants and audio tracks, which must not be listed as
+            # videos either.
             for file in (*source.files, *source.unused):
                 folder, _, name = f"{top}/{file}".rpartition("/")
                 used_names[folder].add(name)
@@ -145,6 +154,10 @@ def stamp_composite(listing_cache: ListingCache, path: str) -> Stamp:
     if path in listing_cache.playlists:
         return listing_cache.playlists[path]
     parent, _, name = (path if "/" in path else f"./{path}").rpartition("/")
+
+    # A name with a frame rate is a sequence. ``order_frames`` maps frame indices to file names, and the indices are
+    # hashed too, because they show the gaps. Any other name is a playlist, which is parsed unless its own file is
+    # missing or of unknown size.
     with suppress(OSError, Unusable):
         if pattern_and_fps := split_fps_suffix(name):
             if folder := listing_cache.list_folder(parent):

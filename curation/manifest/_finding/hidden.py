@@ -18,6 +18,8 @@ def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
         contents: The folders, which are modified in place.
         photos: Whether photos count as footage.
     """
+    # ``places`` maps each folder's path to its files. In a hidden folder, every file counts as hidden. ``leave_out``
+    # only reports a file to the user, and ``remove`` takes it out of the listing.
     for folder, folder_files in contents.places.items():
         names = folder_files.names if folder_files.is_hidden else filter(is_hidden, folder_files.names)
         hidden_names = {name for name in names if not is_companion(name)}

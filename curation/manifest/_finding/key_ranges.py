@@ -83,6 +83,7 @@ class S3KeyLister:
         if 0 < len(names) < max_files and _is_strictly_ascending(names):
             join()
             if is_connected() and (remaining_pages := self._list_rest(names, max_files)):
+                # Pop the pages, so that each can be freed once the caller has used it.
                 pages = (remaining_pages.pop() for _ in range(len(remaining_pages)))
         yield from pages
 
@@ -118,6 +119,9 @@ class S3KeyLister:
         """
         after, last = bounds
         joined_page = S3ListingPage()
+
+        # Read until the range ends, or until enough pages were read. The ``else`` is reached if the folder ends without
+        # ``last``.
         for page_number, page in enumerate(self._read_pages(StartAfter=after), 1):
             num_in_range = page.names.index(last) + 1 if last in page.names else len(page.names)
             joined_page.names += page.names[:num_in_range]
@@ -144,6 +148,8 @@ class S3KeyLister:
         cuts = [names[-1]]
         prefix_length = len(names[-1])
         while len(cuts) < _MAX_RANGES_PER_SPLIT:
+            # Keep the prefix up to the first character in which the last two cuts differ. It never grows, so the
+            # jumps get longer whenever an earlier character changes.
             prefix_length = min(prefix_length, len(commonprefix([previous_cut, cuts[-1]])) + 1)  # noqa: RUF071 - by characters
             previous_cut = cuts[-1]
 

@@ -1,6 +1,9 @@
 """Distinguish photos from the other images in a folder: thumbnails, the frames of a video, and Faceloom's own output.
 
 Photos can be listed as *sources*, like videos, to provide still images for training.
+
+``contents.places`` maps each folder's path to its files: ``names`` are those that nothing has claimed yet, ``sources``
+maps the name of each source to its path relative to the footage's root, and ``prefix`` is what these paths begin with.
 """
 
 import re
@@ -40,6 +43,8 @@ def add_photos(listing_cache: ListingCache, contents: FolderContents) -> None:
     If ``listing_cache.photos`` is False, the photos are only counted, in ``listing_cache.unread_photos``.
     """
     places = contents.places
+
+    # Faceloom's own datasets, whose images are skipped, are recognised by their ledger folder and their record file.
     dataset_prefixes = tuple(
         f"{path}/" for path in places if f"{path}/{LEDGER_FOLDER}" in places and RECORD_NAME in places[path].names
     )
@@ -47,6 +52,8 @@ def add_photos(listing_cache: ListingCache, contents: FolderContents) -> None:
         images = {name for name in folder_files.names if is_photo(name) and not is_hidden(name)}
         if not images or folder_files.is_hidden or f"{folder}/".startswith(dataset_prefixes):
             continue
+
+        # A build may write the contact sheet ``people.png`` next to its ``dataset`` folder.
         if f"{folder}/dataset/" in dataset_prefixes:
             images.discard("people.png")
 
@@ -113,8 +120,13 @@ def _is_thumbnail(name: str, folder_names: set[str], video_stems: set[str]) -> b
         video_stems: The stems of the videos in its folder, without yt-dlp's format ids.
     """
     stem = _get_stem(name)
+
+    # yt-dlp writes ``NAME.info.json`` beside a download and its thumbnail. A name such as ``talk.mp4.jpg`` is a
+    # thumbnail too.
     if f"{stem}.info.json" in folder_names or (is_video(stem) and stem in folder_names):
         return True
+
+    # By default, yt-dlp ends a stem with the video's id in square brackets, and its thumbnails are often WebP.
     if stem in video_stems:
         return stem.endswith("]") or name.endswith(".webp")
     return _ARTWORK_SUFFIX_PATTERN.sub("", stem) in video_stems
@@ -125,6 +137,8 @@ def _find_frames(listing_cache: ListingCache, folder: str, images: list[str]) ->
 
     People number their photos too, but photos differ in file size much more than consecutive frames do.
     """
+    # The frame rate of 1 is a placeholder, which affects only the name of a sequence. Results that are not a
+    # ``CompositeSource`` are numbered images that cannot form a video.
     for sequence in find_frame_sequences(images, 1):
         if isinstance(sequence, CompositeSource):
             if (

@@ -2,7 +2,10 @@
 
 A *member* is a file in an archive. Its *key* is its path relative to the footage's root, with the archive written as a
 folder: ``talks.zip!/a.mp4`` has the key ``talks/a.mp4``. A member's *namesake* is another source with the same key or
-file name, which may be a copy of it.
+file name, which may be a copy of it. A *source* is a video, a playlist, a sequence of frames or a photo.
+
+``contents.places`` maps each folder's path to its files, with the folders inside archives last. A folder keeps plain
+videos and other files in ``names``, and the other sources in ``sources``. ``list_videos`` yields all its sources.
 """
 
 import zlib
@@ -74,6 +77,8 @@ def _find_copies(listing_cache: ListingCache, pairs: list[tuple[str, str]]) -> s
 
     Checksums are computed only if the sizes are equal.
     """
+    # Collect the sources that need a checksum, each with a version that says whether a cached checksum is still valid.
+    # A file's stamp is ``(size, version)``, and a negative size means that it is missing or unknown.
     versions: dict[str, str | None] = {}
     for pair in pairs:
         file_lists = [_list_files(listing_cache, path) for path in pair]

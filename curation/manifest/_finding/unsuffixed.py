@@ -56,6 +56,7 @@ def find_unsuffixed_videos(
     Files without a suffix are checked, and with ``listing.as_shown`` also those with a generic one. Of very many files
     with similar names, only a sample is read. If all or none of the sample are videos, that is assumed for the rest.
     """
+    # Names count as similar if they have the same length, and either all or none of them look like a hash.
     files_by_name_shape: defaultdict[tuple[int, bool], list[tuple[str, str]]] = defaultdict(list)
     for folder, folder_files in contents.places.items():
         ambiguous_names = (
@@ -69,6 +70,8 @@ def find_unsuffixed_videos(
                 files_by_name_shape[len(name), _HASH_NAME_PATTERN.fullmatch(name) is not None].append((folder, name))
 
     videos_by_folder = defaultdict(list)
+
+    # A sample with both videos and other files says nothing about the rest, so the whole group is then read.
     for files in files_by_name_shape.values():
         sample = files[:: len(files) // _SAMPLE_SIZE] if len(files) > _MAX_UNSAMPLED_FILES else files
         videos = _choose_videos(listing_cache, sample)
@@ -93,6 +96,8 @@ def _is_first_part(listing_cache: ListingCache, folder: str, name: str, names: s
 
 def _choose_videos(listing_cache: ListingCache, files: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
     """Return the ``(folder, name)`` pairs whose files start with a video header. Unreadable files are omitted."""
+    # A stamp is ``(size, version)``, so this skips empty files. The answers for unchanged files come from an earlier
+    # build's cache, and the last argument says when reading the others is worth a cluster.
     files_by_path = {path: file for file in files if listing_cache.stamp(path := "/".join(file))[0] != 0}
     versions = {path: listing_cache.version(path) for path in files_by_path}
     answers = listing_cache.answers.read_cached(

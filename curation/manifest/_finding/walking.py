@@ -6,6 +6,10 @@ files are left out, Parquet files of videos count as archives, and folders with 
 
 In paths, ``talks.zip!`` is the root of an archive. A file's *key* is its path relative to the root of the walk, in
 which that archive appears as the folder ``talks/``.
+
+The result's ``places`` maps each folder's path to a :class:`FolderFiles`. Its ``prefix`` is what its keys begin with,
+``names`` are the files that no step has claimed (plain videos stay there), and ``sources`` maps name to key for the
+other kinds of footage. ``leave_out`` only reports a path to the user, and removes nothing.
 """
 
 import os
@@ -65,6 +69,7 @@ def walk_footage(
         return listing_cache.contents[cache_key]
 
     contents = FolderContents(root)
+    # This is None outside an archive, and its member is empty if `root` is the root of an archive.
     archive_and_member = split_member_path(root)
     if archive_and_member and not archive_and_member[1]:
         _add_archive(listing_cache, contents, archive_and_member[0], "", skip, listing)
@@ -96,6 +101,8 @@ def walk_footage(
                 skip,
                 listing,
             )
+
+        # The archives may have brought hidden files of their own.
         if archives and listing.as_shown:
             drop_hidden(contents, photos=listing_cache.photos)
 
@@ -109,6 +116,8 @@ def walk_footage(
         num_playlists = composites.count_playlists(contents)
         if all_shapes:
             composites.add_playlists(listing_cache, contents)
+
+        # Numbered images that do not form a video are reported only if they cannot become photos in the next step.
         if listing.frames_fps is not None:
             composites.add_frame_sequences(contents, listing.frames_fps, names_refused=not listing_cache.photos)
         photos.add_photos(listing_cache, contents)
@@ -124,6 +133,7 @@ def walk_footage(
             folder_files = contents.places[folder]
             folder_files.sources |= {name: folder_files.prefix + name for name in names}
             folder_files.remove(folder_files.sources)
+        # List a video only once if it lies both in an archive and unpacked beside it.
         if archives:
             drop_unpacked(listing_cache, contents)
     elif archives or num_playlists or unsuffixed_videos:
@@ -145,6 +155,7 @@ def _add_archive(
     listing_cache: ListingCache, contents: FolderContents, archive: str, prefix: str, skip: Skip, listing: ListingConfig
 ) -> None:
     """Add an archive's folders to ``contents`` under the key prefix ``prefix``, and report its unreadable members."""
+    # ``top`` is ``talks.zip!/talks`` if that folder holds everything visible, and otherwise ``talks.zip!``.
     top = find_archive_root(listing_cache, archive, listing)
     _add_listed_folders(listing_cache, contents, top, prefix, skip, listing)
     for folder, names in (
@@ -154,6 +165,8 @@ def _add_archive(
         # Hidden files may lie beside the archive's top folder. Add them, so that they are reported as left out.
         if names and (not relative_folder or relative_folder.startswith(".")):
             contents.places[folder] = FolderFiles(prefix + relative_folder, names)
+
+    # ``problems`` maps each unreadable member to the reason. The empty name stands for the archive itself.
     for name, problem in listing_cache.problems[archive].items():
         if not any(is_system_folder(part) or is_companion(part) for part in name.split("/")):
             contents.leave_out(f"{archive}!/{name}" if name else archive, problem)

@@ -48,10 +48,15 @@ def find_measure_class(spec: str) -> type[Measure]:
         UserError: If the module cannot be loaded, or the class is missing or ambiguous.
     """
     module_or_file, colon, class_name = BUILTIN_MEASURES.get(spec, spec).rpartition(":")
+
+    # Without a class name after the last colon, as in ``file.py`` or a path that contains a colon, all of ``spec`` is
+    # the module.
     if not colon or not class_name.isidentifier():
         module_or_file = spec
         class_name = ""
     module = _import_measure_module(module_or_file, spec)
+
+    # A measure that the module merely imports counts only if ``spec`` names it.
     classes = {
         attribute: candidate
         for attribute, candidate in vars(module).items()
@@ -90,6 +95,7 @@ def _import_measure_module(module_or_file: str, spec: str) -> ModuleType:
             f"_faceloom_measure_{hashlib.sha256(source_code).hexdigest()[:16]}", str(path), source_code
         ).run()
     except (Exception, SystemExit) as error:
+        # Distinguish a missing module, or a missing parent package, from a missing import inside the module.
         if isinstance(error, ModuleNotFoundError) and f"{module_or_file}.".startswith(f"{error.name}.") and not is_file:
             raise not_found_error from None
         line_numbers = [
@@ -192,6 +198,7 @@ def hash_script_measure(measure: Measure) -> str | None:
 
     def describe(value: Any) -> Iterator[str]:
         """Yield strings that identify ``value`` and, recursively, its parts."""
+        # Reduce a property, a method or a decorated function to the underlying function.
         value = inspect.unwrap(getattr(value, "fget", None) or getattr(value, "__func__", value))
         if isinstance(value, bool | int | float | str | bytes | None):
             yield repr(value)
@@ -236,6 +243,9 @@ def _get_hashed_parts(value: Any) -> list[Any] | None:
         return [value.__code__, value.__defaults__, value.__kwdefaults__, *closure_values, *used_globals]
     if not inspect.isclass(value):
         return [type(value), getattr(value, "__dict__", None)]
+
+    # Measures are pydantic models, which keep the defaults of attributes such as ``_limit`` in
+    # ``__private_attributes__``.
     private_defaults = [attribute.default for attribute in getattr(value, "__private_attributes__", {}).values()]
     members = vars(value).items()
     return [

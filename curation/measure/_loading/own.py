@@ -6,6 +6,10 @@ Its results become columns of the *ledger*, the dataset's table of per-clip resu
 - :class:`MeasureDeclaration` is what a dataset records of it.
 - :class:`DeclaredMeasure` adds its serialised code, which the *driver* (the main process) sends to the workers.
 - :class:`LoadedMeasure` calls it in a worker, and validates its results.
+
+A measure returns *statistics*, which are numbers, and *text columns*. A *limit* compares one statistic with one of the
+measure's settings, and becomes a *rule* that can reject the window. The declaration enters the run's *fingerprint*, a
+hash that must stay the same for the run to be resumed. The *audit* is the report on what a run kept and rejected.
 """
 
 import math
@@ -55,15 +59,20 @@ class MeasureDeclaration(BaseModel):
 
     name: _Name
     revision: str
+    """The version of the measure's results, which its author raises when they change although the code and weights do
+    not.
+    """
     code: tuple[str, ...]
     """The hashes of the user's code. Faceloom's own measures have none."""
     weights: tuple[str, ...]
     """The result of :meth:`Measure.weight_hashes`."""
     statistics: dict[_Name, tuple[str, str]]
+    """The unit and the meaning of each statistic, by its name."""
     limits: tuple[Limit, ...]
     thresholds: dict[_SettingPath, dict[str, str | bool | float]]
     """The kind and bounds of each setting that a limit reads, as :func:`faceloom.config.kind_of` returns them."""
     text_columns: dict[_Name, str] = Field(default_factory=dict, exclude_if=lambda columns: not columns)
+    """The meaning of each text column, by its name."""
     vectors: bool = Field(False, exclude_if=lambda vectors: not vectors)
     """Whether the measure's only result is a packed vector."""
 
@@ -178,7 +187,8 @@ class LoadedMeasure:
     def __call__(self, window: Window) -> dict[str, float]:
         """Measure ``window``, and return its statistics by ledger column.
 
-        A :class:`SourceWindow` also records these statistics, and the text results.
+        A :class:`SourceWindow`, which is a window that is read from the source video during curation, also records
+        these statistics and the text results. Measures that run later can read the statistics from it.
         """
         numbers, texts = self.compute_results(window)
         if isinstance(window, SourceWindow):
@@ -248,7 +258,11 @@ class DeclaredMeasure:
     """A measure of a run, with its code and its resource needs. One that was read from a dataset has only the
     declaration.
 
-    ``models``, ``memory_gib``, ``window_s`` and ``uses_gpu`` are copied from the :class:`Measure`.
+    Attributes:
+        models: The names of the model files that each node fetches before it loads the measure.
+        memory_gib: The memory that the measure adds to a worker.
+        window_s: The time that measuring one window may take, which timeouts allow for. It is not the window's length.
+        uses_gpu: Whether a GPU makes the measure faster.
     """
 
     declaration: MeasureDeclaration
@@ -299,6 +313,7 @@ class DeclaredMeasure:
 
         A user's measure, or one without code, is returned unchanged.
         """
+        # Only a user's measure has code hashes in its declaration.
         if self.code is None or self.declaration.code:
             return self
         return DeclaredMeasure.from_measure(self.code.load_measure()._with_versions(versions))
@@ -321,6 +336,7 @@ class DeclaredMeasure:
         measure_label = f"the measure {declaration.name} on {socket.gethostname()}"
         try:
             measure = self.code.load_measure()
+            # This is a subset test, because the declaration may also hold the hash of a script's classes.
             if not set(hash_measure_files(measure)) <= set(declaration.code):
                 raise UserError("its code differs from the driver's; install the same version on every node")
             measure.fetch()
@@ -333,6 +349,9 @@ class DeclaredMeasure:
             if "'__main__'" in message:  # For example, a function with functools.cache is pickled by its name.
                 hint = "; move the class and what it uses into a file of its own"
             raise UserError(f"{measure_label} cannot be loaded: {message}{hint}") from error
+
+        # ``using`` returns a copy of the measure that holds what ``load`` returned. The column name of "" is the prefix
+        # of all its columns.
         return LoadedMeasure(measure.using(loaded), declaration.column_name(""))
 
 

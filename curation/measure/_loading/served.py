@@ -33,11 +33,15 @@ def make_remote_measure(own: DeclaredMeasure, ask: RemoteMeasureCall) -> LoadedM
         ask: Calls a function in the process that has loaded the measure.
     """
     assert own.code is not None
+
+    # This only unpickles the measure, and loads no model. ``prefix`` is what the names of all its result columns begin
+    # with.
     measure = own.code.load_measure()
     prefix = own.declaration.column_name("")
     call_remote = partial(ask, own.declaration.name)
     if isinstance(measure, Transcription):
         # This measure transcribes whole shots and uses the stored analysis, so it stays here. Only Whisper runs remotely.
+        # `_make_tools` bundles the local speech detector with that remote call, and `using` attaches them to the measure.
         return LoadedMeasure(measure.using(measure._make_tools(partial(call_remote, _run_whisper))), prefix)
     return _RemoteMeasure(measure, prefix, there=call_remote)
 
@@ -69,6 +73,8 @@ class _Lacking(BaseException):
 class _SentWindow(Window):
     """A snapshot of a window that can be sent to another process, with only the frames that were requested so far.
 
+    The base class's public methods get their data from :meth:`_frames` and :meth:`_landmarks`.
+
     The public methods return copies, because a measure may write to them, and the arrays that Ray delivers are read-only.
 
     Attributes:
@@ -78,6 +84,9 @@ class _SentWindow(Window):
     def __init__(self, window: Window) -> None:
         self.fps = window.fps
         self.length = window.length
+
+        # Copy the results of the measures that have already run. ``landmarks(None)`` returns the landmarks of every
+        # frame.
         self._statistics = dict(window._statistics)
         self._points = window.landmarks(None)
         self._audio = window.audio()
@@ -110,5 +119,7 @@ def _run_measure(loaded_measure: LoadedMeasure, window: _SentWindow) -> _Measure
 
 def _run_whisper(loaded_measure: LoadedMeasure, audio: np.ndarray, language: str | None) -> WhisperResult:
     """Transcribe ``audio`` in the remote process, with the Whisper model of the loaded ``transcript`` measure."""
+    # ``measure.loaded`` is what the measure's ``load`` returned. The audio is copied, because Ray delivers it
+    # read-only.
     result: WhisperResult = loaded_measure.measure.loaded.whisper(audio.copy(), language)
     return result
