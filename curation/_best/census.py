@@ -32,6 +32,9 @@ def take_census(
     """
     inset_finder = InsetFinder()
     census_frames = scan_census_frames(frames, times_s, finder, None, config.character, edges=inset_finder)
+
+    # No panels are looked for, so the locator returns the whole `content` (the image inside the black bars), and how
+    # clearly a rectangle encloses the face, from 0 to 1.
     return whole_census(
         census_frames, lambda face, _, content: (content, inset_finder.support(face, content)), canonical, config
     )
@@ -47,9 +50,16 @@ def whole_census(
     Args:
         looks: The detections in the census frames.
         borders: Used only for the statistic ``inset``, the evidence for a picture-in-picture around the main face.
+            It takes the face's box, the other faces' boxes or None, and the image area inside the black bars. It
+            returns a panel, which is ignored here, and that evidence.
     """
+    # The cast divides the faces into the main character's (`main`, None in frames without it) and all others. `content`
+    # is the image area inside the black bars, as (x, y, width, height).
     cast = find_cast(looks.times_s, looks.faces)
     content = looks.content
+
+    # Bystanders are faces on posters and in mirrors. Without them, `contest` marks the census frames in which another
+    # face is large enough to be a second character.
     found_bystanders = bystanders(cast, looks.size, canonical, config.bystanders)
     contest = contested(without(cast, found_bystanders), content[2] * content[3], config.character)
     main_faces = [face for face in cast.main if face is not None]

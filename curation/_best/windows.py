@@ -30,12 +30,18 @@ def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> l
     covered or partly outside the image.
     """
     track = clip.track
+
+    # `clear` marks the frames that windows may use, which so far are those without a second character. The extreme
+    # frames are removed from it, in each span in which the face is tracked without a cut.
     clear = clip.clear.copy()
     for start, stop in clip.shots(config.character.max_gap):
         record = track.record.frames(slice(start, stop))
         is_extreme = beyond_limits(record.pose, clip.sampling.fps, config.motion)
+        # Test the face's box only in frames in which it was `found`. `content` is the image inside the black bars.
         is_extreme[record.found] |= outside(clip._per_frame.boxes[start:stop][record.found], clip.census.content)
         clear[start:stop] &= ~is_extreme
+
+        # Split the span into the fewest equal chunks that stay within the limit. `-(-a // b)` rounds up.
         for chunk in np.array_split(np.arange(start, stop), -(-(stop - start) // _MAX_OCCLUSION_FRAMES)):
             pose = track.record.pose[chunk]
             clear[chunk] &= ~occluded(track.skin[chunk], track.forehead[chunk], config.occlusion, pose)
@@ -79,6 +85,9 @@ def best_measured(
     remaining = passing_windows(candidates, statistics, config)
     if not remaining:
         return [add_measures(window) for window in _select_by_motion(candidates, 1)]
+
+    # Measure one window of the current best at a time. If it fails, choose the best again without it, because a window
+    # that it overlapped may now qualify. The search ends when all of the best are measured.
     measured_spans: set[Span] = set()
     failed_windows: list[Candidate] = []
     while best := _select_by_motion(remaining, config.window.most):

@@ -54,7 +54,10 @@ _REMOVED_ATTRIBUTES: Mapping[str, Callable[[Any], object]] = {
     "curation.workers:FaceWork.decide_apart": lambda self: self.decide_as_objects,
     "shards._deriving.layer_work:Encoded.traceback": lambda self: self.failure and self.failure.traceback,
 }
-"""For each attribute that was removed, a function that computes its value from the instance."""
+"""For each attribute that was removed, a function that computes its value from the instance.
+
+A failure's ``of_item`` says that the item is certainly to blame, so the former ``suspicious`` is its opposite.
+"""
 
 _FORMS = {
     "animation.checkpoint:Found": "found",
@@ -192,6 +195,8 @@ def _accept_both_signatures(form_name: str, function: Callable[..., Any]) -> Cal
             try:
                 return function(*args, **kwargs)
             except TypeError:
+                # If the arguments fit today's signature, the error came from inside the function. If they fit neither
+                # signature, the call is simply wrong. A form takes today's function as its first argument.
                 if _can_bind(function, args, kwargs) or not _can_bind(
                     getattr(_import_forms(), form_name), (function, *args), kwargs
                 ):

@@ -4,6 +4,10 @@
 ``__init__``, followed by the former parameters, whose names must therefore stay. The others implement attributes and
 functions that were removed.
 
+A :class:`Failure` says why a work item failed. Its ``of_item`` means that the item is certainly to blame, rather than
+the worker. The former flags ``suspicious`` and ``grave`` meant the opposite. A ``Track`` holds the landmarks of one
+face over time, and a *window* is a range of its frames that can become a training sample.
+
 This module is imported only when it is needed. It resolves most other packages by name at run time, because they are
 higher layers, which it must not import.
 """
@@ -112,6 +116,8 @@ def track(now: Now, self: Any, record: Any, metric: Any, *args: Any, **kwargs: A
     """Initialise ``Track`` from its former fields.
 
     Only the rigid points of ``metric`` are kept, and the new fields ``hashes`` and ``leap_marks`` are left empty.
+    ``metric`` holds all landmarks in canonical space, ``[T, 478, 3]``. The rigid ones are the canonical face's
+    ``basis``, to which the head's pose is fitted.
     """
     names = ("starts", "change", "sharpness", "skin", "forehead", "embeddings", "cuts", "dissolves", "leaps")
     kwargs |= dict(zip(names, args, strict=False))
@@ -165,6 +171,7 @@ def unexpected(rows: Iterable[Mapping[str, object]]) -> list[str]:
     Args:
         rows: Rows of the demo's ledger, the table of per-clip results.
     """
+    # A row with `of_clip` is a further sample of another row's clip, so only the clips' own rows are compared.
     actual = {
         row["source_key"]: f"{row['outcome']} {row['rule'] or row['error'] or ''}".strip()
         for row in rows

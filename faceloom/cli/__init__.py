@@ -124,6 +124,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         arguments: The words after the program's name. If None, the process's own arguments are used, and an interrupted
             command that can be resumed prints how to do so.
     """
+    # File names must be decoded as UTF-8, so that clips get the same ids in every locale. Changing the encoding takes a
+    # restart of the process, which is done only if the command line is the process's own.
     if arguments is None:
         restart_in_utf8()
     escape_unprintable()
@@ -152,6 +154,8 @@ def _run(arguments: Sequence[str] | None) -> None:
     exit with 2. Other exceptions are raised again.
     """
     try:
+        # Commands may name files that the nodes of a Ray cluster must have. The scope collects these requirements, so
+        # that only nodes which meet them get work.
         with requirement_scope():
             _build_command()(arguments, prog_name="faceloom")
     except UserError as error:
@@ -169,6 +173,9 @@ def _run(arguments: Sequence[str] | None) -> None:
         if "No usable temporary directory" in str(error):
             _report_problem("error", "no folder for temporary files can be written; set TMPDIR to one that can")
             sys.exit(2)
+
+        # An error that no storage library raised is unexpected, so it keeps its traceback. It is logged for JSON logs
+        # only, because people will see the traceback anyway.
         if not is_of_storage(error):
             logger.exception("%s: %s", type(error).__name__, error, extra=logs._JSON_ONLY)
             raise

@@ -57,7 +57,9 @@ def add(
     with ExitStack() as job_stack:
         # Each layer has its own stack, so that its job can end as soon as that layer is finished.
         finish_job_by_layer = {}
+        # `--plan` writes nothing, so it takes no job. Unknown names get none either, and are refused later.
         for layer in () if plan else sorted({*layers} & {*ADDED_LAYERS, "search"}):
+            # The command writes here first, so a change at this path tells the job that the work has begun.
             record_path = (
                 layer_record_path(dataset, layer) if layer in ADDED_LAYERS else dataset / MEASURES_FOLDER / layer
             )
@@ -113,6 +115,7 @@ def _add_layers(
 
     @cache
     def find_hardware() -> ClusterHardware:
+        """Return the cluster's hardware. Planning asks for it only if it has to fit settings to the hardware."""
         require_on_nodes("folder", dataset)
         return ClusterHardware.from_cluster(address)
 
@@ -130,6 +133,9 @@ def _add_layers(
         )
         for layer in layers
     }
+
+    # Before any layer starts, check that this process can drive the cluster, and download the models. A plan's config
+    # switches on only the model of its own layer.
     for layer_plan in plans_by_layer.values():
         if not plan and not layer_plan.finished:
             refuse_external_driver(address)
@@ -141,6 +147,7 @@ def _add_layers(
         if layer_plan.finished:
             print_line(f"nothing to do: {dataset} already has {layer} ({model_words(layer_plan)})")
         else:
+            # For `--plan`, the cluster's resources are only predicted.
             resources = foreseen.predict_total_resources(address) if plan else connect(address)
             num_workers = pool_size(settings, resources)
             if note := advice(layer_plan, resources):

@@ -126,6 +126,7 @@ def animate(
     """Animate a portrait with the motion of a driving video. With --batch, animate many pairs; exit 1 if one fails."""
     from faceloom.animation.animate_config import AnimateConfig
 
+    # The options are shortcuts for settings. They are applied after `--set`, so they take precedence over it.
     option_values: dict[str, Any] = {
         "steps": steps,
         "guidance": guidance,
@@ -168,6 +169,9 @@ def animate(
     # With --json, standard output must hold only the JSON, so text goes to standard error.
     console = text_console(stderr=as_json)
     _warn_if_tiling_unused(console, model_info, settings)
+
+    # The driving video's landmarks come from the backend that the model was trained with, unless the settings name
+    # another. `extra_models` are the folders in which SkyReels-A1's release may keep the FLAME and SMIRK face models.
     with (
         FaceReader(
             settings.landmarks or model_info.trained_on.backend, "faceloom animate", model_info.extra_models
@@ -181,6 +185,7 @@ def animate(
         for note in prepared_pair.notes:
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         console.print("loading the model")
+        # `told` describes the planned use of memory, such as offloading and VAE tiling.
         if loading_message := plan_loading(model_info, settings.load).told:
             console.print(loading_message, highlight=False, soft_wrap=True)
         animation = animate_pair(prepared_pair, load_pipeline(checkpoint, settings.load), settings, report_progress)
@@ -241,6 +246,8 @@ def _animate_batch(
     if "://" in checkpoint:
         plan = replace(plan, checkpoint=checkpoint)  # Keep the URL, so that each node makes its own copy.
 
+    # `done` holds the result rows of an earlier run that are still valid, and `left` the pairs that remain to be
+    # animated.
     results = list(plan.done.values())
     if plan.left:
         landmarker_file("faceloom animate")  # Fetch or report a missing model here, not in the workers.

@@ -93,12 +93,15 @@ def audit_page(
             review=review,
             frames_of=frames_of or (),
             export=find_build_export(dataset),
+            # The page suggests these commands for building the dataset again with other settings.
             _second_cuts=lambda count: list_rebuild_commands(dataset, count),
         )
     typer.echo(
         f"{out}: {pluralize(page.rows, 'row', grouped=True)}, {pluralize(page.previews, 'preview')}, "
         f"{page.bytes / 1e6:.1f} MB"
     )
+
+    # The page of a large ledger embeds only a random sample of the rows. `packed` is the size of that sample.
     if page.sampled:
         typer.echo(
             f"the page estimates from a sample of {page.packed:,} rows; for exact counts, run: "
@@ -158,6 +161,8 @@ def calibrate(
     if as_json:
         print_json(calibration_json(calibration))
         return
+
+    # Unless the user has named statistics, omit those whose limits reject no clip and have no proposed change.
     for line in (calibration_lines if statistic else _format_brief_calibration)(calibration):
         typer.echo(line)
 
@@ -171,6 +176,9 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
     typer.echo(f"{out}: fitted to {pluralize(sync_fit.talks, 'sample')} with {sync_fit.speech_s:.0f} s of speech")
     if sync_fit.speech_s < ENOUGH_S:
         typer.echo(f"note: {ENOUGH_S:.0f} s of speech or more make a better fit")
+
+    # `found` is the cross-validated fraction of artificial audio delays that the new fit recovers. `found_before` is
+    # that fraction for the built-in fit, on the same samples.
     typer.echo(
         f"It finds {sync_fit.found:.0%} of known delays to within 80 ms in held-out samples; "
         f"Faceloom's own fit finds {sync_fit.found_before:.0%}."
@@ -223,6 +231,8 @@ def what_if(
     from faceloom.shards.dataset import DatasetRecord
 
     record = DatasetRecord.load(dataset)
+
+    # Warn about overrides that have no effect, given the dataset's other settings.
     with suppress(UserError):  # Another config or trainer may make these settings valid.
         old_config = recorded_config(record.config)
         for note in describe_ineffective_settings(reconfigured(old_config, None, overrides or ()), old_config):
@@ -242,6 +252,11 @@ def what_if(
 
         recipe = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
         rebuild = predict_rebuild(dataset, recipe, hours, limit, samples)
+
+    # `rebuild` is also None if the stored analysis does not apply to the question. Where it does answer, the ledger is
+    # needed only for the JSON and for the CSV file of `--out`. In the report, a *move* is a clip whose outcome or rule
+    # changes, `first` holds up to `limit` moves, and `time` is the change in samples and kept seconds, if that is
+    # known.
     ledger_report = (
         None
         if changes_export or (rebuild and not as_json and out is None)
@@ -257,6 +272,7 @@ def what_if(
                 "moved_clips": list(map(_move_to_json, ledger_report.first)),
             }
         if ledger_report and ledger_report.time:
+            # If all clips were selected again, the exact totals replace the ledger's estimates.
             answer["time"] = ledger_report.time.as_json() | (rebuild.report.get_exact_totals() if rebuild else {})
         print_json(answer | ({"selection": rebuild.report.as_json() | {"command": rebuild.command}} if rebuild else {}))
     elif rebuild:
@@ -295,6 +311,9 @@ def explain(
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.storage._reading_once import cache_reads
 
+    # `clip` may name a still, a clip or a source. An *attempt* is the record of one try at making a still, and a
+    # *story* is what became of a clip. A still's id has no story. For a clip, the attempts of its whole source are
+    # shown too.
     with cache_reads():
         still_attempts = find_still_attempts(dataset, clip)
         story = None if any(attempt["still_id"] == clip for attempt in still_attempts) else story_of(dataset, clip)
@@ -376,6 +395,8 @@ def audit_apply(
 
     applied = apply(dataset, out, source, overrides or ())
     console = text_console()
+
+    # `made` summarises the new dataset. Incomplete layers and measures are not copied to it.
     for layer_name in applied.made.left_out:
         typer.echo(f"left out layer {layer_name}, which is not complete", err=True)
     console.print(
@@ -420,5 +441,8 @@ def inspect(
     for name in rule or ():
         if name not in rule_names:
             raise UserError(f"--rule {name}: there is no such rule; choose one of {', '.join(rule_names)}")
+
+    # The fourth argument chooses what to draw: None for kept clips, an empty list for what any rule rejected, or the
+    # names of rules. The last one names the files after their sources instead of their clip ids.
     for path in draw(dataset, out, clip, (rule or []) if rejected or rule else None, limit, not by_id):
         typer.echo(path)

@@ -260,6 +260,8 @@ def build(
         warn_ignored_options({"--sample": sample}, "--plan")
 
     first_footage, *more_footage = list_paths(footage)
+
+    # The help texts of the options explain these fields. `target` is `--for`, and `source` is `--config`, not a video.
     request = BuildRequest(
         first_footage,
         out,
@@ -292,6 +294,9 @@ def build(
         more_footage=more_footage,
     )
     console = text_console(stderr=True) if as_json else text_console()
+
+    # If the environment asks for JSON logs, the text on standard error is wrapped in JSON lines too, so that a log
+    # collector can parse every line.
     if as_json and logs._wants_json():
         console = PlainConsole(file=logs._JsonTextStream(), markup=False, emoji=False, force_terminal=False)
     # Keep the JSON clean, even if a library or a user's plug-in prints.
@@ -307,5 +312,8 @@ def build(
             answer = runner.summary
     if as_json:
         print_json(answer)
+
+    # The summary has an error if the build made no sample, or missed `--min-yield` or `--max-failed`. It is raised
+    # last, so that the JSON is printed in these cases too.
     if error := answer.get("error"):
         raise CheckFailed(error)

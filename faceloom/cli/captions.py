@@ -89,6 +89,8 @@ def captions(
         raise UserError(f"--key-from {key_from}: there is no such environment variable; set it to the endpoint's key")
     console = text_console()
     table_match = None
+
+    # A model without an endpoint runs on Ray workers. The other three sources are asked from this process.
     if model is not None and endpoint is None:
         from faceloom.managing.captions._model_run import CaptionModelRunner
         from faceloom.runtime._nodes.outside import refuse_external_driver
@@ -101,7 +103,7 @@ def captions(
             connect(address)
             counts_by_source = runner.run(replace=replace)
     else:
-        source = sources.MEASURED
+        source = sources.MEASURED  # The default: a sentence made from the sample's landmarks and statistics.
         if table is not None:
             from faceloom.managing.captions._table import match_caption_table
 
@@ -119,6 +121,8 @@ def captions(
 
     # Samples without a caption are counted under the empty name.
     num_missing = counts_by_source.pop("")
+
+    # For a table, count the samples whose caption it changed, and collect notes on its rows that have no effect.
     (num_changed, notes) = table_match.summarise_effect() if table_match else (0, [])
     if as_json:
         print_json(
@@ -132,6 +136,8 @@ def captions(
             typer.echo(f"{_format_samples_have(num_changed)} a new caption from the table")
         if num_missing:
             typer.echo(f"{_format_samples_have(num_missing)} none", err=True)
+
+    # The last notes name the dataset's exports (clips for another trainer) whose prompts lack the current captions.
     for note in (*(f"{table and table.name}: {note}" for note in notes), *describe_old_prompts(dataset)):
         typer.echo(f"note: {note}", err=True)
 

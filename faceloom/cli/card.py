@@ -23,10 +23,12 @@ def card(dataset: DatasetFolder) -> None:
     from faceloom.shards._format.leases import lease_for_writing
     from faceloom.shards.dataset import DatasetRecord
 
+    # The user may have named a dataset, a build (the folder with a dataset and its export), or a build's export.
     dataset = find_dataset(find_build(dataset))
     # Check first, so that no lease is written into a folder that is not a dataset.
     DatasetRecord.load_complete(dataset)
     with lease_for_writing(dataset, "card"):
+        # A card that somebody else wrote or edited is left alone. `update_card` then warns, and returns False.
         if not update_card(dataset):
             raise UserError(f"the card of {dataset} was not written")
     typer.echo(dataset / CARD_NAME)

@@ -42,6 +42,8 @@ def copies(
     console = text_console()
     with console.status("comparing clips"):
         relations = relate(datasets, min_similarity)
+        # A dataset with `copies.keep=best` also has its own table of best copies, which is brought up to date. The
+        # second argument is this command's name, for the dataset's lock file.
         for dataset in datasets:
             choose_best_copies(dataset, "copies")
     if as_json:
@@ -52,6 +54,9 @@ def copies(
         f"{pluralize(relations.groups, 'group', grouped=True)} of people; "
         f"the largest has {pluralize(relations.largest, 'clip', grouped=True)}"
     )
+
+    # `unsigned` counts the clips without a signature, the face hashes and motion by which copies are found.
+    # `recognised` counts the clips that have a face embedding.
     if relations.unsigned:
         uncompared_text = pluralize(relations.unsigned, "clip was", "clips were", grouped=True)
         typer.echo(f"{uncompared_text} not compared, because an earlier version curated them", err=True)

@@ -42,7 +42,10 @@ _CLIP_JSON_COLUMNS = (
     "error",
     "message",
 )
-"""The columns that ``status --clips --json`` prints for each clip."""
+"""The columns that ``status --clips --json`` prints for each clip.
+
+A clip's further samples have rows of their own, in which ``of_clip`` names the clip and ``window`` numbers the sample.
+"""
 
 
 @commands.command("verify", epilog="Example: faceloom verify talks")
@@ -74,6 +77,7 @@ def verify(
         return
     if is_export := _is_export(dataset):
         problems, unchecked_message = _verify_export(dataset, "")
+        # An export that cannot be checked is an error if the user named it, and only a note if it is part of a build.
         if unchecked_message:
             raise UserError(unchecked_message)
     else:
@@ -165,6 +169,9 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 
     names = [name.rstrip("/") for name in names]
+
+    # For the dataset's record and the folders of all layers and of the analysis, only what is damaged is deleted. A
+    # name such as `layers/NAME` or `measures/NAME` is deleted whole.
     for name in filter(names.__contains__, DISCARDABLE_NAMES):
         typer.echo(f"{name}: deleted {pluralize(discard_damaged(dataset, name), 'damaged part')}", err=True)
     for name in (layers_and_measures := [name for name in names if name.startswith(DISCARDABLE_PREFIXES)]):
@@ -222,6 +229,8 @@ def status(
     from faceloom.training._steering.known import find_run_unless_dataset
     from faceloom.training._steering.status import describe_status, read_status
 
+    # The folder may be a training run, an export, a build without a dataset so far, or a dataset. Try them in this
+    # order.
     if find_run_unless_dataset(dataset):
         warn_ignored_options({"--clips": clips or None}, "a dataset")
         if as_json:
@@ -240,6 +249,9 @@ def status(
     console = text_console()
     for line in dataset_status.lines():
         console.print(line, highlight=False, soft_wrap=True)
+
+    # The tables need at least one committed block. `_videos` is the ledger without its photos, and `time` is the
+    # duration of the processed footage by outcome.
     if dataset_status.blocks:
         if len(videos := dataset_status._videos):
             console.print(outcome_table(videos))
@@ -267,6 +279,9 @@ def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:
     from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 
     try:
+        # None means that the folder is not an export, and an empty list that it is a finished one. Any other folder
+        # counts as a build only if it has unfinished jobs. For a build's export, the job of the build itself, which is
+        # stored in the dataset, is shown too.
         jobs = find_export_jobs(folder)
         if jobs is None:
             jobs = find_unfinished_jobs(folder / DATASET_FOLDER) or find_unfinished_jobs(folder) or None

@@ -78,6 +78,8 @@ def demo(
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line
 
+    # Each override begins with the part of the demo that it applies to, such as `curate.`. `by_part` does not know the
+    # prefix `preview.`, so those overrides are split off by hand.
     overrides_by_part = config.by_part(
         [override for override in overrides or () if not override.startswith("preview.")]
     )
@@ -105,11 +107,14 @@ def demo(
     _make_dataset(out, "quick", curate_overrides, overrides_by_part["encode"], console)
     audit_page = out / "audit.html"
     contact_sheets = out / "contact-sheets"
-    list(inspect(dataset, contact_sheets))
+    list(inspect(dataset, contact_sheets))  # The generator writes the sheets only as it is consumed.
     landmark_video, retargeted_video = landmark_videos(dataset, out / "videos", out / "landmarks")
     _train(
         dataset, run, "demo", [*_choose_steps(run), f"data.face_tokens={encoder}", *overrides_by_part["train"]], console
     )
+
+    # The preview needs landmark drawings that line up with the sample's frames, which `--set encode.…` can rule out.
+    # `deciding` holds the settings that determine the latents.
     preview_folder = out / ("preview-long" if long else "preview") if fits_preview(encode_config.deciding) else None
     if preview_folder:
         console.print("training the preview", highlight=False)
@@ -287,6 +292,7 @@ def can_resume_demo(
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.plan import prepare as prepare_encoding
 
+    # The lease is the dataset's lock file, and `at_work` says that the process which holds it appears to be running.
     lease_holder = sighting(lease_path(dataset))
     if lease_holder is not None and lease_holder.at_work:
         return True  # `build` will report which process holds the dataset.

@@ -81,6 +81,8 @@ def doctor(as_json: AsJson = False) -> None:
     gpus = machine.gpus()
     faults = [*_iter_faults()]
     advice = [*_iter_advice(gpus)]
+
+    # The libraries are tested only if no fault is known yet. Without the face model's file, its test is skipped.
     passed_tests, faults = ([], faults) if faults else _try_libraries_in_subprocess()
     if not faults and _FACE_TEST_NAME not in passed_tests:
         advice.append(f"{_FACE_TEST_NAME} was not tried; get it with: faceloom models fetch {_LANDMARKER_MODEL}")
@@ -144,6 +146,8 @@ def _iter_faults() -> Iterator[str]:
     except UserError:
         yield "no folder can hold models; set XDG_CACHE_HOME to one that can be written"
         return
+
+    # A missing model is not a fault. These files are present, but do not have the expected content.
     mismatched_models = [
         state.model.name for state in map(models.locate, models.files()) if state.path and not state.usable
     ]
@@ -160,6 +164,7 @@ def _try_libraries_in_subprocess() -> tuple[list[str], list[str]]:
     A library that was built for another processor kills the process that runs it. A crash or a timeout is returned as a
     fault.
     """
+    # Run one item in one worker process. The result is None if that process dies or exceeds the timeout.
     (result,) = apart(_try_libraries, [_LANDMARKER_MODEL], 1, _SELF_TEST_TIMEOUT_S)
     return result or ([], [f"a library for video or faces has crashed or hung; {REINSTALL_ADVICE}"])
 
@@ -231,6 +236,9 @@ def _model_states() -> Iterator[ModelState]:
     yield ModelState(
         release, f"animate --checkpoint {release}", is_cached, f"hf download {release} --exclude 'text_encoder/*'"
     )
+
+    # Users must obtain these files from their owners. Of the second group, a file that has a `stand_in` (a hub model
+    # that is used in its absence) is not required.
     smirk_files = [name for name in models.user_files() if name.startswith(("smirk", "flame"))]
     other_user_files = [
         name for name, model in models.user_files().items() if name not in smirk_files and not model.stand_in
@@ -249,12 +257,14 @@ def _model_states() -> Iterator[ModelState]:
 
 def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
     """Return a sentence for each of ``curate``, ``train`` and ``animate`` on how it will run on this machine."""
+    # A GPU that the installed torch cannot use counts as no GPU.
     if gpus and not installation.cuda_fault(gpus[0].driver):
         from faceloom.animation.memory_plan import plan_memory
 
         free_mib = gpus[0].free_mib
-        old_gpu_names = list_old_gpu_names()
+        old_gpu_names = list_old_gpu_names()  # These have a compute capability below 8.0.
         half_dtype = "fp16" if gpus[0].name in old_gpu_names else "bf16"
+        # If the free memory is known, `told` describes the offloading and tiling that it calls for.
         memory_text = free_mib and f"with SkyReels-A1: {plan_memory(free_mib * 2**20, dtype=half_dtype).told}"
         precision_text = (
             f"fp32, with twice the memory, as the {old_gpu_names[0]} has no fused attention for bf16"

@@ -137,12 +137,20 @@ def evaluate(
         if pairs or references or driving or truth:
             raise UserError("--held-out gives all inputs; leave out --pairs, --references, --driving and --truth")
         check_folder(out)
+
+        # `--held-out` names either a dataset, whose samples may all be used, or a training run. For a dataset, the
+        # record is empty. If the run split its dataset, `skipped_samples` are those that it did not hold out.
         run_record = find_run_unless_dataset(held_out)
         dataset, skipped_samples = find_held_out(held_out, run_record) if run_record else (held_out, None)
         pair_names = write_inputs(
             dataset, out / FOLDER, settings.held_out_samples, skipped_samples, settings.held_out_motion, print_note
         )
+
+        # A portrait that is driven by its own video takes that video's landmarks as they are (`self`). Another person's
+        # expression and head rotation have to be transferred to the portrait's face (`relative`).
         motion = "self" if settings.held_out_motion == "self" else "relative"
+
+        # A run that split its own data records what it held out. Usually that is whole people.
         if (split_unit := run_record.get(SPLIT_KEY, {}).get("by", "people")) != "people":
             typer.echo(
                 f"note: {held_out} holds out {split_unit} of one person, which say nothing about other faces", err=True
@@ -203,6 +211,8 @@ def _score(
     evaluation = replace(measure(pairs, modes, settings, print_progress), model_note=model_note)
     summary = write_tables(evaluation, settings, out)
     write_page(evaluation, summary, settings, out / PAGE_FILE, print_progress)
+
+    # A metric's coverage is the fraction of the frames that it could measure.
     has_scores = any(metric["mean"] is not None and metric["coverage"] for metric in summary["metrics"].values())
     if as_json:
         print_json(summary)
@@ -242,6 +252,8 @@ def _animate_held_out(
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.managing._next_steps import count_gpus
 
+    # Without stitching, the result is the model's own frame, and is not pasted back into the portrait. Each worker gets
+    # one GPU if there are any.
     defaults = {"motion": motion, "portrait": {"stitch": "never"}, "batch": {"gpus": int(any(count_gpus(address)))}}
     if run_record:
         validation = run_record["config"]["validation"]

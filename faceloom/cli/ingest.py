@@ -1,7 +1,8 @@
 """``faceloom ingest``: list the clips of a dataset in a *manifest*, the Parquet file that a build reads.
 
-Here, a *dataset* is a kind of input: a public corpus, a folder of videos, the user's table of clips, or the demo's
-footage. One subcommand is generated for each entry of :data:`DATASETS`.
+Here, a *dataset* is a kind of input: a public corpus such as ``PANDA70M``, a folder of videos (``FOLDER``), the user's
+table of clips (``LIST``), or the demo's footage (``DEMO``). One subcommand is generated for each entry of
+:data:`DATASETS`. An entry's ``layout`` describes the expected files in words.
 """
 
 import inspect
@@ -46,6 +47,7 @@ group = typer.Typer(
 
 def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
     """Create the Typer command function that ingests one kind of dataset, with only the options that apply to it."""
+    # Only a folder of videos and a table may be given as a URL.
     parse_root = location if dataset in (FOLDER, LIST) else local_path
     if dataset is LIST:
         root_option = typer.Option("--table", metavar="FILE", parser=parse_root, help=f"The list: {dataset.layout}.")
@@ -98,6 +100,7 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
             licence=licence,
             exclusions=exclusions,
             columns=columns or (),
+            # With None, archives, playlists and videos without a suffix are read only if there is nothing else.
             all_shapes=all_shapes or None,
             frames_fps=frames_fps,
         )

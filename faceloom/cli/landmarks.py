@@ -106,6 +106,7 @@ def landmarks_retarget(
         raise UserError(f"the portrait comes first, and then the video; swap them: {driving} {portrait}")
     out = out or Path(f"{portrait.stem}_{driving.stem}.mp4")
     if like is not None:
+        # These two values are the options' defaults, so anything else was passed by the user.
         if (style, backend) != ("a1_3d", "mediapipe"):
             raise UserError("--like draws as the export does; leave out --style and --backend")
         from faceloom.exports._driving import retarget_for_export

@@ -91,6 +91,8 @@ def measure(
         plan=plan,
     )
     typer.echo("\n".join(join_result.format_lines("would add" if plan else "added")))
+
+    # An export (clips for another trainer) whose `--where` condition uses one of these columns may now be out of date.
     if join_result.has_changed and not plan:
         for note in describe_old_choices(dataset, [column.name for column in join_result.record.columns]):
             typer.echo(f"note: {note}", err=True)

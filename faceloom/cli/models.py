@@ -75,6 +75,7 @@ def models_list(as_json: AsJson = False) -> None:
         typer.echo(
             f"  fitted on: {own_weights['fitted_on']}\n  licences of the inputs: {own_weights['input_licences']}"
         )
+        # `unlisted` describes any data that the weights were fitted on, but that their list of inputs omits.
         typer.echo(
             f"  not listed: {own_weights['unlisted']}"
             if own_weights["unlisted"]
@@ -113,6 +114,7 @@ def models_fetch(
             f"{captioner}: {fetch_captioner_model(normalise_captioner(captioner)) or 'a server needs no download'}"
         )
     has_run_options = for_config or source or overrides or measures
+    # Without any name or option, fetch all pinned files.
     _fetch_models(names or ([] if has_run_options or captioner else [*models.files()]))
     if has_run_options:
         _fetch_for_run(for_config, source, overrides or (), measures or ())
@@ -130,6 +132,8 @@ def models_verify(names: ModelNames = None, as_json: AsJson = False) -> None:
                 f"{_describe_pinned_state(pinned_file)}: {pinned_file.model.name}"
                 + (f"  {pinned_file.path}" if pinned_file.path else "")
             )
+
+    # A file with the wrong content always counts. A missing one counts only if the user has named it.
     unusable_files = [
         pinned_file for pinned_file in pinned_files if not pinned_file.usable and (names or pinned_file.path)
     ]

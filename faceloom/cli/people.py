@@ -44,7 +44,7 @@ def people(
     from faceloom.shards.dataset import DatasetRecord
 
     with text_console(stderr=True).status("sorting faces into people"):
-        lanes = find_people(dataset)
+        lanes = find_people(dataset)  # One row per lane, with the id of its person.
         record = DatasetRecord.load(dataset)
         if not len(lanes) and not record.config.get("people", {}).get("find"):
             raise UserError(
@@ -54,6 +54,8 @@ def people(
         replaced_rows = ReplacedRows(dataset, record)
         sample_traits = read_traits(dataset, record)
         current_lanes = replaced_rows.drop_replaced(lanes)
+        # A track is a lane that has samples. Decode the dictionary-encoded column into one track id per kept sample,
+        # by which the samples' durations are added up for each person.
         sample_tracks = sample_traits.track.names.take(sample_traits.track.codes)
         sample_seconds = sample_traits.seconds
         current_people = list_people(current_lanes, sample_tracks, sample_seconds)
@@ -96,7 +98,9 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
     them.
 
     Args:
-        person: An entry of :func:`list_people`, with the additional key ``replaced``.
+        person: An entry of :func:`list_people`, with the additional key ``replaced``. Its ``kept_s`` is the duration of
+            the person's samples and ``seen_s`` that of all their lanes. ``seen`` is the moment that shows them best.
+            ``chosen`` is False if other people were chosen for exports and training, as with ``build --person``.
     """
     from faceloom.curation._time.words import format_source_time
 

@@ -105,9 +105,15 @@ def curate(
     for note in describe_ineffective_settings(settings, builds=False):
         typer.echo(note, err=True)
     refuse_external_driver(address)
+
+    # `attempts` retries failed transfers, and `run_as_driver` waits up to `wait_s` for an outage of the storage to end.
+    # A plain `--plan` fetches no models. With `--sample`, it really curates some clips, and so needs models and a
+    # cluster.
     with attempts(settings.storage), nullcontext() if plan else run_as_driver(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)
+
+        # Missing files and tars of the wrong size are always looked for. `--repair` also checks every byte.
         if not plan and (damaged_blocks := find_damaged_blocks(out, thorough=repair)):
             with progress_display(console, "repairing") as report_progress:
                 repair_lines = repair_blocks(
@@ -115,6 +121,7 @@ def curate(
                 )
             console.print("\n".join(repair_lines), highlight=False, soft_wrap=True)
 
+        # Clips are retried in a *revision*, whose new results replace their old ones. Without any, there is none.
         failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
         curation_plan = _prepare_plan(
             settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed_clips)
@@ -128,6 +135,8 @@ def curate(
         else:
             if not plan or sample:
                 bring_to_node(weights(settings))
+
+            # Only nodes that can reach the output may work. A plan also checks the files of the first remaining clip.
             require_on_nodes("folder", out)
             if plan:
                 require_on_nodes("source", *curation_plan._list_first_files())
@@ -142,6 +151,7 @@ def curate(
                 if sample:
                     from faceloom.building.budget import budget
 
+                    # Curate random clips into a temporary dataset, and estimate the remaining work from them.
                     with progress_display(text_console(stderr=True), "deciding a sample") as report_progress:
                         sample_budget = budget(
                             curation_plan,
@@ -260,6 +270,10 @@ def _encode_layer(
         DatasetRecord.load(dataset)  # Report a wrong path before anything is downloaded.
         refuse_external_driver(address)
         fetch_vae(settings.codec)
+
+    # With `is_shown`, missing models are listed in the plan's `_lacking` instead of raising an error. The plan's `base`
+    # is the dataset's record. Its `config` may differ from `settings`, because a layer that was begun earlier keeps its
+    # layout and landmark mode.
     encode_plan = _prepare_encode_plan(settings, dataset, layer, is_shown=plan)
     if note := SampleTable(dataset, encode_plan.base).describe_training_subset():
         print_note(f"{note}; all are encoded, since that can change")
@@ -268,6 +282,7 @@ def _encode_layer(
     if encode_plan.finished and not plan:
         console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
     else:
+        # Warn if SkyReels-A1 cannot train on these latents, or if training would never read many of the samples.
         for note in filter(None, (stand_in_note(encode_plan.config), describe_surplus(encode_plan, source))):
             print_note(note)
         if not plan:
@@ -277,6 +292,7 @@ def _encode_layer(
         resources = foreseen.predict_total_resources(address) if plan else connect(address)
         num_workers = pool_size(encode_plan.config.run, resources)
         idle_note = idle_gpus_note(settings.codec.device, settings.run.gpus, resources, "run.gpus")
+        # The other codec, `pixels`, runs no model, so idle GPUs are not worth a note.
         if idle_note and settings.codec.codec == "vae":
             print_note(idle_note)
         if plan:

@@ -90,6 +90,8 @@ def settings(
         # The stages of `faceloom train` have no defaults, but the command has a default config.
         source = source or ("skyreels_a1" if command == "train" else None)
         loaded_config = config.load(getattr(import_module(module), name), source, overrides or ())
+
+    # `part` names the command that a config belongs to. A build's config is a curation config too.
     for setting in (
         _iter_curation_settings(loaded_config, measures or ())
         if loaded_config.part == "curate"
@@ -108,6 +110,8 @@ def _iter_curation_settings(curation_config: Any, measure_specs: Sequence[str]) 
     from faceloom.curation.config import added_measures
 
     measures = added_measures(curation_config.measures, measure_specs)
+
+    # If there are measures, their single entry `measures` is replaced by one entry for each of their settings.
     yield from (setting for setting in config.settings_of(curation_config) if setting.key != "measures" or not measures)
     for name, measure in measures.items():
         yield from config.settings_of(measure, f"measures.{name}.")

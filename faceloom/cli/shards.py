@@ -129,6 +129,10 @@ def shards_composition(
     quota = parse_sample_quota(max_per_person, max_per_source, take, seed)
     record = DatasetRecord.load(dataset)
     table = SampleTable(dataset, record)
+
+    # The traits are each kept sample's duration and categories, and the masks below have one entry per such sample. The
+    # scope `not_dropped` leaves out the samples that reviewers have dropped, or that were replaced by curating their
+    # clip again or by removing it from its list.
     traits = read_traits(dataset, record)
     is_dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
     is_shown = is_allowed = mask_matching_samples(table, traits, where) & ~is_dropped
@@ -228,6 +232,8 @@ def shards_repack(
             f"{result.held_out.path}: {pluralize(result.held_out.samples, 'sample')} "
             f"of {pluralize(result.held_out.groups, 'group')} of people"
         )
+
+    # If the new dataset has latents that record their codec, it is ready for training. Otherwise it must be prepared.
     latents_record = next((find_layer(out, name) for name in result.layers if name.startswith("latents")), None)
     if latents_record and "codec_fingerprint" in latents_record.config:
         typer.echo(f"next: {suggest_training(out, latents_record.layer, latents_record.config, address=address)}")
@@ -354,11 +360,16 @@ def shards_export(
 
     quota = parse_sample_quota(max_per_person, max_per_source, take, seed)
     warn_ignored_options({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")
+
+    # A `paired` target learns from pairs of a video and a driving video. Only such targets use `--pairs`.
     if trainer in TARGETS and not TARGETS[trainer].paired:
         paired_trainers = " or ".join(name for name, target in TARGETS.items() if target.paired)
         warn_ignored_options({"--pairs": pairs}, f"--for {paired_trainers}")
     console = text_console()
     storage = load(ExportSettings, None, overrides or ()).storage
+
+    # In order: retry failed transfers, wait for outages of the storage to end, let large reads use Ray, and record this
+    # command's state in `out`, for `faceloom status`.
     with (
         attempts(storage),
         run_as_driver(storage.wait_s),
@@ -366,8 +377,10 @@ def shards_export(
         open_export_job(out),
         ExitStack() as cleanup,
     ):
+        # Only nodes that can reach the dataset and the output may work.
         require_on_nodes("folder", dataset_root := find_dataset(dataset))
         require_on_nodes("output", out)
+        # If the command is refused before any clip is stored, do not leave a newly begun export behind.
         cleanup.enter_context(remove_export_on_refusal(dataset_root, out))
         plan = prepare(
             dataset_root,
@@ -386,7 +399,11 @@ def shards_export(
             control,
             silent_share,
         )
+
+        # Warn if the dataset's build has not run its last steps. The second argument is the dataset's checksum.
         warn_of_missing_steps(dataset_root, plan.record.dataset)
+
+        # If no clip has to be cut from its source, the export is completed here, without a cluster.
         if not _finish_without_cutting(plan):
             resources = connect(address)
             log_path = logs.default_file(out, "export")
@@ -431,6 +448,9 @@ def _check_trainer_folder(
     target = target_of(trainer, fps or recorded_fps)
     training_frames = frames or recorded_frames
     target = add_control_columns(trainer, target, parse_control(control or _read_exported_control(folder, trainer)))
+
+    # If the trainer reads videos with the library decord, so does the check. Speech is looked for if the model trains
+    # on audio. Each of these is skipped with a note if its library or model is unavailable.
     use_decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
     check_speech = not headers_only and prepare_speech_check(target, lambda note: typer.echo(note, err=True))
     rows = check(path, target, training_frames, decord=use_decord, repeats=not headers_only, speech=check_speech)

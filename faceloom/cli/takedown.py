@@ -129,9 +129,12 @@ def takedown(
     from faceloom._takedown.derivatives.takedown import TakedownPlan
     from faceloom._takedown.takedown import Request, reserved
 
+    # The request's fields are in this order. If it names nothing, earlier takedowns are applied to all the datasets.
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
 
     with cluster_with_progress("searching" if plan else "taking down", address):
+        # The *reach* is the datasets and derivatives that will be cleaned. `reserved` locks the datasets against other
+        # commands, which a dry run need not do. `findings.found` says for each dataset what is to be removed.
         reach = TakedownReach(datasets, everywhere=everywhere)
         with reserved([] if plan else reach.datasets):
             takedown_plan = TakedownPlan(reach, datasets, request, checked=checked)
@@ -167,6 +170,9 @@ def _print_lines(lines: Iterable[str]) -> None:
 
 def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt: str | None) -> dict[str, object]:
     """Return the JSON entry of one dataset. Its ``left``, ``unexplained`` and ``complete`` describe the whole takedown.
+
+    ``left`` lists the derivatives that the user must still deal with, and ``runs`` the dataset's training runs that
+    have, or may have, used the removed samples.
 
     Args:
         receipt: The path of the dataset's new or changed receipt, relative to the dataset, or None if there is none.
@@ -223,6 +229,9 @@ def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> I
         yield from dict.fromkeys(f"  {run.path}" for run in takedown_plan.runs)
     if is_dry_run and takedown_plan.videos:
         yield f"also covers {pluralize(len(takedown_plan.videos), 'validation video')}"
+
+    # `left` holds the derivatives that the user must still deal with. A derivative's `origin` is the dataset that
+    # records it. With `entry.through`, it was made not from that dataset, but from one that the dataset came from.
     if takedown_plan.left:
         # Derivatives without a problem are left only because the user did not name them. --everywhere does not cover
         # upstream ones: the builds that a dataset has reused, and what was made from those.
@@ -257,7 +266,8 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
     """
     from faceloom.curation._time.words import format_video_time
 
-    # A track's source is a pair of the corpus name and the source key.
+    # A track's source is a pair of the corpus name and the source key. `tracks` has all tracks of the sources that were
+    # named or that lose a single track, and `other_tracks` counts those that stay in the latter.
     track_counts_by_source = Counter(track.source for track in findings.tracks)
     if findings.other_tracks:
         other_tracks_text = pluralize(findings.other_tracks, "other track stays", "other tracks stay")
@@ -266,6 +276,9 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
         yield "a track is one person in one shot; to remove only some, name them in place of --source"
     else:
         return
+
+    # `place` is the face's position in words, such as "top left". `spans` has the start and end of each sample in
+    # seconds.
     for track in findings.tracks[:_MAX_LISTED]:
         details = [track.source[1]] if len(track_counts_by_source) > 1 else []
         details += [track.place, f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}"]
@@ -326,6 +339,9 @@ def _list_unreachable_places(all_findings: Sequence["Found"]) -> list[str]:
     old_versions_template = (
         "if the bucket keeps versions: all old versions under {0} and of the files next to it, including {0}/next"
     )
+
+    # `shares_audio` means that samples stay in a file that loses footage, so their audio may have the removed person's
+    # voice.
     voice_reminders = [_VOICE_REMINDER] if any(findings.shares_audio for findings in all_findings) else []
     return [
         *voice_reminders,

@@ -142,6 +142,9 @@ def train(
         and config_origin.name == "DEFAULT"
     ):
         source = None
+
+    # The held-out dataset is restored too, unless the user has named both a config and data. A run that split its own
+    # data (`SPLIT_KEY`) records one of its training datasets as `held_out`, and keeps its split without this.
     if held_out is None and run_record.get("held_out") and SPLIT_KEY not in run_record and not (source and data):
         held_out = location(run_record["held_out"])
         if not (held_out / RECORD_NAME).exists():
@@ -155,11 +158,14 @@ def train(
         workers = None
     if plan and os.environ.get("LOCAL_RANK", "0") != "0":  # Under torchrun, print the plan once per machine.
         return
+
+    # A plan with `--gpus` is for hypothetical hardware, so this machine's idle GPUs do not matter.
     if not on_ray and not (plan and gpus):
         _warn_about_idle_gpus(settings, context)
     if plan:
         if gpus and workers not in (None, gpus):
             typer.echo(f"note: this plan is for --gpus {gpus}; --workers {workers} has no effect on it", err=True)
+        # A plan needs no `--out`, so "run" stands in for it. The False says that this is not a rehearsal.
         job = Job(settings, data, out or "run", held_out, resume and out is not None, False, start, hold_out_people)
         cluster = (address or os.environ.get("RAY_ADDRESS") or "local") if on_ray else None
         _print_plan(job, _survey_hardware(job, cluster, workers, out, bool(gpus)), gpus, gpu, mfu)
@@ -188,10 +194,13 @@ def train(
         from faceloom.training.ranks.stop import Stop
         from faceloom.training.run import train as train_here
 
-        if read_world_sizes()[0] > 1:
+        if read_world_sizes()[0] > 1:  # The first value is the total number of ranks.
             # Let SIGTERM end the process at once for now. There is nothing to save before the first step, and a Python
             # handler could not run while this rank waits for the others.
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+        # False means that a signal stopped the run. By the shell's convention, the exit code is 128 plus its number.
+        # A rank may stop because another one got the signal, and then assumes SIGTERM.
         if not train_here(job):
             raise typer.Exit(128 + (Stop.received or signal.SIGTERM))
 
@@ -206,6 +215,8 @@ def _warn_about_idle_gpus(settings: "TrainConfig", context: typer.Context | None
     from faceloom.training._hosts.gpus import describe_idle_gpus, list_visible_gpu_specs, read_world_sizes
 
     num_ranks, num_local_ranks = read_world_sizes()
+
+    # The number of nodes can be inferred only if the launcher reports the ranks per node, and these divide the total.
     if num_local_ranks is None or num_ranks % num_local_ranks or os.environ.get("RANK", "0") != "0":
         return
     num_nodes = num_ranks // num_local_ranks
@@ -299,11 +310,16 @@ def _print_plan(
     def warn(fault: object) -> None:
         typer.echo(f"warning: this run cannot start yet: {fault}", err=True)
 
+    # `card` is the GPU that limits the run. If there is none, or the user asks for another model, describe that model
+    # by its name alone: its memory is not measured (None), and the name tells whether it is below compute capability
+    # 8.0.
     gpu_spec = survey.card
     if gpu_spec is None or gpu_model not in (None, gpu_spec.kind):
         gpu_spec = GpuSpec(gpu_model or "A800", None, is_old_gpu_name(gpu_model or ""))
     if survey.fault:
         warn(survey.fault)
+
+    # Choose the precision for this GPU. In the forecast, a model that this machine lacks counts as CogVideoX-5B-I2V.
     resolved_config = resolve_train_config(job, gpu_spec)
     forecast = plan(
         replace_absent_models(resolved_config), num_gpus or survey.ranks, gpu_spec.kind, mfu=mfu, memory=gpu_spec.memory
@@ -318,9 +334,12 @@ def _print_plan(
         typer.echo(f"missing: {line}")
     try:
         if job.data and not missing_data:
+            # `drawn` holds the samples on each side of a split that was just made for a new run.
             drawn_split = split.drawn if (split := resolve_run_split(job)) else None
             for line in describe_data(resolved_config, job.data, job.held_out, drawn_split):
                 typer.echo(line)
+
+            # Check that the datasets and the starting weights use the same SigLIP model, without downloading any.
             for line in check_towers(job, weights=False).notes:
                 typer.echo(f"note: {line}")
     except UserError as error:  # This is only a warning, because people plan a run before they encode its data.

@@ -27,6 +27,7 @@ def format_set_options(settings: Mapping[str, str | int | None]) -> list[str]:
     words = []
     for key, value in settings.items():
         if value is not None:
+            # Paths with a slash, and the names of layers of latents, are safe without quotes.
             is_plain = isinstance(value, int) or re.fullmatch(r"[\w.-]*/[\w./-]*|latents[\w-]*", value)
             words += ["--set", f"{key}={value if is_plain else json.dumps(value, ensure_ascii=False)}"]
     return words
@@ -43,6 +44,7 @@ def quote_word(word: object) -> str:
     def escape(text: str) -> str:
         return "$" + repr(text.encode(errors="surrogateescape")).removeprefix("b")
 
+    # The pattern has a group, so the parts alternate: printable text at even indices, and unprintable text at odd ones.
     parts = enumerate(_UNPRINTABLE.split(str(word)))
     return "".join(escape(part) if index % 2 else shlex.quote(part) for index, part in parts if part) or "''"
 

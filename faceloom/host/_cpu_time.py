@@ -39,6 +39,8 @@ def _measure_core() -> float:
     import torch
 
     matrix = torch.ones(_BENCHMARK_MATRIX_SIZE, _BENCHMARK_MATRIX_SIZE, device="cpu")
+
+    # A product of two N × N matrices takes 2N³ operations. Divide by the fastest of five runs, and by the cores used.
     return (
         2
         * _BENCHMARK_MATRIX_SIZE**3

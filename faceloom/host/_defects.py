@@ -24,8 +24,9 @@ def identify_installation() -> str:
 
 
 def describe_broken_install(task: str, error: Exception) -> str:
-    """Return the message for an error in a task that works in any sound installation. Folders are removed from the
-    error's paths.
+    """Return the message for an error in a task that works in any sound installation.
+
+    Absolute paths in the error are reduced to their file names, because folders may reveal user names.
     """
     return f"this installation cannot {task} ({type(error).__name__}: {_strip_folders(str(error))}); {REINSTALL_ADVICE}"
 

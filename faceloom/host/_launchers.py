@@ -29,6 +29,8 @@ def detect_launcher(ranks: int) -> RankLauncher:
     """
     if ranks == 1:
         return RankLauncher()
+
+    # torchrun sets GROUP_WORLD_SIZE to the number of nodes. Without it, divide by the ranks per node, rounding up.
     num_nodes = int(os.environ.get("GROUP_WORLD_SIZE") or -(-ranks // int(os.environ.get("LOCAL_WORLD_SIZE") or ranks)))
     return RankLauncher("torchrun", ranks, os.environ.get("MASTER_ADDR") if num_nodes > 1 else None, num_nodes)
 
@@ -46,13 +48,14 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
     ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
     options: list[object] = ["--standalone"]
     if launcher.nodes > 1:
+        # HEAD is a placeholder for the user to replace. 29500 is PyTorch's usual port, and IPv6 hosts need brackets.
         host = launcher.address or "HEAD"
         endpoint = f"[{host}]:29500" if ":" in host else f"{host}:29500"
         options = ["--nnodes", launcher.nodes, "--rdzv-backend", "c10d", "--rdzv-endpoint", endpoint]
         options += ["--rdzv-id", "faceloom", "--max-restarts", 3]
     options += [
         "--nproc-per-node",
-        "gpu" if remainder else ranks_per_node,
+        "gpu" if remainder else ranks_per_node,  # If the nodes differ, let each start one rank per GPU.
         *_get_shutdown_timeout_option(),
         "-m",
         "faceloom.training",

@@ -29,6 +29,9 @@ def read_start_ticks(pid: int) -> int | None:
         state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
         return None
+
+    # Z and X are the states zombie and dead. `fields` begins at field 4 of `man proc_pid_stat`, so index 18 is field
+    # 22, `starttime`.
     return None if state in "ZX" else int(fields[18])
 
 
@@ -51,4 +54,5 @@ def measure_peak_bytes() -> int:
     """Return the peak resident memory of this process."""
     import resource  # Windows lacks it
 
+    # macOS reports bytes, and Linux KiB.
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if MACOS else 1024)

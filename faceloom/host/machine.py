@@ -31,6 +31,8 @@ class Gpu:
 
 def cores() -> int:
     """Return the number of cores that this process may use, which is at least 1. It respects container and Slurm limits."""
+    # A cgroup limits CPU time to a quota per period. Version 2 has both in one file, and version 1 in two. The quotas
+    # "max" and "-1" mean no limit.
     quotas = [tuple(quota.split()) for quota in _iter_cgroup_values("cpu", "cpu.max")]
     quotas += zip(
         _iter_cgroup_values("cpu", "cpu.cfs_quota_us"), _iter_cgroup_values("cpu", "cpu.cfs_period_us"), strict=False
@@ -134,6 +136,9 @@ def _iter_cgroup_values(controller: str, file: str) -> Iterator[str]:
         groups = _OWN_GROUPS.read_text().splitlines()
     except OSError:  # not Linux
         return
+
+    # Each line is `id:controllers:path`. The line of version 2 has no controllers, and its hierarchy is the root
+    # itself.
     for _, controllers, path in (line.split(":", 2) for line in groups):
         if controllers and controller not in controllers.split(","):
             continue

@@ -17,6 +17,10 @@ Terms used here:
 - A *tooth* is a cell with a strong zigzag that appears or disappears from one frame to the next.
 - The *gap* of two fields from consecutive frames is the fraction of the motion that lies between them.
 - A *step* is the change from one frame to the next.
+
+The letters are ``.`` (leave the frame), ``k`` (leave it, although it is flagged as interlaced), ``t`` or ``b`` (keep
+the top or bottom field and interpolate the other), ``T`` or ``B`` (keep that field and *weave* in the other from the
+previous frame), and ``r`` (the surplus frame of telecine, which repeats the previous one).
 """
 
 from collections.abc import Iterable, Sequence
@@ -188,6 +192,8 @@ def measure_field_motion(before: np.ndarray, now: np.ndarray) -> FieldMotion:
     votes = np.array([vote(sign * fields[2].take(cells)) for fields in (now, before)])
     # Behind window blinds, one field changes more than the other. That gives the two frames opposite leads, which
     # cancel out in the sum.
+    # `votes` is [frame, sign of the lead, group]. Take the weakest group, and subtract the evidence for a negative lead
+    # from that for a positive one.
     leads = np.minimum(votes, votes.sum(axis=0)).min(axis=2).clip(0) @ [1, -1]
     return FieldMotion(teeth, min(1.0, min_group_size / _FULL_WEIGHT_CELLS), *leads.tolist())
 
@@ -211,6 +217,8 @@ def _vote_teeth(before: np.ndarray, now: np.ndarray, change: np.ndarray) -> np.n
         is_tooth = np.abs(zigzag) > np.maximum(_MIN_TOOTH_LEVELS, _STRIPE_RATIO * np.abs(other_zigzag))
         leads = np.sign(zigzag[is_tooth]) * change[is_tooth]
         counts[row] = np.sum(leads > 2 * _MIN_MOTION_LEVELS), np.sum(leads < -2 * _MIN_MOTION_LEVELS)
+
+    # Each field order loses votes for the teeth that support the opposite order.
     return (counts - _TEETH_CONTRADICTION_WEIGHT * counts[:, ::-1]).clip(
         -_TEETH_CONTRADICTION_WEIGHT * _MAX_TEETH_VOTE, _MAX_TEETH_VOTE
     )
@@ -228,6 +236,7 @@ def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:
     total_change = changes.sum(axis=0)
     change_sizes = np.abs(changes).sum(axis=1)
     # Take the larger of two estimates. The first ignores grain and detail, but also misses quick motion back and forth.
+    # The second is the inner change relative to the mean of the three. It is 1 in even motion, before 0.7 is subtracted.
     return float(
         max(
             (changes[1] * np.sign(total_change)).sum() / np.abs(total_change).sum(),
@@ -273,6 +282,8 @@ class DecombLetterFinder:
         previous_fields = self._before
         fields = split_fields(columns)
         offset = index - self._start
+
+        # Measure the gap for top field first, and then with the two fields swapped, for bottom field first.
         gaps = _measure_gap(previous_fields[:2], fields[:2]), _measure_gap(previous_fields[1::-1], fields[1::-1])
         if len(columns.luma) % 2:
             gaps = 1, 1  # FFmpeg cannot weave fields of two heights
@@ -303,6 +314,8 @@ def _choose_letters(steps: np.ndarray, teeth: np.ndarray, is_flagged: np.ndarray
     lead = steps[:, 1:2] * [1, -1]
     lead_before = steps[:, 2:3] * [1, -1]
     gap = steps[:, 3:]
+
+    # Each frame is measured twice: in the step that leads to it, and in the step to the next frame. Add the two.
     comb_evidence, previous_comb_evidence = (
         weight * (leads.clip(-_MAX_LEAD, _MAX_LEAD) - _MIN_LEAD) for leads in (lead, lead_before)
     )
@@ -311,18 +324,26 @@ def _choose_letters(steps: np.ndarray, teeth: np.ndarray, is_flagged: np.ndarray
     # Compute the cost of each frame under each hypothesis, [N, field order, kind]. Evidence for a hypothesis lowers its
     # cost.
     costs = -comb_evidence[..., None] * (_KINDS != ".")
+
+    # Among the phases of telecine, the one that repeats the first field is favoured where the lead rises from the
+    # previous frame, and the one that repeats the second field where it falls.
     for kind, surplus in (_REPEATS_FIRST, lead - lead_before), (_REPEATS_SECOND, lead_before - lead):
         costs[..., kind] -= weight * (np.minimum(surplus, _MAX_LEAD) - _CLEAR_LEAD) / 2
     # A frame's interlacing flag is believed on weaker evidence, on which the groups of cells need not agree.
+    # The tendency is positive where the gaps nearby are smaller for top field first. If it clearly favours an order,
+    # all kinds but progressive get cheaper for that order.
     order_tendency = _sum_neighbourhood(weight[:, 0] * (gap[:, 1] - gap[:, 0])) / (_sum_neighbourhood(weight[:, 0]) + 1)
     costs[is_flagged, :, 1:] -= (weight * _CLEAR_LEAD * (np.outer(order_tendency, [1, -1]) > _MAX_LEAD))[
         is_flagged, :, None
     ]
+
+    # Slightly favour the kind that each frame's flag names, and begin the span with the kind of the first flag.
     costs[is_flagged, :, 1] -= _FLAG_COST
     costs[~is_flagged, :, 0] -= _FLAG_COST
     costs[0, :, int(is_flagged[0])] -= _SWITCH_COST / 2
 
     # A forward and a backward pass give the cost of the best sequence through each hypothesis of each frame.
+    # Both passes include the frame's own cost, so it is subtracted once. `argsort` inverts `_NEXT_KIND`.
     totals = _accumulate_costs(costs, np.argsort(_NEXT_KIND)) + _accumulate_costs(costs[::-1], _NEXT_KIND)[::-1] - costs
     orders, kinds = np.divmod(totals.reshape(len(steps), -1).round(6).argmin(axis=1), len(_KINDS))
     letters = _KINDS[kinds]
@@ -367,6 +388,9 @@ def _choose_letters(steps: np.ndarray, teeth: np.ndarray, is_flagged: np.ndarray
         )
         letters[has_teeth] = "t"
         orders[has_teeth] = order
+
+    # Mark the flagged frames that stay as they are. So far, all letters were those of top field first, so change them
+    # where the order is 1, bottom field first.
     letters[(letters == ".") & is_flagged] = "k"
     return "".join(np.where(orders, [*"".join(letters).replace("t", "b").replace("T", "B")], letters))
 

@@ -20,7 +20,10 @@ _INPUT_OFFSETS = {".": (0,), "k": (0,), "r": (0,), "T": (0, -1), "B": (-1, 0), "
 them.
 """
 _WEAVE_FILTERS = "setfield=tff", "separatefields", "select=not(mod(n,3))", "weave=top"
-"""The FFmpeg filters that weave the top field of the first input frame with the bottom field of the second."""
+"""The FFmpeg filters that weave the top field of the first input frame with the bottom field of the second.
+
+They split the two frames into four fields, and select the first and the last.
+"""
 _FILTERS = {
     "T": _WEAVE_FILTERS,
     "B": _WEAVE_FILTERS,
@@ -94,15 +97,23 @@ class DecombPlan:
         """
         if "r" not in self.letters or len(sampled_indices) < 2:
             return sampled_indices
+
+        # Restore the film's even timing: shift the frames around each repeat, and drop the repeats. `[2:-2]` centres
+        # the convolution, and the median difference is the frame interval.
         frames = np.array(self.span)
         is_repeat = np.array([*self.letters]) == "r"
         times_s = pts_s[frames] + np.convolve(is_repeat, _REPEAT_TIME_SHIFTS)[2:-2] * np.median(np.diff(pts_s[frames]))
         frames = frames[~is_repeat]
         times_s = times_s[~is_repeat]
+
+        # Find the film frames at or before the first and the last sampled frame. From the first, step at `fps` and take
+        # the nearest film frame, by searching among the midpoints between frames.
         first, last = np.searchsorted(frames, sampled_indices[[0, -1]], "right") - 1
         nearest = np.searchsorted(
             (times_s[1:] + times_s[:-1]) / 2, times_s[first] + np.arange(len(sampled_indices)) / fps
         )
+
+        # Do not start before the old first frame, or go more than one film frame beyond the old last.
         return np.asarray(np.maximum(frames[np.minimum(nearest, last + 1)], sampled_indices[0]))
 
     def list_needed_frames(self, index: int) -> list[int]:
@@ -129,6 +140,7 @@ class DecombPlan:
         pending = deque(indices)
         recent_frames: dict[int, av.VideoFrame] = {}
         for stored_index, frame in stored_frames:
+            # A repair needs at most three consecutive frames, so keep only this one and the two before it.
             recent_frames = {
                 input_index: recent_frame
                 for input_index, recent_frame in recent_frames.items()

@@ -46,6 +46,9 @@ def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mappin
     basis = f"{flops / 1e12:.3g} TFLOP per sample, at a guessed {_UTILISATION:.0%} of the {kind}'s peak for bf16"
     if not config.run.gpus:
         return f"not known for CPUs; one GPU would need about {_format_time(gpu_s)} ({basis})"
+
+    # `run.gpus` is the GPU share of one worker. Workers may share a GPU, but each computes on at most one. The estimate
+    # assumes bf16 without tiling, and is only a lower bound otherwise.
     num_gpus = math.ceil(workers * min(1.0, config.run.gpus))
     qualifier = "about" if config.codec.dtype == "bf16" and not config.codec.tiling else "more than"
     return f"{qualifier} {_format_time(gpu_s / num_gpus + cpu_s)} on {pluralize(num_gpus, 'GPU')} ({basis})"
@@ -60,10 +63,13 @@ def count_sample_flops(codec: CodecConfig) -> int:
 
     vae_config = cogvideox_5b.VAE if _describe_missing_vae(codec) else read_config(codec.vae_model)
     with torch.device("meta"):
+        # The guider class is just a wrapper around a VAE's encoder. Its scaling factor, 1.0, does not affect the count.
         encoder = LandmarkGuider(AutoencoderKLCogVideoX.from_config(dict(vae_config)).encoder, 1.0)
         video_flops, image_flops = (
             forward_flops(encoder, torch.empty(1, 3, num_frames, HEIGHT, WIDTH)) for num_frames in (FRAMES, 1)
         )
+
+    # The landmark drawings are a second video of the same size.
     return 2 * video_flops + image_flops
 
 
