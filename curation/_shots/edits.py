@@ -7,6 +7,10 @@ The input is a :class:`FrameChanges`, which divides each frame into R × C *cell
 from the previous frame, and its *surprise* is the part of that which smooth motion does not explain. A jump cut is a
 spike of surprise on the head and body. A *burst* is a run of frames in which most of the image changes far more than
 usual, as in a flash or a transition.
+
+Change and surprise are stored in quarters of a grey level, and :func:`to_grey_levels` converts them. A *repeat* is a
+frame that only shows the previous image again. :class:`FrameRepeats` has, for each frame, whether it is new (``is_new``),
+the frame that first showed its image (``first``), and the fraction of new frames around it (``new_share``).
 """
 
 from collections.abc import Iterator
@@ -94,6 +98,8 @@ def find_edits(
         _paced: Detect repeated frames, so that they do not count as calm ones.
     """
     changes = changes.between(times_s[0], times_s[-1])
+
+    # Give each source frame the box of the first analysed frame at or after it.
     faces = faces[times_s.searchsorted(changes.times_s)]
     repeats = FrameRepeats.measure(changes, picture) if _paced else FrameRepeats.assume_new(changes)
     is_transition = (_detect_bursts(changes, picture, config, repeats) & repeats.is_new) | _detect_wipes(
@@ -119,6 +125,8 @@ def compute_jump_scores(changes: FrameChanges, faces: np.ndarray, span_s: float 
     )
     scores = np.zeros(len(faces))
     num_neighbours = _count_neighbour_frames(changes)
+
+    # Dilating with this kernel takes each cell's maximum over `span_s`. The `| 1` makes its length odd.
     kernel = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
 
     for chunk, excess in iter_excess_surprise(changes):
@@ -149,6 +157,8 @@ def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndar
         ratio of the two surprises, or 0 if that would be negative.
     """
     num_neighbours = _count_neighbour_frames(changes)
+
+    # Dilating with this kernel takes each cell's maximum over the neighbouring frames, without the frame itself.
     neighbour_kernel = np.ones((2 * num_neighbours + 1, 1), np.uint8)
     neighbour_kernel[num_neighbours] = 0
     for start in range(0, len(changes.times_s), _FRAMES_PER_CHUNK):
@@ -226,6 +236,7 @@ def _detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, r
     baseline_frames = round(_BASELINE_S * fps)
     is_burst = np.zeros(len(global_change), bool)
 
+    # Within each run of raised change, look for frames that are above both the absolute and the relative threshold.
     for start, stop in runs_of(global_change >= _BURST_TAIL_FRACTION * config.min_burst):
         for frame in start + np.flatnonzero(global_change[start:stop] >= config.min_burst):
             usual_change = float(

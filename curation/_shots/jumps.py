@@ -4,6 +4,10 @@ The alternatives are a jolt of the camera, a dropped frame, a key frame, a capti
 transition from one source frame to the next, and a *suspect* is a step that is sudden enough to be examined. The
 features come from the step's *maps* of optical flow, change and detail, on a grid of R × C *cells* (see
 :class:`FrameStepMaps`).
+
+A step has six maps: the flow in x and y, in cells, and then the *change*, the *residual* (the change that the flow does
+not explain), the *detail* and the change of the light, in grey levels. Each row of ``steps.suspects`` has the indices of
+a suspect and of one step on each side of it, and ``steps.keys`` marks the steps that lead to a key frame.
 """
 
 import json
@@ -50,6 +54,7 @@ def predict_jump_log_odds(
     """
     log_odds = np.full(len(faces), -np.inf)
     for frame, features in extract_jump_features(changes, steps, faces).items():
+        # This is the fraction of the neighbouring frames that are missing on the side of the nearer end.
         missing_fraction = max(0, 1 - min(frame - 1, len(faces) - 1 - frame) / _count_neighbour_frames(changes))
         is_key = steps.keys[steps.times_s.searchsorted(changes.times_s[frame])]
         log_odds[frame] = (
@@ -103,6 +108,8 @@ def fit_camera(step: np.ndarray) -> tuple[np.ndarray, float]:
     y, x = np.indices(step.shape[1:])
     position = x + 1j * y
     flow = step[0] + 1j * step[1]
+
+    # Cells without detail get almost no weight, but not zero, so that the fit also works on a blank image.
     weights = reliability = (step[DETAIL_CHANNEL] > _MIN_DETAIL_LEVELS) + 1e-3
 
     # Iteratively reweighted least squares makes the fit robust against cells that move on their own.
@@ -130,6 +137,8 @@ def _compute_step_features(
         regions: The rows and columns of the cells of the face, and of the body.
         face_cells: The height of the face, in cells.
     """
+    # The small constants that are added throughout keep logarithms and quotients finite. They, and the order of the
+    # features, are part of the trained model.
     camera, zoom = fit_camera(maps[0])
     features = [zoom + 0.005, face_cells, np.hypot(*camera).mean() + 0.02]
 
@@ -147,6 +156,9 @@ def _compute_step_features(
         detail = region_maps[0, DETAIL_CHANNEL] + 0.1
         weights = detail / detail.sum()
         features += [excess[cells].mean() + 0.05, np.median(excess[cells]) + 0.05]
+
+        # Compare the step with its two neighbours. Squaring the mean of square roots keeps a few extreme cells from
+        # dominating.
         for channel in (CHANGE_CHANNEL, RESIDUAL_CHANNEL):
             now, *neighbour_values = np.sqrt(region_maps[:, channel]).mean(axis=(1, 2)) ** 2 / detail.mean() + 0.01
             features += [now, *sorted(neighbour_values)]
@@ -156,6 +168,9 @@ def _compute_step_features(
         num_elapsed_frames = np.clip(
             (weights * now * usual_flow).sum() / ((weights * usual_flow**2).sum() + 1e-9), 0, 4
         )
+
+        # Measure the flow itself, what the camera does not explain, what dropped frames do not explain, the usual flow,
+        # and how the flow changes from before to after.
         for flow in (now, now - camera[:, *cells], now - num_elapsed_frames * usual_flow, usual_flow, after - before):
             features.append((weights * np.sqrt(np.hypot(*flow))).sum() ** 2 + 0.01)
     return np.log(features)

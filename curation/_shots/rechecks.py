@@ -6,6 +6,11 @@ Terms:
   on a grid of R × C *cells* (see :class:`FrameStepMaps`). The *residual* is the change that the flow does not explain.
 - A *burst* is a run of frames in which most of the image changes far more than usual.
 - A *repeat* is a frame that only shows the previous image again, because the frame rate was raised.
+  :class:`FrameRepeats` has, for each frame, whether it is new (``is_new``), the frame that first showed its image
+  (``first``), and the fraction of new frames around it (``new_share``).
+- The *jump-cut model* is a small classifier of sudden steps. The *plain jump score* needs no model, and measures how
+  abruptly the head and body change.
+- The *analysed frames* are the subset of the source frames in which faces are tracked.
 
 In array shapes, N counts source frames and T counts analysed frames.
 """
@@ -80,6 +85,8 @@ class EditVerifier:
         changes = self.changes.between(before_s, after_s)
         context = self.changes.between(before_s - _CONTEXT_S, after_s + _CONTEXT_S)
         repeats = self._find_repeats(context)
+
+        # Subtract each cell's usual change, and combine the source frames between the two times into one map `[R, C]`.
         unusual_change = np.maximum(changes.change - np.median(context.change[repeats.is_new], axis=0), 0)
         change = np.linalg.norm(to_grey_levels(unusual_change[:, *self._cells]), axis=0)
 
@@ -87,6 +94,7 @@ class EditVerifier:
         if np.quantile(np.quantile(change, 0.9, axis=1), 2 / 3) < _MIN_CUT_LEVELS:
             return False
 
+        # The steps start at index 1, because frame 0 is the one before the possible cut.
         maps = self.steps.get_maps_between(changes.times_s[1], after_s)
         if self._exceeds_camera(maps, repeats.new_share[context.times_s.searchsorted(changes.times_s[1])]):
             return True
@@ -94,6 +102,9 @@ class EditVerifier:
         # Ask the jump-cut model. The patch that the flow explains least stands in for the face.
         residual = cv2.blur(maps[:, RESIDUAL_CHANNEL].max(axis=0), (_PATCH_CELLS, _PATCH_CELLS))
         row, column = np.unravel_index(residual.argmax(), residual.shape)
+
+        # Convert the patch to a box `(x0, y0, x1, y1)` in source pixels. It is the face only in the frames in question,
+        # so that the model scores no others.
         patch = (np.array([column, row] * 2) + 0.5 + _PATCH_CELLS / 2 * np.array([-1, -1, 1, 1])) * np.tile(
             changes.cell_px, 2
         )
@@ -111,6 +122,8 @@ class EditVerifier:
                 is none.
         """
         changes = self.changes.between(times_s[0], times_s[-1])
+
+        # Give each source frame the box of the first analysed frame at or after it.
         faces = faces[times_s.searchsorted(changes.times_s)]
 
         def read_maps(start: int, stop: int) -> np.ndarray:
@@ -178,6 +191,9 @@ class EditVerifier:
         num_neighbours = _count_neighbour_frames(changes)
         is_effect = np.zeros(len(mean_change), bool)
         is_new = repeats.is_new
+
+        # Among the steps that have maps, find those whose light or zoom (the first two ratios) is far beyond a
+        # camera's. Then mark the nearby runs of frames that change at least half as much.
         for frame in 1 + np.flatnonzero(np.isin(changes.times_s[1:], self.steps.times_s)):
             (step,) = self.steps.get_maps_between(changes.times_s[frame], changes.times_s[frame])
             if self._compare_with_camera(step, repeats.new_share[frame])[:2].max() > _EFFECT_FACTOR:

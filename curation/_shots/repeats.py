@@ -92,6 +92,8 @@ class FrameRepeats:
         )
         num_active_cells = min(cells.shape[1], max(_MIN_ACTIVE_CELLS, round(_ACTIVE_CELL_FRACTION * cells.shape[1])))
         motion = to_grey_levels(np.sort(cells, kind="stable")[:, -num_active_cells:]).mean(axis=1)
+
+        # At the lowest original rate, each image is followed by this many repeats.
         is_repeat, is_moving = _detect_repeats(motion, max(1, round(changes.fps / _MIN_ORIGINAL_FPS) - 1))
 
         # Around each frame, count the moving frames, the repeats among them, and the separate runs of repeats.
@@ -104,6 +106,7 @@ class FrameRepeats:
         ).T
         is_raised = (num_runs >= _MIN_OBSERVATIONS) & (num_repeats >= _MIN_REPEAT_FRACTION * num_moving)
 
+        # Repeats get 0 and other frames their own index, so the running maximum is the latest frame with a new image.
         first = np.maximum.accumulate(np.where(is_repeat & is_raised, 0, np.arange(len(is_repeat))))
         return cls(first, 1 - is_raised * num_repeats / np.maximum(num_moving, 1).astype(np.float64))
 
@@ -154,6 +157,8 @@ def measure_freezes_s(changes: FrameChanges, times_s: np.ndarray, faces: np.ndar
             used.
     """
     changes = changes.between(times_s[0], times_s[-1])
+
+    # A frame's motion is the largest change of any cell on the face. NaN fails the comparison with infinity.
     cells = [changes.box_to_cells(Box(*face)) if face[0] < inf else np.s_[:, :] for face in faces.tolist()]
     changes_with_indices = zip(changes.change, times_s.searchsorted(changes.times_s), strict=True)
     motion = to_grey_levels(np.array([change[cells[face_index]].max() for change, face_index in changes_with_indices]))
@@ -168,6 +173,8 @@ def measure_freezes_s(changes: FrameChanges, times_s: np.ndarray, faces: np.ndar
     edges_s = np.append(changes.times_s, times_s[-1])
     freeze_s = np.diff(edges_s)
     for start, stop in still_runs:
+        # The frozen image first appeared one frame before the run. The changes at the ends are those just outside the
+        # run.
         seconds = edges_s[stop] - edges_s[max(start - 1, 0)]
         end_changes = motion[max(start - 1, 0) : stop + 1][[0, -1]]
         is_sudden = (
@@ -201,6 +208,8 @@ def _estimate_repeat_fraction(motion: np.ndarray, max_run_frames: int) -> float:
     is_repeat, is_moving = _detect_repeats(motion, max_run_frames)
     if is_moving.sum() < _MIN_OBSERVATIONS:
         return 0.0
+
+    # Take the larger of two estimates: the observed fraction less what chance explains, and that of a regular cycle.
     return max(
         0.0,
         float(is_repeat[is_moving].mean()) - _CHANCE_REPEAT_FRACTION,
@@ -219,10 +228,14 @@ def _detect_repeats(motion: np.ndarray, max_run_frames: int) -> tuple[np.ndarray
         Two bool arrays ``[N]``: whether each frame looks like a repeat, and whether it has motion within that many
         frames on both sides.
     """
+    # With this padding, entry i of `nearby_max` covers the frames just before frame i, and entry i + `max_run_frames` +
+    # 1 covers those just after it.
     padded = np.pad(motion, max_run_frames)
     nearby_max = sliding_window_view(padded, max_run_frames).max(axis=1)
     is_moving = np.minimum(nearby_max[: len(motion)], nearby_max[max_run_frames + 1 :]) >= _MIN_MOTION_LEVELS
     is_repeat = np.zeros(len(motion), bool)
+
+    # A run of any allowed length consists of repeats if it changes far less than both frames that enclose it.
     for length in range(1, min(max_run_frames, len(motion) - 2) + 1):
         runs = sliding_window_view(motion, length + 2)
         for start in np.flatnonzero(

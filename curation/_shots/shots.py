@@ -1,6 +1,7 @@
 """Detect the hard cuts and dissolves between shots.
 
-The detectors need only the frames at the analysis rate, which are decoded anyway.
+The detectors need only the frames at the analysis rate, which are decoded anyway. That is the reduced frame rate at
+which faces are tracked.
 """
 
 from collections import deque
@@ -140,6 +141,9 @@ class DissolveFinder:
         min_ratio = self._config.min_light_ratio
         before = self._recent[-1 - 2 * _FADE_SPAN]
         after = self._recent[-1]
+
+        # The stored frames have a mean of zero, so their norm measures contrast, and their normalised product is the
+        # correlation. A `min_ratio` of 0 fails the first test, which turns this check off.
         low_contrast, high_contrast = sorted([float(np.linalg.norm(before)), float(np.linalg.norm(after))])
         return (
             0 < min_ratio * low_contrast < high_contrast

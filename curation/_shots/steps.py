@@ -90,6 +90,9 @@ class FrameStepFinder:
         """Add the frame that the :class:`ChangeFinder` received last, as uint8 ``[h, w]``."""
         self._greys.append(grey)
         self._keys.append(is_key)
+
+        # Once the buffer is full, search all but its last margin, which lacks later context. Two margins stay: the
+        # first has been searched and serves as context, and the second is searched next time.
         if len(self._greys) == _FRAMES_PER_CHUNK + 2 * _MARGIN_FRAMES:
             self._search(_FRAMES_PER_CHUNK + _MARGIN_FRAMES)
             del self._greys[:_FRAMES_PER_CHUNK], self._keys[:_FRAMES_PER_CHUNK]
@@ -112,6 +115,8 @@ class FrameStepFinder:
         excess = np.concatenate([chunk_excess for _, chunk_excess in iter_excess_surprise(changes)])
         global_change = measure_global_change(changes, (0, 0, *changes.size))
         num_neighbours = _count_neighbour_frames(changes)
+
+        # This reaches 1 where either threshold for a longer change is met. Only its local maxima are examined.
         relative_change = np.maximum(
             global_change / _MIN_GLOBAL_CHANGE_LEVELS,
             to_grey_levels(changes.change.mean(axis=(1, 2))) / _MIN_MEAN_CHANGE_LEVELS,
@@ -182,7 +187,11 @@ def _measure_step(before: np.ndarray, now: np.ndarray, grid: tuple[int, int]) ->
     warped = np.asarray(
         cv2.remap(before, x + flow[..., 0], y + flow[..., 1], cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
     )
+
+    # The gain is limited to a factor of 1.5 either way, and adding 1 keeps it stable on flat images.
     gain = np.clip((now.std() + 1) / (warped.std() + 1), 2 / 3, 3 / 2)
+
+    # These are the change, the residual and the detail. The change of the light is the last channel of the result.
     level_maps = map(measure_detail, (now - gain * before, now - gain * warped, (now + warped) / 2))
     flow_in_cells = average(flow).transpose(2, 0, 1) * grid[1] / len(now)
     return np.array([*flow_in_cells, *level_maps, average(now - warped)], np.float16)

@@ -26,6 +26,8 @@ class IdIndex:
         keys = _to_byte_strings(ids)
         # Cast the keys to the index's string width, because NumPy would otherwise convert the whole index.
         sorted_positions = np.minimum(self._sorted.searchsorted(keys.astype(self._sorted.dtype)), len(self._sorted) - 1)
+
+        # Compare with the keys as they were, because the cast may have truncated a long key into a false match.
         return pa.array(self._order[sorted_positions], pa.int64(), mask=self._sorted[sorted_positions] != keys)
 
 
@@ -33,6 +35,7 @@ def is_among(ids: pa.Array | pa.ChunkedArray, others: pa.Array | pa.ChunkedArray
     """Return whether each id occurs in ``others``. Unlike ``pyarrow.compute.is_in``, this stays fast if ``others`` is
     huge.
     """
+    # `is_in` hashes its second argument. If `others` is much larger, first reduce it by hashing only `ids`.
     return pc.is_in(ids, others.filter(pc.is_in(others, ids)) if len(others) > 2 * len(ids) else others)
 
 

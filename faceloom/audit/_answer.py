@@ -3,6 +3,11 @@
 The output lists the clip's *stretches*. A stretch is a time span with one outcome, such as kept, or rejected by a
 certain rule (filter). It usually belongs to a *lane*, which is one face tracked through one shot. A *window* is a range
 of frames that can become a training sample.
+
+The input is a :class:`Story`, which is about one row of the *ledger*, the table of per-clip results. That row is either
+an input clip, or an additional sample of the clip that ``of_clip`` names. The story has the stretches of the whole
+input clip. A kept stretch has the id of its ``sample``, and a rejected one has a ``rule``, with its ``value`` and
+``threshold``. A stored sample can still be *left out* of exports and training, and ``story.left_out`` then says why.
 """
 
 import math
@@ -50,6 +55,7 @@ def render_short_explanation(
     clip = story.clip
     outcome = story.outcome
     # `faceloom apply` updates the threshold in the clip's ledger row but not in its stretches, so copy it to them.
+    # The key `redecided_from` shows that the dataset was written by `apply`.
     updated_stretches = (
         ({**stretch, "threshold": outcome["threshold"]} if stretch["rule"] == outcome["rule"] else stretch)
         for stretch in story.stretches
@@ -69,8 +75,12 @@ def render_short_explanation(
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")
     if outcome["outcome"] == "unknown":
         yield Text("It breaks no rule under these settings, but must be curated again.")
+
+    # The line above says all about a failed clip, unless it has several stretches.
     if outcome["outcome"] != "failed" or len(story.stretches) > 1:
         yield from _render_stretches(story, config, clip_name)
+
+    # The table already says why a kept stretch is left out, so report this only for a row that has no kept stretch.
     if (
         left_out_reason := story.left_out.get(clip["clip_id"])
         if clip["clip_id"] not in {stretch["sample"] for stretch in kept_stretches}
@@ -78,6 +88,8 @@ def render_short_explanation(
     ):
         yield Text(f"left out of exports and training: {left_out_reason}")
 
+    # Advise on the rejections. Watermarks share the rule `overlay` with captions and logos, but have their own setting,
+    # so their stretches are set apart.
     rejected_stretches = [
         stretch for stretch in story.stretches if stretch["outcome"] == "rejected" and stretch["value"] is not None
     ]
@@ -110,6 +122,8 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
     def rank(stretch: _Stretch) -> tuple[bool, float]:
         return stretch["sample"] != clip_name, stretch["t0_s"] - stretch["t1_s"]
 
+    # The rank puts the named sample first, and then the longest stretches, through their negated duration. The table
+    # shows the chosen ones in their original order.
     listed_stretches = sorted(story.stretches, key=rank)[:_MAX_LISTED_STRETCHES]
 
     table = Table.grid(padding=(0, 2))
@@ -117,8 +131,12 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
     table.add_column(overflow="fold")
     has_several_lanes = len({stretch["lane"] for stretch in story.stretches} - {None}) > 1
     for stretch in filter(listed_stretches.__contains__, story.stretches):
+        # Label a stretch with its person's name if there is one. With several lanes, fall back on the person's id, and
+        # then on the lane's number.
         lane_label = f"lane {stretch['lane']}" if has_several_lanes and stretch["lane"] is not None else None
         person_label = stretch.get("person_name") or (lane_label and stretch.get("person")) or lane_label
+
+        # `estimated` marks a sample whose position in its clip is a guess.
         time_range = (
             f"  {'about ' * stretch['estimated']}{format_video_time(stretch['t0_s'])} "
             f"to {format_video_time(stretch['t1_s'])}"
@@ -142,6 +160,9 @@ def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -
         return f"rejected, {label_outcome(outcome, rule, config)} ({rule}): {describe_stretch_outcome(stretch, config)}"
     if outcome != "kept":
         return f"{outcome}: {describe_stretch_outcome(stretch, config)}"
+
+    # `CUT_COLUMN` is set if a reviewer cut this row's sample by hand. `story.export` has a note if the clips that the
+    # build exported for another trainer lack this sample, or are alone in having it.
     cut_note = ", cut by a reviewer" * bool(story.clip.get(CUT_COLUMN) and sample == story.clip["clip_id"])
     left_out_reason = story.left_out.get(sample)
     if export_note := story.export.get(sample):
@@ -194,6 +215,8 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
         The dotted name of a setting and its new value, with which at least one of the stretches passes. If there is no
         such setting, advice as text.
     """
+    # Start from the worst value, rounded towards the lenient side (`at_most` means that the threshold is a maximum).
+    # The settings to try are those in the rule's threshold or, if it has none, those in its value.
     value = rounded(max(rejected_values), math.ceil) if rule.at_most else rounded(min(rejected_values), math.floor)
     setting_paths = sorted(settings_in(rule.threshold) or settings_in(rule.value))
 
@@ -201,13 +224,21 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
     if "window.min_frames" in setting_paths:
         if max(rejected_values) < (_MIN_EXPORT_CLIP_S if config.export.frames else _MIN_SAMPLE_S):
             return "no setting helps"
+
+        # `export.frames` lists the lengths of the clips for another trainer, and the option `--frames` sets it.
         if config.export.frames:
             return "a shorter --frames, or --frames auto"
         setting_paths = ["window.min_frames"]
+
+        # A duration runs from the first frame to the last, hence the extra frame. The 1e-6 absorbs rounding errors.
         value = int(max(rejected_values) * config.video.fps + 1e-6) + 1
+
+        # This rule is on the length of the whole clip, for which `min_take_frames` is a separate, lower minimum. That
+        # minimum has no effect if `export.seconds` asks for clips of a fixed duration.
         if rule.name == "too_short" and not config.export.seconds:
             return "window.min_take_frames", value
 
+    # A threshold can be a formula of several settings, so give the value to each in turn, and check the result.
     for path in reversed(setting_paths):
         with suppress(UserError):  # The value is invalid for this setting.
             new_threshold = float(evaluate(rule.threshold, {}, reconfigured(config, None, [f"{path}={value:g}"])))
@@ -225,8 +256,12 @@ def _describe_disabling_limit(rule: Rule, limit: float, config: CurationConfig) 
     """
     statistics = statistics_under(config)
     units = {statistics[name].unit for name in statistics_in(rule.value)}
+
+    # The unit `share` is a fraction from 0 to 1, so nothing exceeds a maximum of 1 or falls below a minimum of 0.
     if units == {"share"} and limit == (1 if rule.at_most else 0):
         return " (this switches the rule off)"
+
+    # A duration within a window cannot exceed the length of that window.
     if units == {"s"} and rule.at_most and rule.scope == "window":
         if limit * config.video.fps >= config.window.frames:
             return " (a whole window, so this switches the rule off)"

@@ -6,6 +6,9 @@ tracked through one shot.
 
 The word *part* has two meanings here. In a clip, it is a run of frames with one frame size. In a dataset, it is the
 number of a *block*, a group of clips that are stored together.
+
+A part's ``sampling.times_s`` are the times of its analysed frames on the file's clock, and a lane's are a slice of
+them. Stretches count from the source's first frame instead, which is at ``probed.pts_s[0]`` on that clock.
 """
 
 from collections import defaultdict
@@ -69,9 +72,14 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[ShotBoundary]:
     """Return the cuts and transitions that lie within the stretches or at their ends, in chronological order.
 
     A jump cut, which is found in the track of one face, counts only if one of the stretches has that lane's number.
+
+    Args:
+        shots: The lanes of each shot of one clip.
     """
     shot_starts_by_part: dict[int, tuple[SourceSegment, np.ndarray]] = {}
     lane_numbers = {stretch["lane"] for stretch in stretches}
+
+    # Mark the frames of each part at which a shot starts. A shot starts with its earliest lane.
     for lanes in shots:
         part = lanes[0].part
         times_s = lanes[0].part.sampling.times_s
@@ -79,19 +87,24 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[ShotBoundary]:
         first_frames = times_s.searchsorted([lane.sampling.times_s[0] for lane in lanes])
         is_shot_start[first_frames.min()] = True
         for lane, first_frame in zip(lanes, first_frames, strict=True):
+            # `followed` is None if the face was not tracked. `track.starts` marks the lane's frames that do not
+            # continue the previous one. Its first frame is skipped, because a face may simply appear in the middle of a
+            # shot.
             if lane.followed and lane.number in lane_numbers:
                 is_shot_start[first_frame + 1 : first_frame + len(lane.sampling.times_s)] |= lane.followed.track.starts[
                     1:
                 ]
 
     # Every frame of a transition counts as the start of a shot, so each run of starts is one boundary. A part's first
-    # frame also starts a shot, but is not a cut, and is skipped.
+    # frame also starts a shot, but is not a cut, and is skipped. That shifts the indices by one, so `start` is the
+    # frame before the run and `stop` is its last frame, with which the next shot begins.
     cuts = [
         ShotBoundary(part, int(start), int(stop))
         for part, is_shot_start in shot_starts_by_part.values()
         for start, stop in runs_of(is_shot_start[1:])
     ]
 
+    # Keep the boundaries that touch a stretch.
     spans = [(stretch["t0_s"] - _TIME_TOLERANCE_S, stretch["t1_s"] + _TIME_TOLERANCE_S) for stretch in stretches]
     cuts_by_span = {
         cut.span_s: cut
@@ -114,6 +127,8 @@ def add_cut_times(
         clips: The ledger rows of the stretches' clips, each with its ``part``.
     """
     stretches = list(stretches)
+
+    # `_fills_shots` is False if only the best windows (the frame ranges that become samples) of each clip were taken.
     wanted_clip_ids = {
         stretch["clip_id"] for stretch in stretches if stretch["rule"] == SHORT_SHOT_RULE and config._fills_shots
     }
@@ -152,9 +167,15 @@ def _read_shots(row: _Row, tables: ClipTables, config: CurationConfig) -> Iterat
     """
     clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
     stored_parts = list(iter_stored_results(tables, PARTS))
+
+    # `source` identifies the bytes of the clip's file.
     for source, part in stored_parts:
+        # A clip that as a whole is too short for a full sample may have a lower minimum length.
         clip_config = config._fit_to_take(part.statistics["duration_s"]) if len(stored_parts) == 1 else config
         clock = StepClock()
+
+        # This reader has no models (the first None), no export frame rate (the second) and no video, so it raises
+        # `NotAnalysed` for a result that is not stored.
         reader = SegmentReader(
             part, AnalysisStore(row["clip_id"], source, tables, footage=False), None, clip_config, clock, None
         )

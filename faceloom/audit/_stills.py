@@ -22,13 +22,17 @@ from faceloom.shards._decisions.stills import (
 def find_still_attempts(dataset: Path, name: str) -> list[StillRow]:
     """Return the attempts whose still id or source key is ``name``, ordered by their time in the source.
 
-    The rows of kept stills include the reviewers' decisions, as applied by :func:`resolve_still_decisions`.
+    The rows of kept stills include the reviewers' decisions, as applied by :func:`resolve_still_decisions`. That
+    adds ``person``, and ``left_out``, which is the reason why exports skip the still, or None. A *source key* is the
+    name of a photo or video.
     """
     stills = read_stills(dataset)
     rows = (
         stills.filter((pc.field("still_id") == name) | (pc.field("source_key") == name)).sort_by("time_s").to_pylist()
     )
     resolved_by_id = {row["still_id"]: row for row in resolve_still_decisions(dataset, stills=stills)} if rows else {}
+
+    # Omit the details of the review (`drops` and `fine`), and `look`, a binary thumbnail for comparing scenes.
     for row in rows:
         row |= {
             key: value for key, value in resolved_by_id.get(row["still_id"], {}).items() if key not in ("drops", "fine")
@@ -41,8 +45,11 @@ def find_still_attempts(dataset: Path, name: str) -> list[StillRow]:
 def describe_still_attempts(dataset: Path, attempts: Sequence[StillRow]) -> Iterator[str]:
     """Yield one line with the outcome of each attempt. If there is only one attempt, also yield its details."""
     for row in attempts:
+        # A photo has no time.
         time_text = "" if row["time_s"] is None else f" at {format_video_time(row['time_s'])}"
         outcome_text = f"{row['outcome']} ({row['rule']}): {row['reason']}"
+
+        # A kept still has a `rule` only if a reviewer overruled that filter.
         if row["outcome"] == "kept":
             outcome_text = row.get("left_out") or f"kept, {row['width']}×{row['height']}"
             outcome_text += (

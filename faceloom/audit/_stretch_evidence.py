@@ -6,6 +6,10 @@ and each frame gets the best value of any window that contains it.
 - A *stretch* is a time span with one outcome. It is stored in the *ledger*, the table of per-clip results.
 - A *lane* is one face tracked through one shot. A ``Span`` is a half-open range of a lane's analysed frames.
 - A *window* is a range of frames that can become a sample, and a *measure* is a plug-in that scores windows.
+
+A lane's ``sampling`` has the times of its analysed frames on the file's clock, and their indices in the source. Its
+``followed`` is the tracked face, or None. In that, ``track.record`` has the landmarks as fractions of the frame
+(``points``), and marks the frames that show the face (``found``).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -45,7 +49,8 @@ def read_measure_results(dataset: Path, part: int | None, clip_id: str) -> list[
     """Return the stored results of the measures for the windows of a clip that were tried, or nothing if none can be
     read.
 
-    The measures are not run again, because a dataset does not contain their code.
+    The measures are not run again, because a dataset does not contain their code. Each result has the window's times on
+    the file's clock, the position of the face's ``nose``, and the measured statistics as ``numbers``.
 
     Args:
         part: The number of the dataset's block that holds the clip, or None if it is unknown.
@@ -66,6 +71,7 @@ def locate_stretch(stretch: Row, lanes: Sequence[AnalysedLane]) -> tuple[Analyse
     """
     overlaps = []
     for lane in lanes:
+        # Stretches count from the source's first frame, which is at `pts_s[0]` on the file's clock.
         times_s = lane.sampling.times_s - lane.part.probed.pts_s[0] + _TIME_TOLERANCE_S
         start, stop = np.searchsorted(times_s, [stretch["t0_s"], stretch["t1_s"]]).tolist()
         overlaps += [(lane, (start, stop))] * (lane.number == stretch["lane"] and start < stop)
@@ -78,6 +84,8 @@ def evaluate_span_as_window(lane: AnalysedLane, span: Span, config: CurationConf
     The first shot is used that shares at least three frames with the span, and has the face in one of them. Returns
     None if there is no such shot, or if the face was not tracked.
     """
+    # The track can split a lane further: at a jump cut, near a second person, or where the face is lost for more than
+    # `max_gap` frames.
     clip = lane.followed
     for shot in clip.shots(config.character.max_gap) if clip else ():
         start = max(shot[0], span[0])
@@ -108,8 +116,11 @@ def trace_cover(
         Evidence that flags the covered frames. None if ``rule`` is not ``cover_on_face``, if the measure is off or its
         model cannot be loaded, if the face was not tracked, or if none of the checked frames is covered.
     """
+    # A user's own measure may have the same name, so check that this one comes with Faceloom.
     if rule.name != "cover_on_face" or Cover.name not in _list_packaged_measures(config) or lane.followed is None:
         return None
+
+    # Use the versions of the model weights with which the dataset was curated.
     cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)
     record = lane.followed.track.record
     try:
@@ -135,6 +146,9 @@ def trace_windows(
         measure_results: The clip's stored results from :func:`read_measure_results`.
     """
     frames = np.arange(*span)
+
+    # `at_most` means that the threshold is a maximum, so the lowest value is the best. Both functions ignore NaN, which
+    # is the value of a window that lacks the rule's statistics.
     take_best = np.fmin if rule.at_most else np.fmax
     values = np.full(len(lane.sampling.times_s), np.nan)
     description = str(RuleCurve.WINDOWS)
@@ -158,6 +172,7 @@ def _iter_window_statistics(
 
     # The stored results cover all faces of the clip, so the position of the nose tells which belong to this lane.
     for measure_result in measure_results:
+        # Adding half a frame interval rounds each time to the nearest frame.
         start, stop = np.searchsorted(
             lane.sampling.times_s + 0.5 / lane.sampling.fps, [measure_result["t0_s"], measure_result["t1_s"]]
         ).tolist()

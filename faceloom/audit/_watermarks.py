@@ -41,6 +41,8 @@ def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches:
     source_start_s = min(
         (float(segment.probed.pts_s[0]) for _, segment in iter_stored_results(tables, PARTS)), default=0.0
     )
+
+    # `sure` has the detections that are confidently overlays, as opposed to things in the room.
     watermark_spans = [
         (watermark.t0_s - source_start_s, watermark.t1_s - source_start_s)
         for shot in iter_stored_results(tables, WATERMARKS_TABLE)

@@ -51,7 +51,12 @@ def make_what_if_report(
     old_config = recorded_config(DatasetRecord.load(dataset).config)
     config = reconfigured(old_config, source, overrides)
     clip_table = ClipTable(dataset)
+
+    # The evaluator reads these batches only if a rule was switched on, to learn whether its statistics were ever
+    # measured. `values=False` drops each row's value and threshold from the final result.
     evaluator = _WhatIfEvaluator(old_config, config, _iter_ledger_batches(clip_table, old_config), values=False)
+
+    # `_fills_shots` says that every second was tried, rather than only the best windows (frame ranges) of each clip.
     kept_time = KeptTimeAccumulator(old_config, config) if old_config._fills_shots else None
     first_moves: list[Move] = []
 
@@ -64,6 +69,7 @@ def make_what_if_report(
                 kept_time.add(batch)
             yield moves_of(batch, batch_result)
 
+    # Run the generator to its end in either case, because it also feeds the evaluator and `kept_time`.
     if out is None:
         for _ in evaluate_batches():
             pass

@@ -2,6 +2,10 @@
 
 Counting clips does not show this, because a clip's own row in the *ledger* (the table of results) describes only its
 first sample. Durations come from the clips' *stretches*, which are time spans with one outcome.
+
+A kept stretch has the id of its ``sample``, which is the ``clip_id`` of that sample's ledger row. The column
+``seconds`` divides the time among overlapping stretches, so that it adds up to the duration of the footage. The ledger
+alone can show only losses: a row that newly passes the rules (filters) has no sample until it is curated again.
 """
 
 from collections.abc import Iterator
@@ -69,6 +73,9 @@ class KeptTimeAccumulator:
         self._old_config = old_config
         self._config = config
         self._sources = SourceSurvey()
+
+        # The threshold of a rule that is off evaluates to NaN. Without statistics, so does one that depends on a
+        # statistic.
         self._looser_rules = {
             rule.name for rule in rules_under(config) if np.isnan(evaluate(rule.threshold, {}, config))
         }
@@ -97,12 +104,14 @@ class KeptTimeAccumulator:
         for rows, stretches in iter_rows_and_stretches(
             clip_table.root, self._sources.finish(), clip_table.iter_batches(COLUMNS)
         ):
+            # `ROW_COLUMN` is the position of each row in the whole ledger, and so in the arrays of `result`.
             dropped_ids = rows["clip_id"].filter(is_dropped[rows[ROW_COLUMN].to_numpy()]).combine_chunks()
             kept_stretches = stretches.filter(pc.equal(stretches["outcome"], "kept"))
             remaining_stretches = kept_stretches.filter(pc.invert(pc.is_in(kept_stretches["sample"], dropped_ids)))
             before_s += kept_stretches["seconds"].to_numpy().sum()
             looser_rules_s += stretches["seconds"].filter(pc.is_in(stretches["rule"], looser_rules)).to_numpy().sum()
-            # Samples of different people may overlap, and each second of a source counts only once.
+            # Samples of different people may overlap, and each second of a source counts only once. The last argument
+            # gives all of them the same priority.
             now_s += apportion_seconds(
                 source_numbers(remaining_stretches),
                 remaining_stretches["t0_s"].to_numpy(),

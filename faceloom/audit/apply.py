@@ -5,7 +5,13 @@ No video is decoded. The new decisions come from the statistics in the *ledger*,
 *manifest*, the list of clips for another run.
 
 The ledger has one row for each clip of the manifest, and one for each *further window*, which is an additional sample
-from the same clip.
+from the same clip. The column ``of_clip`` of such a row names that clip.
+
+A row that fails no rule (filter) but has no valid sample gets the outcome ``unknown``. A statistic is *stale* if a
+changed setting would have measured it differently. ``WhatIf.affected`` has an entry for each changed setting, with the
+rows in which it makes statistics stale. The ``kind`` of its effect says what the setting alters: only the rules
+(``threshold``), statistics (``measurement``), the content of samples (``sample``), or only how a run is carried out
+(``nothing``).
 """
 
 import copy
@@ -95,12 +101,18 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     """
     dataset = find_dataset(dataset)
     out = location(out)
+
+    # This also checks that the dataset is complete and that `out` does not exist.
     record, _ = open_source(dataset, out)
     old_config = recorded_config(record.config)
     new_config = reconfigured(old_config, source, overrides)
 
     full_ledger = read_ledger(dataset)
+
+    # Refuse to copy rows that were taken down, which a restored backup can bring back.
     refuse_put_back(dataset, full_ledger)
+
+    # A clip that was curated again has a revision, whose rows replace its earlier ones. Judge only the current rows.
     replaced_rows = ReplacedRows(dataset, record)
     ledger = replaced_rows.drop_replaced(full_ledger)
     result = what_if(ledger, old_config, new_config)
@@ -116,6 +128,7 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     recompute = _write_recompute(MovedSources(dataset).update_paths(ledger), result, new_config, out, kept_out(dataset))
 
     # Rows that a later revision has replaced are copied unchanged, because the new dataset's record lists them too.
+    # `rewrite` needs all rows in their original order.
     if replaced_rows:
         new_ledger = pa.concat_tables([new_ledger, full_ledger.filter(replaced_rows.is_replaced(full_ledger))])
         new_ledger = new_ledger.take(pc.index_in(full_ledger["clip_id"], new_ledger["clip_id"]))
@@ -146,6 +159,8 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
     """
     decisions = result.now
     num_rows = len(ledger)
+
+    # Outcomes and rules are stored as indices, into `OUTCOMES` and into the rules of the new configuration.
     outcome = np.where((decisions.outcome == KEPT) & result.recompute, UNKNOWN, decisions.outcome)
     has_rule = decisions.rule != NO_RULE
     columns: dict[str, pa.Array] = {
@@ -168,6 +183,9 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
     for name, column in columns.items():
         field = ledger.schema.field(name)
         ledger = ledger.set_column(ledger.schema.get_field_index(name), field, column.cast(field.type))
+
+    # A clip's row also lists the outcome of each of its time spans (stretches). Update those of the samples that are
+    # lost.
     return update_stretch_outcomes(ledger)
 
 
@@ -200,6 +218,8 @@ def _write_recompute(
         return None
 
     manifest, settings_file = (out.with_name(f"{out.name}.recompute.{extension}") for extension in ("parquet", "yaml"))
+
+    # Overwrite existing files only if they are of the same kind.
     refuse_foreign(manifest, is_manifest)
     refuse_foreign(settings_file, begins_with(b"curate:"))
     try:

@@ -7,6 +7,10 @@ thresholds. A *limit* is the threshold that a rule sets on a single statistic, a
 The statistics come from the *ledger*, the table of per-clip results. Each clip of the manifest counts once, with the
 *window* (range of frames) that its own row describes. A clip's further windows are left out, because the ledger has
 only those that passed, which would bias the distribution. In a repacked dataset, however, every row counts.
+
+The *manifest* is the list of input clips, and a *further window* is an additional sample from one of them. A *repacked*
+dataset is a copy of some samples of another. A *stretch* is a time span of a clip with one outcome. The *noise* of a
+statistic is how much it moves on a motionless face.
 """
 
 import difflib
@@ -145,6 +149,8 @@ def calibrate(
     if not len(ledger):
         raise UserError(f"{dataset} has no decided clips yet; try again when `faceloom curate` has decided some")
     statistics = [statistic for statistic in statistics if statistic.name in ledger.column_names]
+
+    # The distributions use only the counted rows. Proposals from reviews also need the values of all kept samples.
     all_row_columns = {
         statistic.name: np.asarray(rows[statistic.name].to_numpy(), np.float64) for statistic in statistics
     }
@@ -159,7 +165,8 @@ def calibrate(
         reasons = dict.fromkeys(cuts, _QUANTILE_REASON)
         return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_NO_VARIATION_MESSAGE)
 
-    # Without a quantile, propose limits from the reviews and from the noise.
+    # Without a quantile, propose limits from the reviews and from the noise. In a spot check, a reviewer marks randomly
+    # drawn samples, and those marks count as decisions to keep or drop.
     decisions = merge_spot_check_marks(read_decisions(dataset))
     is_kept = pc.equal(rows["outcome"], "kept").to_numpy()
     marks, missing_notes = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
@@ -167,6 +174,9 @@ def calibrate(
         marks, limits, {name: column[is_kept] for name, column in all_row_columns.items()}
     )
     notes += [*missing_notes, *describe_mark_caveats(marks, decisions, int(is_kept.sum())), *proposal_notes]
+
+    # `corrects` is how many more reviewed clips a proposal would classify correctly. With too few, it is not supported,
+    # and only gets a note.
     proposals = [*against_noise([limit for limit in limits if limit.statistic in columns]), *mark_proposals]
     notes += [
         f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.corrects} reviewed "
@@ -175,6 +185,8 @@ def calibrate(
         if not proposal.is_supported
     ]
     proposals = [proposal for proposal in proposals if proposal.is_supported]
+
+    # A mark's `table` is None if it comes from the stored decisions rather than from `labels`.
     reviewed = tuple((mark.outcome, mark.rule, mark.review) for mark in marks)
     return Calibration(
         len(ledger),
@@ -231,7 +243,12 @@ def _iter_coverage_notes(
 ) -> Iterator[str]:
     """Yield notes on statistics that are known for few clips, or that are missing for some clips, with the causes.
 
-    Missing statistics are reported once per *scope*, which is the step that measures them.
+    Missing statistics are reported once per *scope*, which is the step that measures them. The scope ``flow`` is
+    skipped, because optical flow is measured on samples only.
+
+    Args:
+        ledger: The rows that are counted, with their ``outcome`` and ``rule``.
+        columns: The value of each statistic in these rows, NaN where it is unknown.
     """
     num_clips = len(ledger)
     min_clips = min(

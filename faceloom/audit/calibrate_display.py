@@ -1,6 +1,9 @@
 """Format the result of ``faceloom calibrate``, as text or as JSON.
 
 A *limit* is the threshold that a rule (filter) sets on a single statistic, and a *cut* is a proposed value for it.
+Each row of ``Calibration.statistics`` lists its limits, with the fraction of clips that pass and the cut, if any. The
+*noise* of a statistic is how much it moves on a motionless face. A *review* is a person's verdict on a clip, and its
+``keep`` says whether the clip should be a sample.
 """
 
 from collections.abc import Iterator
@@ -61,6 +64,9 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
     rejected_text = pluralize(len(is_rightly_rejected), "rejected clip")
     yield f"{sum(is_rightly_kept)} of {kept_text} and {sum(is_rightly_rejected)} of {rejected_text} were classified correctly"
     yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'meant':>7}{'caught':>8}{'recall':>8}"
+
+    # `rightly` counts the rule's rejections with which the reviewer agrees. `meant` counts the clips that the reviewer
+    # wants this rule to reject, and `caught` those of them that any rule rejected.
     for score in calibration.scores:
         precision, recall = (
             "" if fraction is None else f"{fraction:.2f}" for fraction in (score.precision, score.recall)
@@ -83,6 +89,8 @@ def _format_proposals(calibration: Calibration) -> Iterator[str]:
         return
     yield "# Proposed settings, as a file for `faceloom curate --config`."
     yield "curate:"
+
+    # The fragment has the proposed values, nested by section as in a configuration file.
     for section, cuts in calibration.fragment()["curate"].items():
         yield f"  {section}:"
         for name, value in cuts.items():

@@ -81,6 +81,9 @@ def calibrate_sync(
     """
     dataset = find_dataset(dataset)
     out = location(out)
+
+    # Overwrite only an earlier fit, which begins with `MARK`. Then fetch the speech model, and the reference 3D face
+    # with which landmarks are converted to metric units.
     refuse_foreign(out, begins_with(MARK))
     speech_finder = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
     canonical = read_geometry(landmarker_file(WANTED_BY))
@@ -120,6 +123,7 @@ def _iter_talks(dataset: Path, speech_finder: SpeechFinder, canonical: Canonical
     stride = -(-len(clips) // _MAX_TALKS)
     clips = [clip for offset in range(stride) for clip in clips[offset::stride]]
     try:
+        # A sample is found by the number of its shard (`part`) and its id (`key`).
         for part, key in clips:
             index = read_index(index_path(dataset, part))
             tar = tar_path(dataset, part)
@@ -139,6 +143,8 @@ def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonic
         fields: The sample's encoded video, landmarks and metadata, by field name.
     """
     meta = decode_field("meta.json", fields["meta.json"])
+
+    # A short sample is padded by repeating its last frame. `n_valid` counts the frames without that padding.
     num_valid_frames = meta["n_valid"]
     with tempfile.NamedTemporaryFile(suffix=".mp4") as file:
         file.write(fields["video.mp4"])
@@ -150,6 +156,7 @@ def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonic
     if audio is None:
         return None
 
+    # The audio is mono, `[1, N]`. Its features set the time steps, to which speech flags and lip shapes are resampled.
     audio_features = sound_features(audio[0])
     is_speech = speech_in_steps(speech_finder.probabilities([audio]), len(audio_features))
     if is_speech.mean() < _MIN_SPEECH_FRACTION:

@@ -4,6 +4,13 @@
 - A *funnel* counts the clips by outcome and rejecting rule (filter). A *move* is a clip for which either changes.
 - A *window* is a range of frames that can become a sample.
 - A *stretch* is a time span with one outcome, usually of one *lane*, which is one face tracked through one shot.
+- The *manifest* lists the input clips. An additional sample of a clip has its own row, whose ``of_clip`` names the clip.
+- The outcome ``unknown`` means that a clip fails no rule but has no valid sample, so it must be curated again.
+- A stored sample can still be *left out* of exports and training.
+
+A :class:`WhatIf` has the old and new decisions (``before`` and ``now``), and masks over the ledger's rows. Its ``count``
+returns the number of manifest clips in a mask. ``affected`` has each changed setting, with the rows whose statistics
+would have to be measured again.
 """
 
 from collections import Counter
@@ -160,6 +167,9 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
         rules_table.add_column(column)
     for column in ("value", "threshold", "margin"):
         rules_table.add_column(column, justify="right")
+
+    # A rule's scope (`stage`) is the step after which it can be evaluated. Its margin is the distance to the threshold,
+    # and is negative if it failed. The rule that rejected the clip is bold.
     for rule_check in story.rules:
         style = "bold" if rule_check.rule == story.outcome["rule"] else None
         sign = "≤" if rule_check.at_most else "≥"
@@ -185,6 +195,8 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
             statistic = statistics_under(config)[name]
             statistics_table.add_row(name, _format_cell(value), statistic.unit, statistic.meaning)
         yield statistics_table
+
+    # These are the texts that scoring plug-ins have returned.
     if story.texts:
         yield _make_key_value_table("text", story.texts)
     if story.wall_s:
@@ -197,6 +209,8 @@ def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
     table = Table(title="stretches", title_justify="left")
     for column in ("from", "to", "lane"):
         table.add_column(column, justify="right", no_wrap=True)
+
+    # Stretches have this column only once the dataset's people have been identified.
     person_columns = ["person"] if "person" in story.stretches[0] else []
     for column in (*person_columns, "outcome", "sample or reason"):
         table.add_column(column, overflow="fold")
@@ -252,12 +266,17 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
         "unknown": ": breaks no rule under these settings, but has no sample; it must be curated again",
     }
     yield "outcome", outcome["outcome"] + outcome_details.get(outcome["outcome"], "")
+
+    # Put the reason into words only if the rejecting rule is among the current rules and has a value.
     if any(rule_check.rule == outcome["rule"] for rule_check in story.rules) and outcome["value"] is not None:
         yield "reason", describe_rejection({**clip, **outcome, "stretches": story.stretches}, config)
     if cut_id := clip.get(CUT_COLUMN):
         yield "cut by", f"a reviewer, so no rule applies (decision {cut_id})"
     if revision := clip.get("revision"):
         yield "revision", f"{revision}: it was decided again, and its earlier rows no longer count"
+
+    # `story.export` has a note for a sample that only the build's export lacks, or that only it has. Such a note then
+    # speaks for the export, on its own row.
     if left_out_reason := story.left_out.get(clip["clip_id"]):
         yield "left out", f"of {'exports and ' * (clip['clip_id'] not in story.export)}training: {left_out_reason}"
     if export_note := story.export.get(clip["clip_id"]):
@@ -269,6 +288,8 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
         yield "other windows", f"{num_windows} left out: {left_out_reason}"
 
     yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
+
+    # A sample is spread over layers, which are groups of fields with their own tar files.
     for location in story.sample:
         yield (
             location.layer,
@@ -287,6 +308,9 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
     for name, digest in story.made_by["fields"].items():
         yield f"{name} fingerprint", digest
     yield "manifest sha256", story.made_by["manifest"]
+
+    # If the dataset was derived from another, by copying some samples or by applying other thresholds, `base` is the
+    # checksum of that dataset.
     for name in ("repacked_from", "redecided_from"):
         if name in story.made_by:
             yield name, str(story.made_by[name]["base"])

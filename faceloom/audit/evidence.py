@@ -7,6 +7,9 @@ measures its statistics:
 - ``census``: sparse face detection, on a few frames per second.
 - ``track``: tracking one face through a shot, which gives a *lane*.
 - ``window``: judging a range of frames that can become a sample.
+
+Each rule declares the quantity to plot as its *curve*. A :class:`RuleCurve` is a string, and so also serves as the
+description for the user.
 """
 
 from dataclasses import dataclass
@@ -94,6 +97,8 @@ def evidence(
     """
     definition = find_rule(rule, config)
     sampling = trace.sampling
+
+    # An unknown rule is treated as one on windows that has no per-frame quantity.
     scope, curve = (definition.scope, definition.told.curve) if definition else ("window", RuleCurve.WINDOWS)
 
     if scope == "census" and trace.census is not None and sampling is not None:
@@ -149,6 +154,9 @@ def _make_census_evidence(
     Args:
         frames: The index of each census frame among the analysed frames.
     """
+    # `main` has the face of the person who is followed, or None, and `contest` marks the frames that show a second
+    # person with a large face. `content` is the `(x, y, width, height)` of the image without black bars, or of the
+    # person's panel in a split screen.
     main_faces = census.cast.main
     (width, height) = census.size
     if curve is RuleCurve.NO_FACE:
@@ -163,6 +171,7 @@ def _make_census_evidence(
         case RuleCurve.FACE_PX:
             return _make_limit_evidence(frames, curve, face_heights_px, threshold, at_most=False)
         case RuleCurve.FACE_IN_CROP:
+            # The tightest crop is enlarged by `max_upscale` to the `HEIGHT` of a sample.
             return _make_limit_evidence(
                 frames, curve, face_heights_px * config.crop.max_upscale / HEIGHT, threshold, at_most=False
             )
@@ -173,6 +182,8 @@ def _make_census_evidence(
 
 def _make_track_evidence(curve: RuleCurve, clip: FollowedClip) -> Evidence:
     """Flag the frames in which the face was lost and, depending on ``curve``, those at a cut or near a second person."""
+    # `found` marks the frames that show the face, and `starts` those that do not continue the previous frame. `clear`
+    # is False near a second person whose frames must be left out.
     is_lost = ~clip.track.record.found
     frames = np.arange(len(is_lost))
     if curve is RuleCurve.LOST:
@@ -202,16 +213,22 @@ def _make_window_evidence(
     track = clip.track
     record = clip.track.record.frames(window_slice)
     span = window.start, window.stop
+
+    # The trial recomputes what the rules saw: the head poses, each frame's change from the previous one, and the judged
+    # region, which is the crop or the whole image, depending on the settings. The window stands in for its own shot.
     trial = WindowTrial(clip, span, span, config)
 
     if curve in _POSE_AXES:
         angles = head_pose_deg(trial.pose)[:, _POSE_AXES[curve]]
+
+        # The height of the camera biases the pitch, so nodding is measured from the median.
         baseline_deg = np.nanmedian(angles) if curve is RuleCurve.NOD else 0.0
         return _make_limit_evidence(frames, curve, np.abs(angles - baseline_deg), threshold)
     match curve:
         case RuleCurve.POSE:
             return _make_limit_evidence(frames, curve, pose_ratio(trial.pose), threshold)
         case RuleCurve.SPEED:
+            # Speeds lie between frames, so the first frame has none.
             speed = np.append([np.nan], angular_speed_deg_s(trial.pose, clip.sampling.fps))
             return _make_limit_evidence(frames, curve, speed, threshold)
         case RuleCurve.COVERED:

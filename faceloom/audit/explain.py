@@ -7,6 +7,8 @@ The result is a *story*: the clip's source, the verdict of every rule (filter), 
   which is an additional sample from the same clip.
 - A *stretch* is a time span of a clip with one outcome.
 - A *part* holds the files of one block of clips. It has a tar file for each *layer*, or group of sample fields.
+- The row of a further window names its manifest clip in ``of_clip``, which is null otherwise.
+- If a clip is curated again, its earlier rows stay in the ledger, but are *replaced* and no longer count.
 """
 
 import os
@@ -160,6 +162,8 @@ def _build_story(dataset: Path, clip_name: str) -> Story:
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
     }
     telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
+
+    # Find all rows of the manifest clip: its own, and those of its further windows.
     clip_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
     left_out = finder.find_left_out(clip_rows["clip_id"].to_pylist())
     sample_ids = clip_rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
@@ -275,6 +279,8 @@ def _read_person_columns(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any
     """Return the columns of ``people.parquet`` that say whom a ledger row shows. They are empty if its track is not
     listed.
     """
+    # A track is one face in one shot, and has the id of its first sample. Without one, use the id of the manifest clip.
+    # `may_be` lists other people whom the face may show.
     track = pa.array([row.get("track") or row.get("of_clip") or row["clip_id"]])
     lanes = read_matching_lanes(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
     return dict(lanes[0]) if lanes else {}
@@ -304,6 +310,9 @@ def _evaluate_rules(statistics: Mapping[str, float], config: CurationConfig) -> 
         threshold = float(evaluate(rule.threshold, statistics, config))
         margin = threshold - value if rule.at_most else value - threshold
         verdict = "passed" if margin >= 0 else "failed"
+
+        # NaN comes from a setting that is off or from a statistic that is missing. A threshold that reads no statistic
+        # can be NaN only for the first reason.
         if isnan(margin):
             verdict = "off" if isnan(threshold) and not statistics_in(rule.threshold) else "not reached"
         results.append(
@@ -326,6 +335,8 @@ def _locate_sample(dataset: Path, part: int, clip_id: str) -> list[Lies]:
     for layer in sorted({BASE_LAYER, *layer_names(dataset)}):
         if not (members := _read_rows(dataset, index_path("", part, layer).as_posix(), "key", clip_id)):
             continue
+
+        # The index has the offset of each field's data, which follows a tar header of `BLOCK` bytes.
         start = min(member["offset"] for member in members) - BLOCK
         end = max(member["offset"] + member["nbytes"] + len(padding(member["nbytes"])) for member in members)
         file = str(tar_path(dataset, part, layer).relative_to(dataset))
@@ -339,9 +350,12 @@ def _list_stretches(
     """Return the stretches of a manifest clip, with their people and, for short shots, the times of the cuts.
 
     Args:
+        window_frames: The number of frames of a full-length window.
         clip_rows: The ledger rows of the clip and of its further windows.
     """
     rows = clip_rows.select(list(dict.fromkeys([*COLUMNS, "track"])))
+
+    # If a kept clip's row has no stretches, the time span of its first sample is read from the sample itself.
     table = build_stretch_table(
         rows, window_frames, read_part_sample_spans(dataset, part, rows, list_clips_without_span(rows), window_frames)
     )

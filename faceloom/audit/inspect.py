@@ -7,6 +7,10 @@ it.
 This module also selects the rejected footage that :mod:`faceloom.audit.rejected_sheet` draws. That is either a rejected
 row of the *ledger* (the table of per-clip results), or a rejected *stretch*, which is a time span of a clip with one
 outcome.
+
+A *source key* is the name of a clip's video. The *flow mask* marks the cells of each latent frame that move more than
+that frame's mean, and the SkyReels-A1 paper weights the loss by it. A short sample is padded by repeating its last
+frame, and ``n_valid`` in its metadata counts the frames without that padding.
 """
 
 import sys
@@ -99,6 +103,7 @@ def inspect(
     ledger = views(dataset)["ledger"]
     row_filter = pc.scalar(True)
     if clip is not None:
+        # This turns the path of a video into its source key.
         clip = _resolve_name(dataset, clip)
         row_filter = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
     rejected_rows, stretches = _find_rejected(ledger.to_batches(filter=row_filter), ledger.schema, rules, most)
@@ -138,11 +143,14 @@ def _find_rejected(
     stretches_per_row = []
     num_remaining = sys.maxsize if max_sheets is None else max_sheets
     for batch in batches:
+        # Users know the rule `no_face` as `face_lost` if the stretch has a face box, so filter by these displayed
+        # names.
         flat_stretches = pc.list_flatten(batch["stretches"])
         stretch_rules = to_display_rules(flat_stretches.field("rule"), flat_stretches.field("face"))
         if rules and {*stretch_rules.unique().to_pylist(), *batch["rule"].unique().to_pylist()}.isdisjoint(rules):
             continue
 
+        # The names are in the order of the flattened stretches, so the loop below must take one for every stretch.
         rule_names = iter(stretch_rules.to_pylist())
         for row_index, row in enumerate(batch.select(["outcome", "rule", "stretches"]).to_pylist()):
             row_stretches: list[Row | None] = [None] * is_wanted(row)
@@ -183,6 +191,9 @@ def _write_kept_sheets(dataset: Path, out: Path, clip: str | None, by_source: bo
     """
     kept_ids = {clip_id for _, clip_id in kept_clips(dataset, clip)}
     sheet_names: dict[str, str] = {}
+
+    # `free_path` later checks the names that come from sources. Names that come from ids are checked here, so that no
+    # file other than a sheet is overwritten.
     if by_source:
         rows = ClipTable(dataset).find(kept_ids, ["source_key", "t0_s", "t1_s"])
         sheet_names = {
@@ -223,6 +234,8 @@ def draw_sheet(sample: Mapping[str, Any]) -> Picture:
     """
     meta = sample["meta.json"]
     video = decode_video(sample["video.mp4"])
+
+    # The landmarks are stored as fractions of the source frame. Convert them to pixels of the crop.
     points = dequantise(sample["landmarks.u16.npy"])
     points_px = to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
     flow = sample.get("flow.npy")
@@ -246,6 +259,8 @@ def draw_sheet(sample: Mapping[str, Any]) -> Picture:
         paste(sheet, x, top, draw_on(_make_thumbnail(video[frame]), points_px[frame] * (THUMB_WIDTH / WIDTH)))
         write_text(sheet, x, top + THUMB_HEIGHT, _format_frame_caption(meta, frame), FAINT)
         if flow is not None:
+            # `STRIDE` is the number of frames per latent, and `p995` is the 99.5th percentile of the sample's
+            # foreground flow.
             latent = frame // STRIDE
             p995 = meta["flow"]["p995"]
             paste(

@@ -2,6 +2,9 @@
 
 A rule compares two expressions, which may involve several statistics and settings. A *limit* is the simple case within
 it: a minimum or maximum for one statistic.
+
+An expression is a tree. ``Measured`` is a leaf for a statistic, ``Setting`` is a leaf for a setting, and ``Applied`` is
+an operation on other expressions. A setting that is switched off evaluates to NaN.
 """
 
 import math
@@ -44,7 +47,7 @@ class Limit:
 
     @property
     def noise(self) -> float:
-        """How much noise alone changes the statistic, or 0 if that is unknown."""
+        """How much noise alone moves the statistic on a motionless face, or 0 if that is unknown."""
         return (STATISTICS[self.statistic].noise or 0.0) if self.statistic in STATISTICS else 0.0
 
     def judged(self, values: Values) -> Values:
@@ -134,6 +137,9 @@ def rounded(value: float, towards: Callable[[float], int]) -> float:
     """
     if value == 0:
         return 0.0
+
+    # This is the place value of the last digit that is kept. The quotient is first rounded to six decimals, so that a
+    # floating-point error does not move an exact value by a whole unit.
     unit = 10.0 ** (math.floor(math.log10(abs(value))) - _SIGNIFICANT_DIGITS + 1)
     # Format the result as well, because the multiplication can add spurious digits.
     return float(f"{towards(round(value / unit, 6)) * unit:.{_SIGNIFICANT_DIGITS + 3}g}")

@@ -69,6 +69,9 @@ def moves_of(ledger: pa.Table, result: WhatIf | _WhatIfBatch) -> Iterator[Move]:
     before = result.before
     now = result.now
     rules = rules_under(result.config)
+
+    # The manifest is the list of input clips. `result.clip` marks their rows, as opposed to those of additional
+    # samples.
     moved_rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
     columns = ledger.select(["clip_id", "source_key", "t0_s", "t1_s"])
     for chunk in np.array_split(moved_rows, -(-len(moved_rows) // _ROWS_PER_BATCH) or 1):
@@ -97,6 +100,7 @@ def _write_moves_csv(moves: Iterable[Move], out: Path) -> int:
         writer = csv.writer(codecs.getwriter("utf-8")(stream))
         writer.writerow(_CSV_HEADER)
         for move in moves:
+            # `guarded` escapes text that a spreadsheet would run as a formula.
             clip_cells = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
             writer.writerow([*clip_cells, *vars(move.before).values(), *vars(move.now).values()])
             num_moves += 1

@@ -2,6 +2,9 @@
 
 A *limit* is the threshold that a rule (filter) sets on a single statistic. A change is proposed for one of two reasons:
 noise alone may reach the limit, or another value agrees better with a person's reviews of the clips.
+
+The *noise* of a statistic is how much it moves on a motionless face. A review says whether a clip should be kept
+(``keep``), and which rule should otherwise reject it (``rule``).
 """
 
 import math
@@ -64,7 +67,7 @@ def from_reviews(
     """Yield a new value for each setting whose change would classify more of the reviewed clips as the reviewer wants.
 
     Among the values with the fewest errors, the one closest to the current threshold is chosen. The limits of the rule
-    ``motion`` are left out, because a clip passes if it reaches any of them.
+    ``motion`` are left out, because that rule combines them, so that a clip can miss one and still pass.
 
     Args:
         columns: The value of each statistic in every row.
@@ -117,6 +120,8 @@ def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Values, rej
         reject_badness: The statistic times ``sign``, for the clips that this limit's rule should reject.
     """
     assert limit.setting is not None
+
+    # A rule that is off acts like a threshold that every value passes.
     disabled_threshold = sign * math.inf
     current_threshold = disabled_threshold if limit.threshold is None else limit.threshold
 
@@ -133,6 +138,8 @@ def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Values, rej
     candidates = [value for value in candidates if value >= min_threshold]
 
     current_errors = count_errors(current_threshold)
+
+    # Prefer the fewest errors, then the smallest change, and then the more lenient threshold.
     best_threshold = min(
         candidates,
         key=lambda value: (sum(count_errors(value)), abs(value - current_threshold), -sign * value),
@@ -155,6 +162,8 @@ def _round_past(value: float, round_stricter: Callable[[float], int]) -> float:
     A threshold that equals a clip's value would still pass that clip. Zero is the exception, and is returned unchanged.
     """
     rounded_value = rounded(value, round_stricter)
+
+    # If rounding changes nothing, move the value by 0.2 % in the strict direction, and round it again.
     return (
         rounded_value
         if rounded_value != value

@@ -8,7 +8,12 @@ subprocesses, because some crash the decoder.
   are time spans with one outcome.
 - A *lane* is one face tracked through one shot, and a *window* is a range of its frames that can become a sample.
 - A rule's *scope* is the step that measures its statistics. The *census* is the step of sparse face detection.
-- A *receipt* is the record of a takedown, which keeps that footage out of the dataset.
+- A *receipt* is the record of a takedown, which keeps that footage out of the dataset. A *takedown* removes footage,
+  for example that of one person.
+- A lane's ``sampling`` has the times of its analysed frames on the file's clock, and their indices in the source. Its
+  ``followed`` is the tracked face, or None. A :class:`Trace` bundles these with the census and the judged window.
+- :class:`Evidence` has a value for each of some frames, and a description (``what``), which is empty if the rule has no
+  per-frame quantity. ``decided`` marks the frames that fail.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -142,6 +147,8 @@ def _write_sheets(
     """
     if not len(rows):
         return
+
+    # A restored backup can bring back rows that were taken down.
     refuse_put_back(dataset, rows)
     config = recorded_config(DatasetRecord.load(dataset).config)
     landmarker_path = landmarker_file("faceloom inspect")
@@ -159,6 +166,8 @@ def _write_sheets(
     for row, part, source, stretches in zip(
         clips, parts, SourceFinder(dataset, config).find(clips, parts), stretches_per_row, strict=True
     ):
+        # `any(stretches)` is true if a stretch is requested, and not only the row itself. The frames are then withheld
+        # if the file may show somebody who was taken down.
         is_withheld = any(stretches) and (has_vague_receipts or taken_down.may_show(row))
         unavailable_notes.append(
             WITHHELD_NOTE if is_withheld else explain_unreadable(source.clip.path, source.clip.path)
@@ -233,6 +242,8 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
         y += _CHART_HEIGHT + GAP
     for i, (image, caption) in enumerate(seen.frames):
         grid_row, grid_column = divmod(i, frames_per_row)
+
+        # Cuts come as pairs of frames, with half a thumbnail of extra space between the pairs.
         x = GAP + grid_column * (THUMB_WIDTH + GAP) + grid_column // 2 * (THUMB_WIDTH // 2) * bool(seen._cuts_s)
         paste(sheet, x, thumb_y := y + grid_row * (thumb_height + 2 * LINE), image)
         write_text(sheet, x, thumb_y + thumb_height, caption, _FAILURE_COLOUR if caption.endswith("!") else FAINT)
@@ -278,6 +289,8 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
     shots = list[list[AnalysedLane]]()
     clip = Clip(**{name: request.row[name] for name in _CLIP_FIELDS if name in request.row})
     pipeline = ClipPipeline(clip, tools, config, StepClock())
+
+    # Collect the lanes of each shot as the pipeline analyses them.
     pipeline.on_shots = shots.extend
     selection = pipeline.select_windows(probed)
     lanes = [lane for shot in shots for lane in shot]
@@ -288,6 +301,8 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
             yield _draw_cut_frames(cuts, pipeline)
             continue
 
+        # A stretch is found among the new lanes by its time and lane number. For the row itself, the selection has the
+        # lane and the window from which the row's statistics come.
         lane, span = (locate_stretch(stretch, lanes) or (None, None)) if stretch else (selection.lane, None)
         if lane is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
             yield Seen(_DAMAGED_NOTE if row["rule"] == "damaged" else _CHANGED_NOTE)
@@ -334,6 +349,8 @@ def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Se
     frames: list[tuple[Picture, str]] = []
     for cut in cuts[:_MAX_CUTS_SHOWN]:
         sides = {"before": cut.before, "after": cut.after}
+
+        # A cut starts and ends at the same time.
         kind = "cut" if len({*cut.span_s}) == 1 else "transition"
         images = pipeline.get_reader(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
         for (side, frame_index), image in zip(sides.items(), images, strict=True):
@@ -388,6 +405,8 @@ def most_telling(found: Evidence) -> np.ndarray:
     if len(failing_indices):
         distance = np.abs(found.values[failing_indices] - (found.limit or 0.0))
         chosen_indices.append(int(failing_indices[np.nanargmax(distance)]))
+
+        # Spread over the failing frames, but leave room for at least one frame from the whole evidence.
         chosen_indices += failing_indices[
             np.linspace(0, len(failing_indices) - 1, min(len(failing_indices), THUMBS - 2)).round().astype(int)
         ].tolist()
@@ -409,6 +428,7 @@ def _annotate_thumbnail(image: np.ndarray, frame_index: int, rule: str, trace: T
         x0, y0, x1, y1 = (round(scale * side) for side in (box.x0, box.y0, box.x1, box.y1))
         cv2.rectangle(thumbnail, (x0, y0), (x1, y1), colour, 2)
 
+    # Rules that are not built in, such as those of plug-ins, are on windows. Landmarks are fractions of the frame.
     if trace.followed is not None and _SCOPE_BY_RULE.get(rule, "window") in {"track", "window"}:
         thumbnail = np.asarray(
             draw_on(thumbnail, trace.followed.track.record.points[frame_index, :, :2] * [width, height]), np.uint8
@@ -416,6 +436,8 @@ def _annotate_thumbnail(image: np.ndarray, frame_index: int, rule: str, trace: T
     if trace.window is not None and _SCOPE_BY_RULE.get(rule, "window") == "window":
         crop = trace.window.crop
         draw_box(Box(crop.x, crop.y, crop.x + crop.w, crop.y + crop.h), _CROP_COLOUR)
+
+    # Overlays are captions and logos, and `_passers` are the areas that people walk through, both in source pixels.
     if trace.window is not None and rule in {"overlay", "passer"}:
         for box in trace.window._overlays if rule == "overlay" else trace.window._passers:
             draw_box(box, _OTHER_COLOUR)

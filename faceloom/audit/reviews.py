@@ -75,6 +75,8 @@ def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig
             bad row.
     """
     path = location(path)
+
+    # `held` loads all rows at once, and rejects a table that is too large for that.
     table = tables.Table(path, COLUMNS, _REQUIRED_COLUMNS, option, held=True)
     rule_names = {rule.name for rule in rules_under(config)}
     reviews: dict[tuple[str, str, float | None], Review] = {}
@@ -107,11 +109,14 @@ def _parse_review(row: tables.Row, was_kept: bool, is_right: bool, rule_names: C
     def parse_time(text: str) -> float:
         return seconds(text, comma_is_decimal=row.table.comma_is_decimal)
 
+    # `unguarded` removes the escape that keeps a spreadsheet from running a cell as a formula.
     note = unguarded(row.text("note"))
     rule_match = _LEADING_RULE_PATTERN.match(note)
     rule: str | None = unguarded(row.text("reason")).lower()
     if was_kept:
         rule = rule_match[1].lower() if rule_match else None
+
+    # A clip should be kept if it was rightly kept or wrongly rejected. Only the other clips have a rule.
     return Review(
         clip_id=row.text("clip_id").lower(),
         source=unguarded(row.text("source")),
@@ -147,6 +152,8 @@ def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Re
         ledger: Needs the columns ``clip_id``, ``source_key``, ``t0_s`` and ``t1_s``.
     """
     row_by_id = {clip_id: row for row, clip_id in enumerate(ledger["clip_id"].to_pylist())}
+
+    # A span that several rows share gets -1, which means no match.
     row_by_span: dict[tuple[Any, ...], int] = {}
     for row, span in enumerate(
         zip(*(ledger[name].to_pylist() for name in ("source_key", "t0_s", "t1_s")), strict=True)

@@ -95,10 +95,16 @@ def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> I
     # Some tables are costly to load, so they are prepared only if the query mentions them.
     if "copies" in query.lower():
         tables["copies"] = ds.dataset(read_copies(dataset))
+
+    # A clip that was curated again has a revision, whose rows replace its earlier ones. Hide the people of those
+    # earlier rows.
     if has_people(dataset):
         tables["people"] = _open_parquet_dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
         if sample_table.sources.replaced and "people" in query.lower():
             tables["people"] = ds.dataset(sample_table.sources.replaced.drop_replaced(tables["people"].to_table()))
+
+    # `ledger` becomes a view that joins the ledger's files with the columns that are stored elsewhere, such as
+    # captions.
     registered_tables, view_definitions = _join_added_columns(sample_table, tables, query)
     if "outcomes" in query.lower():
         registered_tables["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
@@ -119,6 +125,7 @@ def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> I
             )
             raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
+            # If reading the joined columns has failed, prefer that error, which DuckDB buries in one of its own.
             raise registered_tables[_BESIDE_LEDGER_TABLE].error or UserError(
                 f"the query failed: {error}{format_people_hint(sample_table, query)}"
             ) from None

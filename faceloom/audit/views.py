@@ -3,6 +3,10 @@
 A dataset is stored in numbered *parts*, each with the files of one block of clips. The *ledger* is the table of
 per-clip results, and a *fragment* is its file for one part. A *layer* is a group of sample fields with its own tar
 files and indexes. The *manifest* lists the clips from which the dataset was curated.
+
+A :class:`SampleTable` knows the columns that are stored outside the ledger (its ``added_columns``), and a
+:class:`SampleView` lets DuckDB scan them. The table ``relations`` says which clips are near-duplicates, and which may
+show the same person.
 """
 
 from collections.abc import Mapping, Sequence
@@ -56,6 +60,8 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
     ledger_files, telemetry_files, index_files = (
         _list_part_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
     )
+
+    # An index file has the name of its layer between the part and the suffix.
     layer_column = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in index_files])
     tables = {
         "ledger": _open_parquet_dataset(
@@ -102,6 +108,8 @@ def _join_added_columns(
     Returns:
         The tables to register with DuckDB, and the SQL of the view, both by name.
     """
+    # Some columns are visible only if the query names them. An added column replaces a stored one of the same name, and
+    # the others are appended.
     added_columns = [name for name in list_visible_columns(table, query) if name in table.added_columns]
     stored_columns = tables["ledger"].schema.names
     replaced_sql = ", ".join(f'b."{name}" AS "{name}"' for name in added_columns if name in stored_columns)

@@ -9,6 +9,10 @@ The rules are evaluated again on the stored statistics, which has three limitati
 - A setting that changes how a statistic is measured makes the stored value *stale*. It then counts as not measured.
 - A row that fails no rule, but has no valid sample, gets the outcome ``unknown``. Only a new run can settle it.
 - A row that is now rejected says nothing about the clip's unrecorded windows, which may pass.
+
+Each changed setting has an ``effect``. Its ``stale`` names the statistics that the change makes stale, and its ``only``,
+if set, is a comparison that limits this to some rows. :class:`Decisions` holds each row's outcome and rule as indices.
+A rule that is off has the threshold NaN.
 """
 
 from collections import defaultdict
@@ -146,6 +150,7 @@ class WhatIf:
     @staticmethod
     def _encode_decisions(decisions: Decisions) -> npt.NDArray[np.int16]:
         """Combine each row's outcome and rule into one code below :data:`_NUM_DECISION_CODES`."""
+        # `NO_RULE` is -1, so subtracting it gives 0 for no rule, and numbers the rules from 1.
         return decisions.outcome.astype(np.int16) * _NUM_RULE_CODES + decisions.rule - NO_RULE
 
     def _decode_label(self, code: np.integer[Any]) -> Label:
@@ -292,6 +297,8 @@ class _WhatIfEvaluator:
         base_outcomes[was_kept & np.any([np.full(num_rows, self._has_unmeasured_rule), *affected_masks], axis=0)] = (
             UNKNOWN
         )
+
+        # Samples that a reviewer cut by hand are exempt from the rules, so their statistics are hidden.
         now = redecide(_mask_reviewer_cuts(valid_statistics, batch), base_outcomes, config)
 
         # Record what `finish` needs.
@@ -302,9 +309,15 @@ class _WhatIfEvaluator:
         self._has_looser_window_rule = self._has_looser_window_rule or _is_any_window_rule_looser(
             valid_statistics, old_config, config
         )
+
+        # Give all rows of one clip the same number. A further window names its clip in `of_clip`.
         self._clip_numbers.add(
             batch["clip_id"] if is_manifest_clip.all() else pc.coalesce(batch["of_clip"], batch["clip_id"])
         )
+
+        # `lacking` has one bit for each missing statistic of a row. `one_window_fails` marks the rows that a rule on
+        # windows now rejects, in a clip that had several candidates (the statistic `windows`). If such a rule rejected
+        # the clip in the original run, all its windows had failed.
         columns: dict[str, npt.NDArray[Any]] = {
             "clip": is_manifest_clip,
             "lacking": np.packbits(_mark_missing_statistics(valid_statistics, self._names, num_rows), axis=0).T,
@@ -327,6 +340,7 @@ class _WhatIfEvaluator:
 
     def finish(self) -> WhatIf:
         """Return the result for all batches that were added. Call this only once."""
+        # An empty ledger still needs one array for each column.
         if not self._columns:
             self.add(SCHEMA.empty_table())
 
@@ -406,6 +420,8 @@ def _mark_affected_rows(
         return was_tracked & shots_differ(ledger["leap_marks"], old_config.continuity, config.continuity)
     if effect.only is None:
         return np.full(num_rows, bool(effect.stale))
+
+    # A row is affected if the condition holds under the old configuration or under the new one.
     return _evaluate_condition(effect.only, statistics, old_config, num_rows) | _evaluate_condition(
         effect.only, statistics, config, num_rows
     )

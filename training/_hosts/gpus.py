@@ -111,6 +111,8 @@ def describe_idle_gpus(
     if ranks >= gpus:
         return None
     usage_text = f"this run uses {ranks} of {gpus} GPUs"
+
+    # A run accepts a number of ranks if the batch, and any FSDP replicas, can be divided evenly among them.
     best_count = max((count for count in list_rank_counts(config, gpus) if not count % nodes), default=0)
     if best_count <= ranks:
         return f"{usage_text}; more cannot share batch.size {config.batch.size} evenly"

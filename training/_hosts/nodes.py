@@ -40,6 +40,8 @@ def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]
         UserError: If the other nodes have too little of that resource for the ranks, or if this version of Ray cannot
             exclude nodes.
     """
+    # The paths to check come from the caller's `requirement_scope`. The argument gives the resources that one rank
+    # needs.
     check_nodes({device: 1.0}, wait=True)
     barred_ids = list_barred_nodes()
     nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get(device)] if barred_ids else []
@@ -73,9 +75,16 @@ def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None
         resources = connect(address)
         num_gpus = int(resources.get("GPU", 0))
         survey.ranks = workers or num_gpus or 1
+
+        # Nodes must be able to read the JSON files that describe the datasets, and the checkpoint to start from, if
+        # any.
         required_records = list_required_records([*job.data, job.held_out], job.start)
         survey.card = _query_limiting_gpu()
+
+        # This is called only for its error if the cluster is too small, and its note on idle GPUs.
         count_ranks(job.config, workers, resources)
+
+        # A `folder` must only be shared. Unlike an `output`, it is checked without writing to it.
         with requirement_scope(
             *([NodeRequirement.from_path("folder", out)] if out else []), *required_records.values()
         ):

@@ -3,6 +3,10 @@
 Rank 0 takes a *snapshot* of each required path, and the other ranks compare it with what they see. For an input, that
 is a hash of its *record*, the JSON file that describes a dataset or a checkpoint. For an output folder, rank 0 writes a
 temporary *marker* file.
+
+A requirement's ``kind`` is ``source`` for an input file, and ``output`` for a folder that must be shared and writable. A
+snapshot has the requirement (``need``), the ``file`` to read and its hash (``digest``). The same checks serve
+the nodes of a Ray cluster, so their messages call the reference process "the driver".
 """
 
 import os
@@ -85,6 +89,8 @@ def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
     # Compare the code first and separately, because another version may not understand what follows.
     code_versions = run_on_rank_zero(world, get_code_versions)
     raise_on_all_ranks(world, _find_mismatch(code_versions, []))
+
+    # This is the checkpoint of another run from which this one starts, or None if none will be loaded.
     start = run_on_rank_zero(world, lambda: find_start_checkpoint(job))
     requirements = {
         "out": NodeRequirement.from_path("output", job.out),
@@ -99,6 +105,7 @@ def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
         world, lambda: {role: take_path_snapshot(requirement) for role, requirement in requirements.items()}
     )
     try:
+        # A rank that takes this branch joins the same exchange as the other ranks do below, so all of them raise.
         if snapshots.keys() != requirements.keys():
             raise_on_all_ranks(world, "has other --data, --held-out or --out than rank 0; run one command on all nodes")
         local_snapshots = [
@@ -116,10 +123,14 @@ def _localise_snapshot(snapshot: PathSnapshot, requirement: NodeRequirement) -> 
     The paths may differ because under torchrun, each node has its own arguments and working folder.
     """
     path = location(requirement.path)
+
+    # Nothing can be compared if rank 0 has no file, or if only one of the two paths is remote.
     if snapshot.file is None or is_remote(path) != is_remote(location(snapshot.file)):
         return PathSnapshot(requirement)
     if requirement.kind == "source":  # the message names the folder that the user gave
         return PathSnapshot(NodeRequirement.from_path("source", path.parent), requirement.path, snapshot.digest)
+
+    # Look for rank 0's marker in this rank's own output folder. `folder` is None for a remote path.
     return snapshot._replace(
         need=requirement, file=str(path / location(snapshot.file).name), folder=snapshot.folder and requirement.path
     )
@@ -132,6 +143,8 @@ def _find_mismatch(code_versions: Mapping[str, str], snapshots: list[PathSnapsho
     A failure on a remote path is retried.
     """
     fault = find_node_fault(code_versions, snapshots)
+
+    # `sight` is the snapshot that did not match, if any, and `told` is the message.
     for pause_s in _RETRY_PAUSES_S:
         if fault and fault.sight and is_remote(location(fault.sight.need.path)):
             time.sleep(pause_s)

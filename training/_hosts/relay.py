@@ -20,6 +20,7 @@ _SHARED_VALUE_NAME = "training/warnings"
 _MAX_POSTED_LINES = 20
 _POLL_INTERVAL_S = 2.0
 _RELAYED_LOGGERS = ("_saving", "_validating", "checkpoint", "validation", "estimates")
+"""The modules and packages of ``faceloom.training`` whose log lines are relayed."""
 
 
 def post_warnings() -> None:
@@ -27,6 +28,8 @@ def post_warnings() -> None:
     poster = _PostingHandler()
     for name in _RELAYED_LOGGERS:
         source_logger = logging.getLogger(f"faceloom.training.{name}")
+
+        # `NOTE` is Faceloom's log level for remarks that are less severe than warnings.
         source_logger.setLevel(NOTE)
         source_logger.addHandler(poster)
 
@@ -41,7 +44,7 @@ def show_worker_warnings() -> Iterator[None]:
         is_last = False
         while not is_last:
             is_last = ended.wait(_POLL_INTERVAL_S)
-            with suppress(Exception):  # Ray Train itself reports a lost head
+            with suppress(Exception):  # If the cluster's head node is lost, Ray Train itself reports that.
                 for key, level, line in _board.get_shared_value(_SHARED_VALUE_NAME) or ():
                     if key not in shown_keys:
                         shown_keys.add(key)

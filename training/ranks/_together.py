@@ -1,7 +1,8 @@
 """Make all ranks fail together with the same :class:`UserError`.
 
 If one rank ended alone, the others would hang or end in a traceback. The functions here that take a ``world`` are
-collective calls, which all ranks must make together.
+collective calls, which all ranks must make together. ``world.world`` is the number of ranks, and ``world.first`` is true
+on rank 0.
 """
 
 import socket
@@ -46,6 +47,8 @@ def run_on_all_ranks(world: World, action: Callable[[], T]) -> T:
         if len(faults) == world.world and len({message for _, _, message in faults}) == 1:
             raise
         raise UserError(_describe_faults(faults)) from None
+
+    # A rank that succeeded joins the same exchange as those that failed, and so learns of their errors.
     raise_on_all_ranks(world, None)
     return result
 

@@ -143,6 +143,8 @@ class Heartbeat:
             self._first_step = step
         timeout_s = allowance_s or self._timeout_s
         allowed_s = max(timeout_s, self._first_step_timeout_s) if step == self._first_step else timeout_s
+
+        # The count of reports restarts with each step.
         num_earlier_reports = self._last_report[4] if step == self._last_report[0] else 0
         self._last_report = (step, phase, self._elapsed_s(), allowed_s, num_earlier_reports + 1)
 

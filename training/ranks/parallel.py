@@ -89,6 +89,8 @@ def start(config: ParallelConfig) -> World:
         raise UserError(
             f"the numbers 1 to {num_ranks}, summed over the ranks, give {total}: the network or the GPUs corrupt data"
         )
+
+    # The short timeout was only for connecting. During training, ranks may wait much longer for each other.
     _extend_group_timeout(None)
     return World(rank, num_ranks, local_rank, device)
 
@@ -136,6 +138,9 @@ def parallelize(
 
     if kept is None:
         kept = KeptActivations.from_setting(config.activation_checkpointing, len(blocks))
+
+    # `kept.attention` is the number of blocks that keep at least the output of their attention. If none does, the
+    # model's own checkpointing recomputes every block.
     if kept.attention:
         apply_activation_checkpointing(blocks, kept)
     elif blocks:
@@ -337,6 +342,7 @@ def _apply_ddp(model: nn.Module, world: World, dtype: torch.dtype, trained: Coll
         if not parameter.requires_grad and parameter_name(name) not in trained:
             parameter.data = parameter.data.to(dtype)
     if dtype != torch.float32:
+        # Norm layers whose parameters were cast above then run in `dtype`, even under autocast.
         exempt_norms_from_autocast(model, dtype)
         model.forward = torch.autocast(world.device.type, dtype)(model.forward)
     model.to(world.device)

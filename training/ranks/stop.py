@@ -26,7 +26,7 @@ class Stop:
     """
 
     received: ClassVar[int | None] = None
-    """The last signal by which a run of this process was asked to stop."""
+    """The last signal by which a run of this process was asked to stop. It determines the command's exit code."""
 
     def __init__(self) -> None:
         self.requested = False

@@ -7,6 +7,10 @@
 - A *stretch* is a time span with one outcome. The *ledger*, the table of per-clip results, stores the old stretches.
 - A *lane* is one face tracked through one shot.
 - Footage is *open* if the analysis has too little information to predict its outcome.
+
+The selection is the pipeline's own, run without video. Where it needs a result that is not stored, the stretch gets the
+placeholder rule ``NOT_ANALYSED``. A missing result of a measure is guessed instead, and recorded as ``unseen``: by the
+measure's name in a chosen window, and as a time span in the selection.
 """
 
 import json
@@ -113,6 +117,8 @@ def reselect_block(
             continue  # No setting gives a photo a window.
         clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
         tables = analysis.read_clip_tables(row["clip_id"]) if analysis else {}
+
+        # A cut is a sample that a reviewer chose by hand. Replay those that the original run tried on this clip.
         tried_cuts = json.loads(row.get(TRIED_CUTS_COLUMN) or "{}")
         reviewer_cuts = (
             [cut for cut in list_cuts(read_decisions(dataset)) if cut.id in tried_cuts] if tried_cuts else []
@@ -122,6 +128,9 @@ def reselect_block(
             is_unchanged = query.rules is not None and query.rules.isdisjoint(
                 stretch["rule"] for stretch in old_stretches
             )
+
+            # With None, the old samples stay. With an empty selection, they are all gone. `is_unchanged` also means
+            # that none of the clip's footage is open.
             selection: WindowSelection | None
             if is_clip_taken_down(clip, taken_down):
                 # After a takedown, the clip keeps its remaining samples in this dataset, but a new run would give it none.
@@ -138,6 +147,9 @@ def reselect_block(
                     query,
                 )
             )
+
+            # If no sample changes, record which other reasons now lose the rejected footage, so that the report can say
+            # why.
             if selection and query.rules is None and all(sample.fate == "same" for sample in clip_samples):
                 totals.instead.update(_count_other_reasons(old_stretches, selection, query.config))
             samples += clip_samples
@@ -155,6 +167,8 @@ def _reselect_clip(
     Returns:
         The selection. None if the analysis lacks even the shots, or if ``config`` would analyse other frames.
     """
+    # Here, a part is a run of the clip's frames with one frame size. Each comes with an identifier of the source's
+    # bytes.
     stored_parts = list(iter_stored_results(tables, PARTS))
     parts = [part for _, part in stored_parts]
     if not parts or not all(_has_same_sampling(part, config) for part in parts):
@@ -175,14 +189,20 @@ def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
     This compares the handling of damaged and stereoscopic video, and the frame rate of the analysis. The rate does not
     matter for a part that is damaged, or that its duration alone rejects.
     """
+    # A part has the statistic `damaged` if it was analysed with `video.salvage`, which splits a clip around its damage.
     if ("damaged" in part.statistics) != config.video.salvage:
         return False
+
+    # This statistic comes from `video.vet`, which rejects 3D and other unusual footage.
     if "stereo_3d" in part.statistics and not config.video.vet:
         return False
     if part.statistics.get("damaged"):
         return True
     source_fps = part.statistics["source_fps"]
     sampling = part.sampling
+
+    # A clip that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
+    # half a source frame.
     fps = analysis_fps(sampling.duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
     return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None
 
@@ -277,6 +297,8 @@ def _list_open_spans(old_stretches: Sequence[Stretch], selection: WindowSelectio
     """
     if selection is None or selection.lane is None:
         return [(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in old_stretches]
+
+    # Unmeasured spans are timed on the file's clock, whereas stretches count from the source's first frame.
     source_start_s = float(selection.lane.part.probed.pts_s[0])
     unanalysed_spans = [
         (stretch.t0_s, stretch.t1_s, stretch.lane)
@@ -323,6 +345,9 @@ def count_covered_seconds(spans: Sequence[Span], *, each_person: bool) -> float:
     """
     if not spans:
         return 0.0
+
+    # A lane of None becomes NaN. `apportion_seconds` counts each instant once per group (its first argument), and gives
+    # it to the spans with priority (its last). All spans form one group at first, and each lane then forms its own.
     t0_s, t1_s, lane = np.array(spans, np.float64).T
     has_lane = ~np.isnan(lane)
     seconds = apportion_seconds(np.zeros(len(spans), np.int64), t0_s, t1_s, has_lane)

@@ -3,6 +3,9 @@
 A *window* is a range of frames that can become a sample. The work is divided by *blocks*, the groups of clips that are
 stored together, and runs in several processes if there is enough of it. For a large dataset, a random subset of the
 clips stands for all.
+
+No video is read, because the selection runs on the stored *analysis*: the shots, landmarks and scores. A *query* is one
+set of settings to try, and a block's number is called ``part``.
 """
 
 import math
@@ -91,11 +94,15 @@ def _iter_block_results(
     dataset: Path, blocks: Sequence[ReselectionBlock], queries: Sequence[ReselectionQuery], num_workers: int
 ) -> Iterator[Answers]:
     """Yield the results of each block in order. They are computed in subprocesses if there are at least two workers."""
+    # This is the footage that was removed by a takedown, and that a new run would skip.
     taken_down = kept_out(dataset)
     if num_workers < 2:
         yield from (reselect_block(dataset, block, queries, taken_down) for block in blocks)
         return
     work = partial(_reselect_in_subprocess, str(dataset), queries, taken_down)
+
+    # `apart` runs the work in subprocesses, here without a deadline, and yields None if a process dies. A string is an
+    # error message.
     for block, result in zip(blocks, apart(work, blocks, num_workers, math.inf), strict=True):
         if not isinstance(result, list):
             raise UserError(

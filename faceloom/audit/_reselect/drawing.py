@@ -54,9 +54,13 @@ def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float)
         pc.count(rows["duration_s"]).as_py() for rows in durations_by_part.values()
     )
     # Use enough points that no block is asked for more footage than it has, but so few that each gives at least a clip.
+    # With the factor 4, a point stands for at most a quarter of an average block.
     num_points = math.ceil(
         min(max(_MIN_DRAW_POINTS, 4 * max_footage_s * len(parts) / total_s), max_footage_s / mean_clip_s)
     )
+
+    # Lay the blocks end to end, and count the points that fall into each. Every point stands for an equal share of the
+    # wanted footage, which gives the fraction to take from its block.
     points_per_block = np.bincount(
         block_durations_s.cumsum().searchsorted(
             _draw_stratified_points(rng, num_points, block_durations_s.sum()), "right"
@@ -70,6 +74,8 @@ def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float)
     clips_by_part = {}
     for part, rows in _read_clips(dataset, list(fraction_by_part)).items():
         timed_rows = rows.filter(pc.greater(rows["duration_s"], 0))
+
+        # Adding a random number rounds up or down at random, so that the expected count is right.
         num_clips = max(1, int(fraction_by_part[part] * len(timed_rows) + rng.random()))
         clips_by_part[part] = timed_rows.take(np.sort(rng.permutation(len(timed_rows))[:num_clips]))
     return clips_by_part, round(total_s / sum(map(sum_clip_seconds, clips_by_part.values())), 9)
@@ -103,4 +109,5 @@ def _draw_stratified_points(rng: np.random.Generator, count: int, length: float)
 
 def _read_clips(dataset: Path, parts: Sequence[int], columns: Sequence[str] = COLUMNS) -> dict[int, pa.Table]:
     """Read each clip's own ledger row, with ``columns`` and ``duration_s``, and return the rows by part."""
+    # `manifest_rows` drops the rows of a clip's additional samples, which it recognises by the column `of_clip`.
     return {part: manifest_rows(rows) for part, rows in ClipTable(dataset, parts).iter_blocks([*columns, "duration_s"])}

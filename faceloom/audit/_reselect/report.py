@@ -3,6 +3,9 @@
 The prediction runs the selection of samples again on the dataset's stored analysis. A result is *open* if that analysis
 is not enough to be sure, for example because a *measure* (scoring plug-in) has not seen a new sample. A *block* is a
 group of clips that are stored together, and a *lane* is one face tracked through one shot.
+
+A predicted sample's *fate* is ``new``, ``same`` or ``gone``, and its ``unseen`` names the measures that have not seen
+it. If only a subset of the clips was used, ``scale`` extrapolates the totals to the dataset. Otherwise it is 1.
 """
 
 import codecs
@@ -78,6 +81,7 @@ class SelectionReport:
                 "--hours takes more"
             )
 
+        # `unsure` counts the samples that a measure has not seen, and `open_s` is the open footage that has no sample.
         if totals.unsure:
             unsure_text = pluralize(totals.unsure, "of them has", "of them have")
             yield (
@@ -89,6 +93,8 @@ class SelectionReport:
                 f"open: {format_footage_duration(totals.open_s, total_s)} without a sample "
                 "were not analysed far enough to tell"
             )
+
+        # Explain why nothing changes. `instead` has the rejected seconds that are now lost for another reason.
         if not (totals.fates["new"] or totals.fates["gone"]):
             if other_reasons := [
                 f"{format_footage_duration(reason_s, total_s)} {reason}"
@@ -98,6 +104,8 @@ class SelectionReport:
                 yield f"no sample changes, because the time is now lost for other reasons: {'; '.join(other_reasons)}"
             elif not round(totals.open_s, 1):
                 yield "no sample changes, because all still pass, and what was lost still breaks the same rules"
+
+        # `damage` has a message for each block whose analysis was unusable. Only the first is shown.
         yield from (f"note: {message}" for message in totals.damage[:1])
 
         for sample in self.first:
