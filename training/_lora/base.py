@@ -64,6 +64,8 @@ def describe_drawing_mismatch(base: Path, drawings: Mapping[str, str]) -> str | 
     """
     record = _read_export_record(base)
     keys = {"backend": "drawings.backend", "style": "drawings.style", "layout": "config.data.layout"}
+
+    # What the record does not say, and so everything for the release, is taken to be as the release draws it.
     base_settings = {name: record.get(key, _RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
     if changes := differences(base_settings, {name: drawings[name] for name in keys}):
         return (
@@ -75,6 +77,10 @@ def describe_drawing_mismatch(base: Path, drawings: Mapping[str, str]) -> str | 
 def describe_mode_problem(mode: str) -> str | None:
     """Return a note on why the landmark mode is unsuitable for training an adapter, or None for the suitable mode,
     ``first``.
+
+    The mode says where the landmarks are drawn. ``first`` draws each frame's face where it is, with frame 0 as the
+    portrait, as at inference. ``self`` draws the same, but the portrait is the sample's own reference frame. The other
+    modes keep the head at the portrait's position and size, although it moves in the video.
     """
     if mode == "first":
         return None

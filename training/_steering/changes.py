@@ -18,7 +18,12 @@ _FIXED_ONCE_BEGUN = ("trainable", "landmarks")
 
 
 def find_conflicts(old_settings: SettingsTree, new_settings: SettingsTree, position: Position) -> list[str]:
-    """Return a line for each changed setting, except for changes to ``stages`` that affect only steps after ``position``."""
+    """Return a line for each changed setting, except for changes to ``stages`` that affect only steps after ``position``.
+
+    Args:
+        position: The run's progress. ``step`` counts the steps of the whole run, ``stage`` is the index of the current
+            stage, and ``stage_step`` counts the steps in that stage.
+    """
     other_conflicts = differences({**old_settings, "stages": None}, {**new_settings, "stages": None})
     return [
         *other_conflicts,

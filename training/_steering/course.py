@@ -49,7 +49,10 @@ def resolve_loss_weight(job: Job) -> WeightConfig:
     """Return the job's loss weighting.
 
     A resumed run that began with the variant ``norm`` keeps it, if ``face`` comes only from a packaged configuration.
+    Otherwise a changed default would count as a changed setting, and the run could not resume. The variants differ in
+    how optical flow weights the loss: ``norm`` uses the whole frame, and ``face`` only the face.
     """
+    # `model_fields_set` has only the settings that the user has set, and not those from a packaged configuration.
     weight = job.config.weight
     is_packaged_default = weight.variant == "face" and "variant" not in weight.model_fields_set
     is_resumed = is_packaged_default and job.resume and RECORD in file_names(job.out)
@@ -92,6 +95,9 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
         if earlier_record
         else None
     )
+
+    # The origin is loaded only until the run has a checkpoint of its own. A checkpoint's `facts` are its JSON metadata,
+    # in which `consumed` counts the samples of the data plan that have been read.
     start = None
     notes = []
     if latest is None and origin is not None:
@@ -99,6 +105,8 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
         order_text = "with its next samples" if start.facts["consumed"] else "with a new order of samples"
         notes.append(f"the run starts from {origin}, {order_text}")
     position = Position() if latest is None else Position.of(latest.facts)
+
+    # Record how the stages have changed. `claim` refuses changes that affect the steps up to `position`.
     changes = list(earlier_record.get(_CHANGES_KEY, []))
     if earlier_record and (
         changed_lines := list_stage_changes(earlier_record["deciding"]["stages"], record["deciding"]["stages"])
@@ -165,6 +173,8 @@ def _read_start_checkpoint(path: Path, deciding: SettingsTree) -> Checkpoint:
     conflicts = find_conflicts(
         _select_model_settings(origin_settings), _select_model_settings(deciding), Position.of(start.facts)
     )
+
+    # A decay of 0 means that a run keeps no moving average of its weights, so there would be none to continue.
     if deciding["ema"]["decay"] and not origin_settings["ema"]["decay"]:
         conflicts.append(f"ema.decay: 0 → {deciding['ema']['decay']}, but the checkpoint holds no average")
     if conflicts:
@@ -184,6 +194,8 @@ def _select_model_settings(deciding: SettingsTree) -> SettingsTree:
 
 def _align_with_data_plan(plan: Plan, start: Checkpoint) -> Checkpoint:
     """Return the checkpoint unchanged if its run followed the same data plan, and otherwise with no samples consumed."""
+    # `resume` raises if the datasets, their weights or the seed differ. It may also switch `plan`, in place, to the way
+    # of shuffling that the checkpoint's run used.
     with suppress(UserError):
         resume(start.facts["data"], plan)
         return start

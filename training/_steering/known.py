@@ -53,6 +53,7 @@ def choose_face_tokens(data: Sequence[Path], preferred: str) -> str:
     kinds = {"siglip", "patches"}
     for root in data:
         with suppress(UserError):
+            # A dataset has the kind that it was curated with, and also SigLIP's tokens if these were added as a layer.
             stored_kind = load_records(str(root))[0].config.get("face", {}).get("encoder")
             kinds &= {stored_kind, "siglip"} if layer_record_path(root, TOKENS_LAYER).exists() else {stored_kind}
     return kinds.pop() if len(kinds) == 1 else preferred
@@ -70,6 +71,9 @@ def find_held_out(run: Path, record: Mapping[str, Any]) -> tuple[Path, SkippedSa
     if not record.get("held_out"):
         raise UserError(f"{run} holds nothing out; name a dataset, or start a run with --hold-out-people")
     root = location(record["held_out"])
+
+    # The skip list is keyed by the checksum that the dataset had when it was split. Adding clips or taking some down
+    # changes the checksum, so an earlier one of the same dataset is accepted too (`find_earlier`).
     skipped = record[LEFT_OUT_KEY]["held_out"] if SPLIT_KEY in record else None
     remedy = "if it has moved, resume the run once with its new place"
     try:

@@ -22,6 +22,8 @@ def choose_precision(job: Job, on_old_gpu: bool) -> TrainConfig:
     """
 
     def choose(settings: _Settings, stored_settings: Mapping[str, Any]) -> _Settings:
+        # Stored settings, if there are any, decide instead of the GPU. `model_fields_set` has only what the user has
+        # set.
         needs_fp32 = stored_settings.get("dtype") == "fp32" if stored_settings else on_old_gpu
         is_unset = "dtype" not in settings.model_fields_set
         return settings.model_copy(update={"dtype": "fp32"}) if needs_fp32 and is_unset else settings

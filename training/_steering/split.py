@@ -50,6 +50,9 @@ def resolve_run_split(job: Job) -> RunSplit | None:
         raise UserError("--hold-out-people and --held-out both say what to validate on; leave one out")
     if job.resume and (resumed_record := find_run_record(job.out)):
         return _restore_split(job, resumed_record)
+
+    # `job.start` is the checkpoint that `--from` names. Unless an option says what to validate on, the new run inherits
+    # the fraction of that checkpoint's run, if it trains on the dataset which that run has split.
     parent_record = find_start_record(job.start)
     dataset_index = _find_split_dataset(job.data, parent_record)
     fraction = job.hold_out_people
@@ -57,11 +60,16 @@ def resolve_run_split(job: Job) -> RunSplit | None:
         fraction = parent_record[SPLIT_KEY]["share"]
     if not fraction:
         return None
+
+    # Pass on what the earlier run's training and validation skipped, so that no sample changes to the other side.
+    # Without such a run, the first dataset is split.
     parent_skipped = (
         ({}, {})
         if dataset_index is None
         else (parent_record[LEFT_OUT_KEY]["data"], parent_record[LEFT_OUT_KEY]["held_out"])
     )
+
+    # Earlier splits beside the run's folder are searched for the sides that people had. Nothing is written there.
     new_split = split_in_place(
         job.data[dataset_index or 0], job.data, job.out.parent if job.rehearsal else job.out, fraction, parent_skipped
     )
@@ -83,7 +91,11 @@ def _restore_split(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
 
 
 def _find_split_dataset(data: Sequence[Path], run_record: Mapping[str, Any]) -> int | None:
-    """Return the index in ``data`` of the dataset that an earlier run has split, or None if it is not among them."""
+    """Return the index in ``data`` of the dataset that an earlier run has split, or None if it is not among them.
+
+    The run's skip lists are keyed by checksum. A dataset's checksum changes when clips are added or taken down, and
+    ``continues`` lists its earlier ones.
+    """
     for dataset_index, dataset_record in enumerate(map(DatasetRecord.load, data if SPLIT_KEY in run_record else ())):
         if run_record[LEFT_OUT_KEY]["held_out"].keys() & {dataset_record.checksum, *dataset_record.continues}:
             return dataset_index

@@ -47,6 +47,7 @@ _S3_SKEW_S = 3600.0
 clock skew cannot explain it.
 """
 _make_status = partial(JobStatus, "train", "train")
+"""Makes the status of a training job from a state, and optionally the time of that state and an error message."""
 
 
 class RunStateWriter:
@@ -64,6 +65,7 @@ class RunStateWriter:
         self._leads = leads
         self._me = Holder.this_process("train")
         """The content of the heartbeat file, which identifies this process."""
+        # `_is_active` is whether this command may record anything, and `_has_run` whether the run's record exists yet.
         self._is_active = self._has_run = False
         self._ended = threading.Event()
         self._write_lock = threading.Lock()
@@ -99,6 +101,7 @@ class RunStateWriter:
         if not self._leads or not self._write_lock.acquire(timeout=_WRITE_LOCK_TIMEOUT_S):
             return
         try:
+            # The storage guard would retry failed requests and check leases, so it is turned off for the state files.
             with suppress(Exception), suspend_guard():  # every fsspec backend has exceptions of its own
                 if self._prepare():
                     self._remove_stale_failure()
@@ -120,6 +123,8 @@ class RunStateWriter:
     def _remove_stale_failure(self) -> None:
         """Remove a failure that another command recorded: the previous one, or one that was refused in the meantime."""
         folder = self._out / HEARTBEATS
+
+        # A token identifies the writer of a heartbeat. Another token means that another command has written it last.
         last_holder = lease_file.read_holder(folder / _DRIVER_FILE)
         if last_holder and last_holder.token != self._me.token and lease_file.read(folder / _FAILURE_FILE) is not None:
             lease_file.remove(folder / _FAILURE_FILE)
@@ -144,6 +149,8 @@ def read_run_state(run: Path) -> JobStatus:
     started it in remote storage.
     """
     folder = run / HEARTBEATS
+
+    # A sighting has the content of the heartbeat file as `holder`, and `at_work` says whether its process is running.
     driver = lease_file.sighting(folder / _DRIVER_FILE)
     if driver and driver.at_work:
         return _make_status("running", driver.holder.taken_at)
@@ -160,6 +167,9 @@ def _infer_state_from_ranks(folder: Path) -> JobStatus:
     paths = [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
     if not paths:
         return _make_status("stopped")
+
+    # A rank's `phase` is "done" after a normal end, and contains "(ended by ", then the exception's type, after an
+    # error.
     first_path = paths[0]
     try:
         heartbeat = read_bytes(first_path)
@@ -170,6 +180,8 @@ def _infer_state_from_ranks(folder: Path) -> JobStatus:
             return _make_status("running")
     except FileNotFoundError:  # only a starting run removes them
         return _make_status("running")
+
+    # The run has ended. It has failed if any rank ended with an exception other than an interruption or an exit.
     for path in paths:
         with suppress(OSError, ValueError, KeyError):
             rank_record = json.loads(read_bytes(path))

@@ -37,8 +37,13 @@ def read_status(run: Path) -> dict[str, Any]:
     checkpoint, saved_step = _find_latest_checkpoint(run)  # reading the state may have taken a while
     if is_complete := saved_step >= total_steps:
         job_status = complete_status
+
+    # Keep the last training report, which has a `loss`, and the last validation, whose loss is `held_out`.
     latest_reports = {kind: report for report in _read_reports(run) for kind in ("loss", "held_out") if kind in report}
     report = latest_reports.get("loss", {})
+
+    # Sum the steps of the stages. At the current stage, the sum is the step at which it ends, which gives its time
+    # left.
     steps = 0
     left_s = None
     for stage in record["config"]["stages"]:
@@ -79,6 +84,8 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     split_text = "{by} of ".format_map(status[SPLIT_KEY]) if status[SPLIT_KEY] else ""
     yield f"held out: {split_text}{status['held_out'] or 'nothing'}"
     if values := status["validation"]:
+        # These are the held-out loss, and the factors by which it rises without the head's motion, the lips or the face
+        # tokens. A factor of 1 means that the model ignores that input.
         names = ("held_out", "uses_head", "uses_lips", "uses_face")
         value_texts = (f"{name} {values[name]:.4g}" for name in names if values.get(name) is not None)
         yield f"validation at step {values['step']}: {', '.join(value_texts)}"
@@ -101,6 +108,9 @@ def find_launcher(run: Path, record: Mapping[str, Any]) -> RankLauncher:
     heartbeat_names = sorted(
         name for name in file_names(run / HEARTBEATS) if name.startswith("rank-") and name.endswith(".json")
     )
+
+    # The default is a single process. Otherwise a launcher is its kind, its number of ranks, the address of the Ray
+    # cluster or of torchrun's rendezvous host, and torchrun's number of nodes.
     if len(heartbeat_names) < 2:
         return RankLauncher()
     hosts = []

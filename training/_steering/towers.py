@@ -66,6 +66,9 @@ def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
     towers_by_dataset = {root: tower for root in job.data if (tower := read_dataset_tower(root))}
     if not towers_by_dataset:
         return TokenProvenance()
+
+    # The record is empty unless the run has already begun. All comparisons are with the tower of the first dataset that
+    # has one.
     earlier_record = read_record(job.out) if job.resume and RECORD in file_names(job.out) else {}
     root, tower = next(iter(towers_by_dataset.items()))
     data_text = f"the face tokens of {root} come from {tower}"
@@ -78,6 +81,9 @@ def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
     start = location(earlier_record[STARTED_FROM_KEY]) if earlier_record.get(STARTED_FROM_KEY) else job.start
     if start and (known_towers := _find_start_towers(start, weights)) and not is_tower_among(tower, known_towers):
         conflicts.append((f"{data_text}, but --from {start} was trained with {describe_towers(known_towers)}", root))
+
+    # Compare with the initial model. An adapter needs its base model's tower. Otherwise a mismatch gets a note, and
+    # only if the run really starts from that model, rather than from a checkpoint.
     notes = []
     init = job.config.model.init
     known_towers, is_certain = _find_model_towers(init, tower) if weights or "://" not in init else ((), False)
@@ -92,6 +98,8 @@ def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
         message, dataset_to_fix = conflicts[0]
         raise UserError(f"{message}; {_suggest_new_tokens(dataset_to_fix)}")
     notes += [f"{message}; the run goes on, because it has begun" for message, _ in conflicts]
+
+    # A resumed run keeps the towers that it has recorded.
     return TokenProvenance(
         read_towers(earlier_record, job.out / RECORD) or tuple(dict.fromkeys(towers_by_dataset.values())), tuple(notes)
     )
@@ -113,6 +121,9 @@ def find_run_towers(run: Path, *, weights: bool = True) -> tuple[TowerIdentity, 
         config = TrainConfig.model_validate(record.get("config"))
         roots = [location(root) for root in record.get("data", ())]
         if weights and roots and config.data.face_tokens == "siglip":
+            # Rebuild the run's data plan, whose digest is a hash of the datasets and their order. The digest also
+            # depends on how shards are shuffled together, so `_adopt_window_mode` switches to the run's way if that
+            # makes it match.
             recipe = Recipe(config.data, config.codec, config.reference, config.weight, seed=config.seed)
             plan = TrainingData(roots, recipe, record.get(LEFT_OUT, {}).get("data", {})).plan
             plan._adopt_window_mode(digest := record["deciding"].get("samples"))
@@ -164,6 +175,8 @@ def _find_model_towers(init: str, data_tower: TowerIdentity) -> tuple[Sequence[T
     record = read_json(folder / EXPORT_RECORD) if (folder / EXPORT_RECORD).is_file() else {}
     if towers := read_towers(record, folder / EXPORT_RECORD):
         return towers, True
+
+    # The release has no export record, and unlike a plain CogVideoX it has a folder for its landmark encoder.
     is_release = not record and (folder / "pose_guider").is_dir()
     if not is_release and record.get("config", {}).get("data", {}).get("face_tokens") != "siglip":
         return (), False

@@ -36,6 +36,9 @@ Results = dict[str, dict[str, dict[str, float | None]]]
 MAKERS = ("animated", "still", "noise")
 """The scored videos: the model's animation, the first frame repeated, and the first frame repeated with added noise."""
 METRICS = ("truth_mae", "truth_lip_gap_correlation", "truth_expression", "truth_pose_deg")
+"""The reported metrics, each against the true clip: the mean absolute pixel error, the correlation of the gap between
+the lips, the mean distance of the blendshapes, and the mean angle between the head rotations.
+"""
 FACE_SHARE = "face_share"
 """The key in the results for the fraction of the frames in which a face was found in both the scored and the true video."""
 LEAST_CORRELATION = 0.7
@@ -80,6 +83,8 @@ def animate_held_out(
     make_folder(out)
     if _read_exported_step(out / _MODEL_FOLDER) != checkpoint.step:
         shutil.rmtree(out / _MODEL_FOLDER, ignore_errors=True)
+
+        # Export the moving average of the weights, if the checkpoint has one.
         export(checkpoint.path, "diffusers", out / _MODEL_FOLDER, ema=bool(checkpoint.names("ema")))
     model = load_pipeline(out / _MODEL_FOLDER, config.load)
 

@@ -97,6 +97,7 @@ def write_rejected(dataset: AnyPath, out: AnyPath, rows: pa.Table, by_source: bo
     Raises:
         UserError: If ``out`` cannot be written, the models are missing, or one of the rows was taken down.
     """
+    # Each row gets one sheet. None stands for the row itself, rather than one of its rejected time spans.
     return _write_sheets(location(dataset), location(out), rows, [[None]] * len(rows), by_source)
 
 

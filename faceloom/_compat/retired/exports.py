@@ -27,6 +27,9 @@ def is_drop(reason: object) -> bool:
 def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
     """Return whether a row of an export's outcome table is left out for a reason that comes from the dataset, and may
     be undone.
+
+    That is a clip that was set aside after it was cut, a sample that was dropped or replaced, or one that is not
+    needed, such as a worse copy or a person who was not chosen.
     """
     return read_state(row) in (ClipExportState.ASIDE, ClipExportState.DROPPED, ClipExportState.UNWANTED)
 
@@ -40,6 +43,7 @@ def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, i
     # Millions of clips can share a few tuples, which saves memory.
     unique_sizes: dict[tuple[int, int], tuple[int, int]] = {}
     for _, table in _read_fragments(out, parts):
+        # A fragment without the columns for width and height means that the clips have the size of a sample.
         if _SIZE_COLUMNS[0] not in table.column_names:
             return None
         rows = table.filter(pc.equal(table["outcome"], "exported"))
@@ -51,7 +55,12 @@ def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, i
 
 
 def write_lists_of(out: AnyPath, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
-    """Write the trainer's clip lists and settings for the exported clips in ``parts`` of the export ``out``."""
+    """Write the trainer's clip lists and settings for the exported clips in ``parts`` of the export ``out``.
+
+    Args:
+        target: The trainer whose formats are written.
+        frames: The number of frames of a clip, or the numbers that a clip may have.
+    """
     out = location(out)
     write_all_lists(out, target, parse_frames(frames), _list_clips(out, parts))
 
@@ -68,5 +77,7 @@ def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
     Raises:
         UserError: If the export cannot be read or changed.
     """
+    # The scope says which changes of the dataset are applied. `mending` counts the clips that were set aside until they
+    # have all their files again.
     changes = _sync_with_dataset(location(dataset), location(out), "takedowns")
     return changes.removed + changes.mending

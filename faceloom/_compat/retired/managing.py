@@ -31,6 +31,9 @@ def hold_out(groups: pa.ChunkedArray, share: float, seed: int) -> tuple[npt.NDAr
             "all selected clips may show one person, so none can be held out; see which clips are connected: "
             'faceloom audit sql DATASET "SELECT person_group, count(*) FROM ledger GROUP BY 1"'
         )
+
+    # `draw_sides` takes the groups in a seeded random order. The empty array says that no two groups look alike, so
+    # every group is either held out or trained on.
     is_held_out = (
         draw_sides(group_sizes, np.zeros((0, 2), np.int64), permutation(len(group_sizes), "hold out", seed), share)
         == HELD_OUT_SIDE

@@ -47,6 +47,8 @@ def unlearned(run: AnyPath) -> list[str]:
     last_validation = validations[-1]
     loss_before = validations[0]["held_out"]
     messages = []
+
+    # Compare the last validation of each stage with that of the stage before, or with the run's first validation.
     for stage, loss_after in {line["stage"]: line["held_out"] for line in validations[1:]}.items():
         if loss_after >= loss_before * _TOLERATED_LOSS_FACTORS.get(stage, 1.0):
             messages.append(

@@ -5,6 +5,10 @@ A *mark* is a reviewer's judgement of a clip, and a *limit* is the threshold tha
 A dropped sample may be bad for any reason, and among dozens of statistics, one always fits a few drops by chance. This
 module therefore runs a permutation test. It blames a limit only if its statistic separates the drops from the good
 clips better than the best statistic does in nearly all random shuffles of the marks.
+
+A mark has the reviewer's verdict in ``review.keep``, and what the rules decided in ``outcome``. Its ``row`` holds the
+clip's results, or is None if the mark is on a rejected time span. Its ``table`` is the file of reviews that it comes
+from, or None for a decision that is stored in the dataset.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -52,7 +56,8 @@ def find_explaining_limits(
     is_counted = np.zeros(len(marks), bool)
     is_counted[list(mark_index_by_track.values())] = True
 
-    # The badness is the statistic with the sign that makes larger values worse. Unknown values rank as the best.
+    # The badness is the statistic with the sign that makes larger values worse. Unknown values rank as the best. There
+    # is one candidate per setting, represented by the first limit that the setting controls.
     candidates = [
         (setting_limits[0], np.nan_to_num(badness, nan=-np.inf))
         for setting_limits, _, badness in _group_limits_by_setting(limits, columns)
@@ -99,6 +104,9 @@ def _find_significant_cut(badness: Values, is_dropped: _Flags) -> tuple[int, flo
         The score is 0 if the cut splits equal values, or rejects too few drops in excess of good clips.
         """
         num_caught = np.cumsum(is_drop[order[:, :-1]], axis=1)
+
+        # `2 * num_caught - num_rejected` is the rejected drops minus the rejected good clips. A new threshold must
+        # correct at least `LEAST_CORRECTED` clips on balance.
         is_worthwhile = can_cut & (2 * num_caught - num_rejected >= LEAST_CORRECTED)
         return np.where(is_worthwhile, (num_caught - num_rejected * num_drops / num_clips) / chance_spread, 0.0)
 

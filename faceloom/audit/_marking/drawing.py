@@ -47,6 +47,7 @@ class _Moment:
 
         It lasts ``length_s``, unless the source's footage is shorter.
         """
+        # Any start between these two gives the largest overlap, whether the stretch is longer or shorter than the span.
         earliest_s, latest_s = sorted((self.stretch["t0_s"], self.stretch["t1_s"] - length_s))
         t0_s = min(max(self.at_s - length_s / 2, earliest_s), latest_s, self.source_s[1] - length_s)
         t0_s = max(t0_s, self.source_s[0])
@@ -72,10 +73,14 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
     moments = dict[int, _Moment]()
     rejected_s = 0.0
     for batch in map(drop_photo_stretches, iter_stretch_batches(table.root)):
+        # Note the time spans of the drawn samples, except those whose position in their clip is only a guess
+        # (`estimated`).
         drawn_stretches = batch.filter(
             pc.field("sample").isin(samples["clip_id"].combine_chunks()) & ~pc.field("estimated")
         )
         sample_spans |= {row["sample"]: (row["t0_s"], row["t1_s"]) for row in drawn_stretches.to_pylist()}
+
+        # The column `seconds` counts each instant of a source once. An instant at which anybody is kept counts as kept.
         rejected_stretches = batch.filter((pc.field("outcome") == "rejected") & ~pc.field("rule").isin(_EXCLUDED_RULES))
         seconds = rejected_stretches["seconds"].to_numpy()
         rejected_s += seconds.sum()
@@ -89,6 +94,8 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
 
     # A moment is shown for as long as a kept clip, because its length would otherwise reveal that it was rejected.
     lengths_s = [t1_s - t0_s for t0_s, t1_s in sample_spans.values()] or [FRAMES / FPS]
+
+    # Draw no more moments than spans of that length would fit into the rejected footage.
     chosen_moments = list(moments.values())[: math.ceil(rejected_s / np.mean(lengths_s))]
     ledger_rows = ClipTable(table.root).find(moment.stretch["clip_id"] for moment in chosen_moments)
     if not (len(samples) or chosen_moments):
@@ -96,6 +103,8 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
             f"{table.root} has neither clips for training nor rejected footage, so there is nothing to check"
         )
 
+    # Record what the items were drawn from. The dataset's checksum does not cover which samples training leaves out, so
+    # these get their own hash.
     draw = SpotCheckDraw(
         asked=num_clips,
         clips=len(samples),
@@ -108,6 +117,12 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
     header = ReviewDecision(action="check", check=draw)
 
     def make_question(row: dict[str, Any], shown_s: tuple[float, float] | None) -> ReviewDecision:
+        """Return the line that asks about one item. It is a rejected moment if ``row`` has a rule, and otherwise a
+        sample.
+
+        Args:
+            shown_s: The time span of the source that the reviewer sees, or None if it is unknown.
+        """
         question = SpotCheckQuestion(draw=header.id, part=row["part"], shown_s=shown_s)
         rule = row.get("rule")
         places = (get_face_span(row, row["clip_id"]),)

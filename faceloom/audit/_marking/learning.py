@@ -4,6 +4,10 @@ A *mark* is a reviewer's judgement that some footage should or should not be kep
 from the dataset's stored *decisions*. It is about a row of the *ledger* (the table of per-clip results), or about a
 rejected *stretch*, which is a time span with one outcome. A *limit* is the threshold that a rule (filter) sets on a
 single statistic.
+
+A mark has the reviewer's verdict in ``review.keep``, and what the rules decided in ``outcome``. Its ``table`` is None
+if it comes from a decision, and its ``row`` is None if it is about a stretch. A *spot check* is a review of randomly
+drawn items.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -54,6 +58,7 @@ def propose_limits_from_marks(
             "that takes more marks, of good clips too, or no rule measures their fault"
         )
 
+    # A proposal `is_supported` if it corrects enough of the marked clips.
     proposals = list(from_reviews(limits, columns, reviews))
     if any(mark.table is None for mark in marks):
         notes += _describe_rejected_samples(
@@ -79,6 +84,8 @@ def describe_mark_caveats(
 
     sample_verdicts = [mark.review.keep for mark in marks if mark.outcome == "kept"]
     yield f"{pluralize(num_from_decisions, 'mark is', 'marks are')} from {DECISIONS_NAME}"
+
+    # A decision's `places` are the time spans and faces that it is about. Only those of spot checks have a `check`.
     spot_check_places = {decision.places for decision in decisions if decision.check}
     if num_from_decisions == len(marks) and all(
         decision.places in spot_check_places for decision in decisions if is_mark(decision)
@@ -115,6 +122,9 @@ def _describe_rejected_samples(
 ) -> Iterator[str]:
     """Yield a note for each proposal that would reject kept samples, since the reviewer may have seen only a few of them."""
     proposed_values = {proposal.setting: proposal.value for proposal in proposals}
+
+    # The sign is 1 for a maximum and -1 for a minimum. The badness is each sample's statistic times the sign, so larger
+    # is always worse.
     for setting_limits, sign, badness in _group_limits_by_setting(
         [limit for limit in limits if limit.setting in proposed_values], sample_statistics
     ):

@@ -113,10 +113,14 @@ def read_marks(
             unmatched_places.add(place)
             continue
         should_keep = decision.action == "keep"
+
+        # Only a drop can blame a rule, and only one that this configuration has.
         rule = decision.rule if not should_keep and decision.rule in rule_names else None
         review = Review(
             place.sample or "", place.source, place.t0_s, place.t1_s, should_keep, rule, decision.text or ""
         )
+
+        # Key the marks by what the page shows, so that a mark on a rejected row and one on its shown stretch coincide.
         marks[subjects.get_shown_subject(subject)] = subjects.make_mark(subject, review, None)
 
     # Then match the tables, which must agree with the marks so far.
@@ -142,6 +146,8 @@ def merge_spot_check_marks(decisions: Sequence[ReviewDecision]) -> list[ReviewDe
     In a spot check, a reviewer marks randomly drawn items. An item that is marked as fit becomes a ``keep``, and an
     unfit one a ``drop``. They can be recognised by their field ``check``.
     """
+    # Decisions are active unless they were undone. An item's `marks` are its answers by their ids, `mark` is its final
+    # verdict, and `line` is its question. The result takes the position of the last answer.
     decisions_by_id = {line.id: line for line in list_active_decisions(decisions)} | {
         list(item.marks)[-1]: item.line.model_copy(update={"action": "keep" if item.mark == "fit" else "drop"})
         for item in list_spot_check_items(decisions)
@@ -207,6 +213,8 @@ class _MarkSubjects:
         ids = rows["clip_id"].cast(pa.string()).combine_chunks()
 
         stretches = pc.list_flatten(stretch_lists)
+
+        # A stretch that has a sample belongs to that sample's row, and so is not a subject of its own.
         is_rejected = pc.and_(pc.equal(stretches.field("outcome"), "rejected"), pc.is_null(stretches.field("sample")))
         sample_stretches = stretches.take(pc.index_in(ids, stretches.field("sample")))
         self.rows = rows
@@ -259,6 +267,8 @@ class _MarkSubjects:
         """
         if subject >= len(self.rows) or self._stretches[subject].is_valid:
             return subject
+
+        # The rejected stretches are ordered by their row, so those of this row are one range of subjects.
         start, stop = len(self.rows) + np.searchsorted(self._row_indices[len(self.rows) :], [subject, subject + 1])
         rule = self.rows["rule"][subject].as_py()
         row_stretches = self._stretches[start:stop].to_pylist()

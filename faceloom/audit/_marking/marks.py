@@ -45,6 +45,8 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
         )
 
     known_ids = {decision.id for decision in read_decisions(root)}
+
+    # The scope `not_dropped` leaves out the samples that reviewers have dropped, and those that were replaced.
     dropped_ids = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
     new_decisions = [decision for decision in map(_make_decision, usable_marks) if decision.id not in known_ids]
     accepted_decisions = [
@@ -75,6 +77,9 @@ def _make_decision(mark: ReviewMark) -> ReviewDecision:
     """
     review = mark.review
     is_sample = mark.outcome == "kept"
+
+    # For a sample, the rule is the one that the reviewer blames, if any. For a stretch, it is the one that rejected it.
+    # The place is the time span and the face that the mark is about.
     return ReviewDecision(
         action="keep" if review.keep else "drop",
         of="clip" if is_sample else "stretch",

@@ -63,8 +63,13 @@ class AddedColumns:
     The ledger is read twice. Pass every batch to :meth:`survey`, call :meth:`choose`, and then pass every batch to
     :meth:`count`. Both passes also take the result of :func:`collect_added_values` for the batch.
 
+    Args:
+        base: The dataset's own record, against which each measure is checked.
+        scratch: A temporary SQL database for the value counts.
+
     Attributes:
-        measures: The measures whose values can be used with this dataset. The page gets a note for each of the others.
+        measures: The measures whose values can be used with this dataset. The page gets a note for each of the others,
+            which are unfinished, or were computed before the dataset grew or was curated again.
     """
 
     def __init__(self, dataset: Path, base: DatasetRecord, scratch: ScratchDatabase) -> None:
@@ -176,6 +181,8 @@ class _NumericTally:
     """The histogram of a numeric column, and the range of values that the measure's thresholds allow."""
 
     def __init__(self, record: MeasureRecord, column: MeasureColumn) -> None:
+        # A limit is a maximum if `at_most` is set, and otherwise a minimum. With `absolute`, it bounds the magnitude:
+        # such a maximum also gives a lower bound, and such a minimum cannot be shown as one range.
         limits = [limit for limit in record.limits if limit.column == column.name]
         self._lower_limits = [limit.value for limit in limits if not limit.at_most and not limit.absolute]
         self._lower_limits += [-limit.value for limit in limits if limit.at_most and limit.absolute]

@@ -75,6 +75,9 @@ def count_preroll_frames(probed: Probe) -> np.ndarray:
     """Return, for each frame of a video, how many earlier frames must be decoded to reach it, as integers ``[N]``."""
     frame_indices = np.arange(len(probed.pts_s))
     key_indices = np.zeros(1, np.int64)
+
+    # Only frame 0 counts as a key frame if the file has no timestamps (not `timed`), or holds several recordings
+    # (`joined`). Such a file is read from its start.
     if probed.timed and not probed.joined and len(frame_indices) > 1:
         # An interlaced frame needs the one before it.
         key_indices = np.union1d(
@@ -110,6 +113,7 @@ def choose_frames(
     Returns:
         A frame index for each request, or None if it has no frame or the budget does not suffice.
     """
+    # Leave room for at least two cheap thumbnails, however short the footage is.
     budget_frames = max(budget_frames, 2 * _THUMBNAIL_COST_FRAMES)
     remaining_prerolls = prerolls.copy()
     candidates = [

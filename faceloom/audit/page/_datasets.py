@@ -24,6 +24,8 @@ class DatasetTally:
 
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:
         """Count a batch of ledger rows and their stretches. The rows of a clip's further samples do not count as clips."""
+        # A clip's own row also stands for its first sample. Each further sample has a row whose `of_clip` names the
+        # clip. Photos count as clips, but add no seconds.
         keys = ["dataset", "outcome"]
         clips = rows.select(keys).filter(pc.is_null(conform_ledger_columns(rows)["of_clip"]))
         for totals, table, aggregation in (

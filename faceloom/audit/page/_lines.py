@@ -2,6 +2,9 @@
 
 A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome. Stretches
 that overlap in time are spread over several lines. If people have been identified, the main ones each get their own.
+
+A stretch is a row with its times ``t0_s`` and ``t1_s``, its ``lane`` number and its ``face`` box, which are None if it
+belongs to nobody. Its ``seconds`` is its portion of the source's duration, in which each instant counts only once.
 """
 
 from collections import defaultdict
@@ -65,6 +68,9 @@ def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list
         MAX_OWN_LINES, sum(kept_s > 0 or seen_s >= _MIN_OWN_LINE_S for kept_s, seen_s in kept_and_seen_s.values())
     )
     person_ranks = [rank_by_person.get(stretch["person"]) for stretch in stretches]
+
+    # A person's own line is their rank. The other faces then move to the shared lines, which wrap around if there are
+    # too few. Stretches that show nobody stay at line 0.
     lines = [rank or 0 for rank in person_ranks]
     shared_indices = [
         index
@@ -104,7 +110,7 @@ def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
             (index for index, end_s in enumerate(line_ends_s) if end_s <= appearance.t0_s + _TIME_TOLERANCE_S),
             len(line_ends_s),
         )
-        line_ends_s[line : line + 1] = [appearance.t1_s]
+        line_ends_s[line : line + 1] = [appearance.t1_s]  # This appends if the line is new.
         for index in appearance.stretches:
             lines[index] = line
     return lines

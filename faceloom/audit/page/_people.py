@@ -34,6 +34,9 @@ _JPEG_QUALITY = 75
 _PORTRAIT_FACE_RATIO = 1.5
 """The side of a portrait that is cropped from a frame, as a multiple of the longer side of the face box."""
 _LANE_COLUMNS = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1_s", "chosen"]
+"""The columns that are read from the dataset's table of people, which has one row per lane. ``chosen`` is False if the
+lane's samples must reach no export and no training run.
+"""
 
 # Each join or grouping has its own statement, because two in one statement would have to share the memory.
 _TOTALS_SQL = """
@@ -104,6 +107,9 @@ class PeopleGalleryBuilder:
         if not self._has_people:
             return None
         scratch = self._scratch
+
+        # The lanes of clips that were processed again or removed from the input list stay in the table of people, but
+        # no longer count. Their `clip_id` is read only if there are any such clips.
         replaced = read_replaced(self._dataset)
         for lanes in iter_people_batches(self._dataset, [*_LANE_COLUMNS, *["clip_id"] * bool(replaced)]):
             scratch.append("lanes", replaced.drop_replaced(lanes).select(_LANE_COLUMNS))
@@ -132,7 +138,8 @@ def add_fallback_portraits(
 
     Args:
         people: The result of :meth:`PeopleGalleryBuilder.finish`, which is modified in place.
-        stretch_frames: Pairs of a stretch and the JPEG of a frame in it.
+        stretch_frames: Pairs of a stretch and the JPEG of a frame in it. A stretch's ``face`` is the box
+            ``(x0, y0, x1, y1)`` as fractions of the frame.
     """
     entries_without_picture = {entry["person"]: entry for entry in people["shown"] if not entry["picture"]}
     candidates = [

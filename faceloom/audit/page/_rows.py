@@ -86,8 +86,14 @@ class PageRowSampler:
         for name, column in columns.items():
             self._columns.setdefault(name, []).append(column)
 
+        # A statistic counts as needed if rules read it and no kept row lacks it. A row without one was not fully
+        # measured.
         if (is_kept := decisions.outcome == KEPT).any():
             self._needed_statistics.intersection_update(needed_statistics(statistics, is_kept, self._config))
+
+        # Apply the rules again to find where this release disagrees with the ledger. This is skipped if every shot was
+        # filled with windows, as in a build, whose page has no sliders. Samples that a reviewer cut by hand are masked,
+        # so that they fail no rule.
         if not self._config._fills_shots:
             self._num_decided_differently += otherwise_decided(
                 _mask_reviewer_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
@@ -131,6 +137,8 @@ class PageRowSampler:
 
     def collect_chosen_rows(self, batch: pa.Table) -> None:
         """Store the chosen rows that lie in this batch, in the second pass."""
+        # Take the columns with which rules are re-applied, except two that are not statistics and so are not packed:
+        # the list of jumps between frames, and the id of a reviewer's cut.
         packed_columns = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT_COLUMN}
         chosen_rows = batch.select([name for name in batch.column_names if name in packed_columns]).take(
             locate_rows_in_batch(batch, self._chosen_rows)
@@ -147,6 +155,8 @@ class PageRowSampler:
         """
         chosen_rows = concat_ledger_rows(self._collected_tables)
         columns = statistic_columns(chosen_rows, self._config)
+
+        # Convert ledger row numbers to positions in the collected table, which has the rows `_chosen_rows` in order.
         strata = [replace(stratum, rows=np.searchsorted(self._chosen_rows, stratum.rows)) for stratum in self._strata]
         pictured_rows = [
             *(example.row for example in self.examples),

@@ -40,6 +40,9 @@ class DisplayableSamples:
     """
 
     def __init__(self, dataset: Path, export: ExportLookup | None) -> None:
+        # The scope `not_dropped` leaves out the samples that reviewers have dropped, and those that were replaced.
+        # Training may leave out more, such as the samples of people who were not chosen. `count` gives the number that
+        # training gets.
         table = SampleTable(dataset)
         self.dropped: set[str] = get_dropped_ids(table.read_left_out("not_dropped"))
         self._training_note = table.describe_training_subset()
@@ -69,6 +72,9 @@ class DisplayableSamples:
         """Return the sentences of the page's summary that say how many samples training gets.
 
         The list is empty if training gets every sample, and the export, if there is one, has as many.
+
+        Args:
+            num_exported: The number of samples in the export. It is ignored if there is no export.
         """
         note = self._training_note and self._training_note.capitalize()
         return [

@@ -93,6 +93,7 @@ def choose_frame_times(stretches: Sequence[Mapping[str, Any]], max_frames: int) 
     Returns:
         A time for each stretch, or None if it gets no thumbnail.
     """
+    # Group the stretches by cause. The sort key is the negated length, so the longest come first.
     indices_by_cause: dict[tuple[str, str], list[int]] = {}
     for index in sorted(range(len(stretches)), key=lambda index: stretches[index]["t0_s"] - stretches[index]["t1_s"]):
         indices_by_cause.setdefault((stretches[index]["outcome"], stretches[index]["rule"]), []).append(index)
@@ -156,6 +157,8 @@ def _read_source_thumbnails(task: tuple[CuratedSource, FrameReadPlan, float]) ->
             thumbnails = _decode_thumbnails(shrink_photo(probed), plan, deadline)
     except Exception as error:  # Any error should cost the page only these frames.
         return SourceThumbnails(note=format_error_note(error))
+
+    # The file that was opened may be a fetched copy, so name the source's own path in the note.
     return replace(thumbnails, note=thumbnails.note.replace(probed.path, source.clip.path))
 
 
@@ -173,6 +176,7 @@ def _decode_thumbnails(probed: Probe, plan: FrameReadPlan, deadline: float) -> S
         chosen_frames = choose_frames(frame_times_s, prerolls, plan.wanted, plan.frames)
         times_s = [None if frame is None else float(frame_times_s[frame]) for frame in chosen_frames]
 
+    # With crops, each request gets its own JPEG. Without, requests for the same time share one.
     crops = dict(enumerate(plan.views)) if isinstance(plan, FrameRequestBatch) else {}
     cropped_jpegs: dict[int, bytes] = {}
     distinct_times_s = sorted({time_s for time_s in times_s if time_s is not None})
@@ -181,6 +185,8 @@ def _decode_thumbnails(probed: Probe, plan: FrameReadPlan, deadline: float) -> S
     )
     note = "" if len(pending_times_s) == len(distinct_times_s) else "the source ends before this time"
 
+    # Each pass reads all remaining times. Another pass is needed only after a decoding error, which costs one time. A
+    # time selects the last frame that starts at or before it, and the 1e-6 absorbs rounding.
     while pending_times_s:
         indices = np.searchsorted(frame_times_s, np.array(pending_times_s) + 1e-6, "right") - 1
 

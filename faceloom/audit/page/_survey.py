@@ -10,6 +10,8 @@ time was spent. In one process they share the two passes. For a large dataset on
 Other terms:
 
 - A *stretch* is a time span of one tracked face with one outcome.
+- A *build* (``config._fills_shots``) fills every shot with samples, and its page has a chart of seconds for each rule.
+  Plain ``curate`` takes only a clip's best windows, and its page has histograms of the rows, with sliders.
 - A *measure* is a plug-in that has added columns to the samples.
 - A *takedown* removes somebody's footage, and leaves a *receipt* that keeps it out of the dataset and off the page.
 """
@@ -61,6 +63,7 @@ _MIN_BLOCKS_FOR_TASKS = 128
 _MAX_LISTED_VALUES = 8
 """The number of values that are listed for each trait in the composition of the samples."""
 _FIRST_PASS_COLUMNS = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message")
+"""The columns that identify a row for the receipts, and those that record its decision or its failure."""
 
 
 @dataclass(frozen=True)
@@ -139,6 +142,12 @@ class LedgerSummary:
     def list_withheld(self, kept_out: receipts.KeptOut) -> set[int]:
         """Return the row numbers of the examples whose source must not be shown, because it may show somebody who was
         taken down.
+
+        That is assumed if samples of the source were removed for any reason, or if a receipt names the source.
+
+        Args:
+            kept_out: The dataset's receipts. Its ``may_show`` is True if a row's file may show a person who was taken
+                down.
         """
         examples = self.decided.examples
         return {
@@ -163,6 +172,8 @@ def summarise_ledger(
     Raises:
         UserError: If the ledger is empty or unreadable, or if the dataset still has clips or faces that were taken down.
     """
+    # Footage that was taken down can return, for example from a backup. A face without samples has no ledger row, so
+    # the table of people is checked here, and the rows in the first pass.
     receipts.refuse_lanes_put_back(request.dataset)
     if on_cluster and is_connected() and request.record.manifest.blocks >= _MIN_BLOCKS_FOR_TASKS:
         return _survey_on_cluster(request)
@@ -339,6 +350,7 @@ class _MakeupSurvey:
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Add the samples of a batch. ``values`` is the result of :func:`collect_added_values` for it."""
+        # The composition's `add` returns a description of the batch's samples, which the gallery reuses.
         self._people.add(batch, self._composition.add(batch, values))
 
     def finish(self, field_reader: SampleFieldReader) -> dict[str, Any]:
@@ -397,6 +409,8 @@ class _TimeSurvey:
                     _select_present_columns(source_rows, [*source_sampler.COLUMNS, SOURCE_NUMBER_COLUMN]), stretch_table
                 )
                 datasets.add(source_rows, stretch_table)
+
+                # Withhold every row of a source that has lost samples, because a takedown may have removed them.
                 is_withheld = np.zeros(len(source_rows), bool)
                 if (is_removed := flag_removed_samples(stretch_table, source_rows)).any():
                     incomplete_sources = source_names(stretch_table.filter(is_removed)).dictionary

@@ -24,6 +24,7 @@ from faceloom.runtime._tasks import map_tasks
 TIMELINES_PER_CHUNK = 50
 """The number of timelines that are compressed together. The page unpacks a chunk when it shows one of its timelines."""
 _SOURCES_PER_TASK = 80 * TIMELINES_PER_CHUNK
+"""The number of sources in one task. It is a multiple of the chunk size, so that only the last chunk can be short."""
 _CauseIndices = Mapping[tuple[str, str], int]
 """Maps a pair of outcome and rule to its index in ``TimeBreakdown.costs``."""
 
@@ -62,6 +63,7 @@ class Packed:
     examples: dict[int, dict[str, Any]] = field(default_factory=dict)
     """The stretch that illustrates each cause at the top of the page: the longest with a thumbnail, or else the longest."""
     _worth: dict[int, tuple[bool, float]] = field(default_factory=dict)
+    """The score of each cause's example: whether it has a thumbnail, and its length in seconds."""
 
     def consider(self, source: str, note: str, stretch: list[Any]) -> None:
         """Make a stretch the example of its cause, if it is the best one so far.
@@ -147,6 +149,8 @@ def _pack_source(
         stretch is a list of its start, end, line, lane, cause, description, clip index, sample id, whether its position
         is estimated, face box in thousandths of the frame, thumbnail time and thumbnail index.
     """
+    # A row's `seconds` counts each instant of the source once, so it can be less than its length. `sample` is the id of
+    # its sample, if any, and `estimated` marks a sample whose position in its clip is a guess.
     seconds_by_cause: defaultdict[int, float] = defaultdict(float)
     clip_indices: dict[str, int] = {}
     stretches = []

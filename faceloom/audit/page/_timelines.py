@@ -163,6 +163,8 @@ class TimelineSourceSampler:
         stretch_counts = np.append(
             self._stretch_counts, np.maximum(num_recorded - num_rows_with_lane, num_rows_without_stretches)
         )
+
+        # The ranking below gives named sources twice the bonus of a cause's top sources, so that they come first.
         is_top_source = np.isin(
             sources,
             np.concatenate([sources[:0], *(top_sources for top_sources, _ in self._top_sources_by_rule.values())]),
@@ -193,6 +195,8 @@ class TimelineSourceSampler:
         is_kept = pc.equal(stretches["outcome"], "kept").to_numpy()
         self._lost_s[sources] = np.bincount(source_indices, seconds * ~is_kept, len(sources)).round(3)
 
+        # Sum the seconds in a table of rules by sources, through its flat cell indices. Stretches without a rule, such
+        # as kept ones, count under None.
         rules = stretches["rule"].combine_chunks().dictionary_encode(null_encoding="encode")
         cells = rules.indices.to_numpy() * len(sources) + source_indices
         num_cells = len(rules.dictionary) * len(sources)
@@ -297,6 +301,9 @@ def build_timelines(
     if not is_remote(dataset):
         _add_cut_times_to_sources(dataset, config, videos, table, ledger)
     packed = pack_timelines(videos, table, breakdown, config, dropped_ids)
+
+    # With "kept", the page computes how much footage remains under other thresholds. That needs the stretches of every
+    # source, and sliders, which the page of a build (`_fills_shots`) does not have.
     return {
         **_describe_totals(breakdown, packed.examples, config),
         "listed": pack_json(packed.listed),
@@ -321,6 +328,7 @@ def _read_stretch_table(dataset: Path, record: DatasetRecord, ledger: pa.Table) 
 
 def _find_named_clips(ledger: pa.Table, named: Sequence[str]) -> set[str]:
     """Return the ids of the clips that the user has named, directly or through one of their samples or their source."""
+    # The row of a clip's further sample has the clip's id in `of_clip`. Stretches carry that id, not the sample's.
     named_ids = conform_ledger_columns(ledger).select(["of_clip", "clip_id"]).filter(_flag_named_rows(ledger, named))
     return set(pc.coalesce(*named_ids.columns).to_pylist())
 
@@ -390,6 +398,7 @@ def _add_cut_times_to_sources(
         table: The stretches of the sources.
         ledger: The ledger rows from which ``table`` was made.
     """
+    # Take the clips with such stretches in order, until they reach the limit on clips or on footage.
     short_shot_rows = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT_RULE).fill_null(False).to_numpy())
     clip_ids = table["clip_id"].take(short_shot_rows).unique()
     rows = conform_ledger_columns(ledger).select(["clip_id", "duration_s"])
@@ -400,6 +409,7 @@ def _add_cut_times_to_sources(
         pc.is_in(table["clip_id"].take(short_shot_rows), chosen_clips["clip_id"]).to_numpy()
     ]
 
+    # Look up the cuts, and store them by each stretch's index within its source.
     clips = ({**row, "part": row[PART_COLUMN]} for row in chosen_clips.to_pylist())
     stretches_with_cuts = zip(
         short_shot_rows.tolist(),
@@ -517,6 +527,8 @@ def _choose_portrait_photos(
     if not photos or not people:
         return []
     persons = table["person"].to_pylist()
+
+    # A photo has one stretch per face. Later photos overwrite earlier ones, so each person gets their emptiest.
     crowds_first = sorted(photos, key=lambda photo: -len(photo.rows))
     photo_by_person = {persons[row]: photo for photo in crowds_first if not photo.note for row in photo.rows}
     chosen_photos = (photo_by_person.get(person["person"]) for person in people["shown"] if not person["picture"])
@@ -586,6 +598,9 @@ def _plan_budgeted_frames(
     by_length = sorted(
         (row for rows in wanted_stretches for row in rows.values()), key=lambda row: row["t1_s"] - row["t0_s"]
     )
+
+    # The last, and so longest, stretch of each rule wins. `breakdown.costs` lists the causes of loss by descending
+    # time.
     longest_by_rule = {row["rule"]: row for row in by_length}
     important_stretches = [longest_by_rule.get(cost.rule) for cost in breakdown.costs if cost.outcome != "kept"][
         :_NUM_OPENING_CAUSES

@@ -152,6 +152,8 @@ def _describe_controls(charts: Sequence[_Chart], config: CurationConfig) -> list
         entry = (
             control(path, config) | _describe_effect(path, config) | {"charts": chart_indices, "rules": rule_indices}
         )
+
+        # The shortest sample cannot be longer than a whole window.
         if path == "window.min_frames":
             entry["most"] = config.window.frames
         entry["title"] = _CONTROL_TITLES.get(path) or label_outcome("rejected", rules[rule_indices[0]].name, config)
@@ -164,14 +166,24 @@ def _describe_controls(charts: Sequence[_Chart], config: CurationConfig) -> list
 
 
 def _describe_effect(path: str, config: CurationConfig) -> dict[str, Any]:
-    """Describe how changing a setting affects the recorded statistics; see :mod:`faceloom.curation.rules.effects`."""
+    """Describe how changing a setting affects the recorded statistics; see :mod:`faceloom.curation.rules.effects`.
+
+    Returns:
+        JSON data. ``effect`` is ``threshold`` if only the rules read the setting, and ``measurement`` if a change makes
+        the statistics in ``stale`` out of date. ``why`` explains that to the user. If ``only`` is not None, it is an
+        expression that is 1 for the clips to which this applies.
+    """
     effect = effect_of(path, config)
     condition = None if effect.only is None else as_json(where(effect.only, 1, 0))
     return {"effect": effect.kind, "why": effect.why, "stale": sorted(effect.stale), "only": condition}
 
 
 def _describe_chart(chart: _Chart, config: CurationConfig) -> dict[str, Any]:
-    """Return a chart as JSON data, with the unit and the meaning of the statistics that it shows."""
+    """Return a chart as JSON data, with the unit and the meaning of the statistics that it shows.
+
+    Its ``scope`` is the step of curation that produces the statistic, such as tracking. With several statistics, the
+    unit is that of the first by name, and the scope that of the last.
+    """
     statistics = [statistics_under(config)[name] for name in sorted(statistics_in(chart.value))]
     return {
         "title": describe(chart.value),
@@ -193,7 +205,9 @@ def _compute_slider_range(entry: Mapping[str, Any], chart: _Chart | None, config
     one a few times the current value, clipped to the setting's bounds.
 
     Args:
-        entry: The description of the control, with the entries that :func:`control` returns.
+        entry: The description of the control, with the entries that :func:`control` returns. The ``kind``
+            ``whole`` is an integer, ``least`` and ``most`` are inclusive bounds, and ``above`` and ``below`` are
+            exclusive ones.
         chart: The chart that shows the setting's limit, if there is one.
     """
     path = entry["path"]

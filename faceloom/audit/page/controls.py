@@ -21,7 +21,8 @@ def control(path: str, config: CurationConfig) -> dict[str, Any]:
     """Describe the setting with the dotted name ``path``.
 
     The result has its ``path``, its ``value`` in ``config``, and its kind and bounds in the form of
-    :func:`faceloom.config.kind_of`.
+    :func:`faceloom.config.kind_of`: a ``kind`` such as ``number`` or ``switch``, any inclusive bounds as ``least`` and
+    ``most``, and any exclusive ones as ``above`` and ``below``.
     """
     entry = {"path": path, "value": read_setting(config, path)}
 

@@ -43,9 +43,12 @@ def choose(recorded: Decisions, least: int = 0) -> list[Example]:
         least: The minimum number of examples, if there are that many rows. Where this exceeds the default, about half
             are kept clips, and the others are spread over the rules.
     """
+    # `NO_RULE` is -1. Shift the rule indices to start at 0, and discard the count of the rows without a rule.
     num_rejected_by_rule = np.bincount(recorded.rule[recorded.outcome == REJECTED] - NO_RULE, minlength=1)[1:]
     num_kept = int(np.sum(recorded.outcome == KEPT))
     max_kept = max(KEPT_SHOWN, least - least // 2, least - int(num_rejected_by_rule.sum()))
+
+    # Raise the quota of each rule until the examples reach the minimum, or include every row.
     max_per_rule = REJECTED_SHOWN
     while min(num_kept, max_kept) + np.minimum(num_rejected_by_rule, max_per_rule).sum() < min(
         least, num_kept + num_rejected_by_rule.sum()

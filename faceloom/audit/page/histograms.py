@@ -114,6 +114,8 @@ class _HistogramBuilder:
         values = values[finite_indices]
         num_bins = len(previous.kept)
         bin_indices = np.clip(np.floor((values - previous.low) / previous.step), 0, num_bins - 1).astype(np.int64)
+
+        # Count both groups at once, by moving the kept rows into a second set of bins.
         other_counts, kept_counts = np.bincount(
             bin_indices + num_bins * kept[finite_indices], minlength=2 * num_bins
         ).reshape(2, num_bins)
@@ -139,9 +141,12 @@ class _HistogramBuilder:
         marks = [sorted_values[tail_size], sorted_values[-1 - tail_size], *self._required_marks]
         low = float(min(marks))
         high = min(max_value, float(max(marks)))
+
+        # Start at 0 if that less than doubles the range.
         if 0 <= low < 0.5 * high:
             low = 0.0
 
+        # If all values are equal, their magnitude stands in for the range. If that is 0 too, a bin is 0.1 wide.
         width = (high - low if high > low else abs(high)) / _TARGET_BINS
         step = round_step(width if width > _MIN_BIN_WIDTH else 0.1)
         is_integral = bool(self._is_integral and step <= 1)

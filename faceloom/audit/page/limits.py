@@ -3,6 +3,10 @@
 A rule may restrict several statistics at once, each with its own threshold (as ``motion`` does), or with a threshold
 that a setting scales. Each such part is rewritten as "this statistic is at least, or at most, that threshold". The
 module also formats expressions as readable formulas.
+
+A rule's value and threshold are expression trees. ``Measured`` is a statistic of a clip, ``Setting`` a number from the
+configuration, and ``Applied`` an arithmetic operation. ``Choice`` picks an option by the value of a string setting.
+``Where`` picks ``then`` if ``condition.low < condition.high``, and ``otherwise`` if not.
 """
 
 from collections.abc import Iterable, Iterator
@@ -77,6 +81,7 @@ def _iter_limits(rule: str, value: Expression, threshold: Expression, at_most: b
             yield from _iter_limits(rule, then, threshold, at_most)
             yield from _iter_limits(rule, otherwise, threshold, at_most)
         case Applied("/", (dividend, divisor)) if not statistics_in(divisor):
+            # Comparing x / d with t is the same as comparing x with t * d, for a positive d.
             scaled_threshold = divisor if threshold == Constant(1.0) else threshold * divisor
             yield from _iter_limits(rule, dividend, scaled_threshold, at_most)
 

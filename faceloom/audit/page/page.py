@@ -98,6 +98,7 @@ class Written:
     previews: int
     bytes: int
     _account: TimeBreakdown | None = field(default=None, compare=False, repr=False)
+    """The time per outcome and reason, so that the caller need not read the ledger again."""
 
 
 def write_page(
@@ -149,7 +150,8 @@ def write_page(
     makeup = summary.makeup
     spent = summary.spent
 
-    # Read the thumbnails and previews.
+    # Read the thumbnails and previews. An export without any of the samples is ignored. Examples are withheld if their
+    # source may show a person who was taken down.
     export = export if outcomes.exported else None
     withheld_rows = summary.list_withheld(kept_out(dataset))
     with open_decode_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
@@ -159,6 +161,8 @@ def write_page(
         examples = _build_examples(
             field_reader, export, outcomes.examples, withheld_rows, [*own_texts(config)], say, budget
         )
+
+        # A dataset whose shots were filled with samples, as by `build`, gets a chart per rule instead of sliders.
         rule_charts = None
         if config._fills_shots:
             rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, budget, _second_cuts)
@@ -201,6 +205,7 @@ def write_page(
             f"cannot write {out}: {error.strerror}; free some space, fix the permissions or choose another --out"
         ) from None
 
+    # The packed rows end with those of the examples and the gallery, which are not part of the random sample.
     num_packed = contents["packed"]["rows"] - len(outcomes.examples) - len(outcomes.gallery)
     return Written(
         rows=outcomes.rows,
@@ -269,6 +274,8 @@ def _build_examples(
     """
     rows = [row for _, row in examples]
     text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
+
+    # An exported sample shows its exported prompt instead, so its caption is not read.
     captions = _read_captions(field_reader.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
     rejected_rows = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld_rows]
     sources = zip(
@@ -276,6 +283,8 @@ def _build_examples(
         rejected_rows,
         strict=True,
     )
+
+    # This iterator has one preview for each of `rejected_rows`, in the order in which the loop below needs them.
     source_previews = _make_source_previews(
         [(source, _make_preview_clip(row), row.get("text_boxes")) for source, row in sources], budget
     )
@@ -301,7 +310,10 @@ def _build_examples(
 
 
 def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
-    """Return the captions of some ledger rows by clip id, with the dataset's trigger word added."""
+    """Return the captions of some ledger rows by clip id, with the dataset's trigger word added.
+
+    The trigger is the word by which a prompt calls up what a model has learned from the dataset.
+    """
     captions = SampleCaptions(dataset)
     text_by_clip = dict[str, str]()
     for part in {row[PART_COLUMN] for row in rows}:

@@ -82,6 +82,8 @@ def _make_sample_preview(
         )
         frames = decode_video(video)[:_MAX_FRAMES]
         size = (PREVIEW_HEIGHT * WIDTH // HEIGHT * _SUPERSAMPLING, PREVIEW_HEIGHT * _SUPERSAMPLING)
+
+        # The landmarks and the text boxes are relative to the source frame, but the video shows a crop of it.
         points = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], size)
         text_corners = to_crop(_to_box_corners(text_boxes), meta["source_wh"], meta["crop_xywh"], size)
         pictures = [
@@ -124,6 +126,7 @@ def _make_source_previews(requests: Sequence[_PreviewRequest], budget: DecodeBud
             _make_budgeted_preview, sized_requests, _DEADLINE_S, partial(_load_face_finder, task_file), budget.readers
         )
 
+    # `results` has an entry only for each readable request. A string in it says that the process failed.
     for note in notes:
         if isinstance(preview := note or next(results), str):
             yield Preview(None, preview)
@@ -163,6 +166,8 @@ def _make_source_preview(
             if not len(span):
                 return Preview(None, "its span lies outside the video")
             frame_indices = span[sample_indices(probed.pts_s[span], _PREVIEW_FPS)]
+
+            # The preview can start at any position from 0 to `num_spare` in the span's frames.
             num_spare = max(0, len(frame_indices) - max_frames)
             first = num_spare // 2
             margin = num_spare // 4

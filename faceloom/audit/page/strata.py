@@ -55,12 +55,13 @@ def stratify(
         recorded: The decision of each row.
         further: For each row, whether it is a window beyond the first of its clip, ``[N]``.
         most_rows: If at most this many rows have not failed, all of them are taken. Otherwise small strata are taken
-            whole, and the others are sampled.
+            whole, and the others are sampled. With 0, the rows are only counted.
     """
     outcome = recorded.outcome
     rule = recorded.rule
 
-    # Combine dataset, outcome, rule and `further` into one integer, and split the rows where it changes.
+    # Combine dataset, outcome, rule and `further` into one integer, and split the rows where it changes. The rule is an
+    # int8 index, or -1 for none, so adding 1 fits it into 256 values.
     key = ((dataset.astype(np.int32) * len(OUTCOMES) + outcome) * 256 + rule + 1) * 2 + further
     order = np.argsort(key, kind="stable")
     key.sort()

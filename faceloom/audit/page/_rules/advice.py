@@ -2,6 +2,10 @@
 
 A rule's *limit* is its threshold, and a *stretch* is a time span of one tracked face with one outcome. A suggested
 limit lies beyond a value that actually occurs in the footage, so that trying it makes a difference.
+
+A rule's *tally* has the ``kept`` and the rejected (``lost``) time, binned by the rule's value. Each side has
+its seconds in ``sums``, and in ``nearest`` some stretches with their ledger rows, the one closest to the limit first.
+``bins`` is None if the rule has no values to chart.
 """
 
 import math
@@ -49,12 +53,15 @@ def suggest_settings(rule: Rule, tally: RuleTimeTally, config: CurationConfig, d
         and find_watermarked(dataset, row[PART_COLUMN], stretch["clip_id"], [stretch])
     ):
         return [WITHOUT_WATERMARKS]
+
+    # With `export.frames`, the limit is the length of the trainer's clips, and the card advises on that instead.
     if is_length_rule(rule) and (config.export.frames or value < _MIN_USEFUL_LENGTH_S):
         return []
     if not is_looser and not tally.limit / _MAX_STRICTER_FACTOR <= value <= tally.limit * _MAX_STRICTER_FACTOR:
         return []
 
-    # List some candidate limits.
+    # List some candidate limits. The limit rises if a maximum is loosened or a minimum is tightened. The factor is
+    # inverted for a negative limit, which rises by shrinking.
     rises = rule.at_most == is_looser
     factor = _DEFAULT_FACTOR if rises == (tally.limit > 0) else 1 / _DEFAULT_FACTOR
     # A sample that equals a limit passes it, so a stricter limit has to go slightly further.
@@ -72,6 +79,9 @@ def suggest_settings(rule: Rule, tally: RuleTimeTally, config: CurationConfig, d
         for overrides in _iter_candidate_overrides(rule, limit, tally.limit, config, rises=rises):
             with suppress(UserError):  # The setting may not accept that value.
                 new_limit = float(evaluate(rule.threshold, {}, reconfigured(config, None, overrides)))
+
+                # The threshold of `motion` is always 1, because its settings scale the value instead. So it cannot be
+                # checked.
                 if rule.name == "motion" or (
                     new_limit >= value_to_cross - 1e-9 if rises else new_limit <= value_to_cross + 1e-9
                 ):
@@ -92,7 +102,11 @@ def _iter_candidate_overrides(
         paths = sorted(path for path in settings_in(rule.value) if path.startswith("motion.min_"))
         yield [f"{path}={rounded((read_setting(config, path) or 0) * new_limit, round_outwards):g}" for path in paths]
     elif is_length_rule(rule):
+        # The limit is the time between a sample's first and last frame, so n frames give (n - 1) / fps.
         num_frames = int(new_limit * config.video.fps + 1e-6) + 1
+
+        # First try the separate minimum for clips that as a whole are shorter than a full sample. It has no effect if
+        # `export.seconds` asks for clips of a fixed duration.
         if rule.name == "too_short" and not config.export.seconds:
             yield [f"window.min_take_frames={num_frames}"]
         yield [f"window.min_frames={num_frames}"]

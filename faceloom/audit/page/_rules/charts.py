@@ -43,7 +43,16 @@ def chart_rules(
     """Return the page's JSON data on the rules, and read the thumbnails for it.
 
     ``cards`` has the rules that have rejected footage, the costliest first, and then those that are always shown.
-    ``others`` has a table row for each remaining rule.
+    ``others`` has a table row for each remaining rule. Besides its ``chart``, a card has these entries:
+
+    - ``part``: For ``motion``, a second chart of the lips alone, because a moving head hides a still mouth.
+    - ``lost``: The rejected seconds, first counting each instant of a source once, and then each person separately.
+    - ``nearest``: The kept stretches closest to the limit, and the rejected ones.
+    - ``settings``: The ``KEY=VALUE`` overrides to try.
+    - ``length``: Whether the limit is the length of the clips that are exported for a trainer.
+    - ``analysed``: Whether the stored analysis has tracked the face of the nearest rejected stretch, if there is one.
+    - ``build``: A command that builds the dataset again, or None.
+    - ``played``: Whether a rejected stretch is long enough for ``faceloom review`` to list it.
 
     Args:
         breakdown: The total time per outcome and rule.
@@ -64,6 +73,7 @@ def chart_rules(
 
     cards = []
     for name, tally in card_tallies.items():
+        # This is None for a reason of rejection that is not among the configuration's rules.
         rule = rules.get(name)
         cards.append(
             {
@@ -95,7 +105,9 @@ def chart_rules(
 def _describe_chart(rule: Rule, tally: RuleTimeTally) -> dict[str, Any] | None:
     """Return the chart of a rule's kept and lost seconds as JSON data, or None if the tally has no bins.
 
-    ``below`` and ``above`` say whether any values lie outside the chart's range.
+    ``below`` and ``above`` say whether any values lie outside the chart's range. ``kept`` and ``lost`` are
+    seconds, ``[2, bins + 1]``. Their first row counts each instant of a source once, and the second each person
+    separately. The last column is for stretches without a value.
     """
     if (bins := tally.bins) is None:
         return None
@@ -121,6 +133,7 @@ def _describe_near_stretch(near: NearLimitStretch) -> dict[str, Any]:
 
 def _describe_idle_rule(rule: Rule, tally: RuleTimeTally | None, config: CurationConfig) -> dict[str, Any]:
     """Return the table row of a rule that has rejected nothing, with its limit, its settings and the range of its values."""
+    # A threshold whose setting is None evaluates to NaN, which switches the rule off.
     limit = float(evaluate(rule.threshold, {}, config))
     return {
         "name": rule.name,

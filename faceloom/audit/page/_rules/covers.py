@@ -25,6 +25,11 @@ def find_occluded_frame(
     """Move a moment to the first of its candidate frames (``looks``) in which the model finds the face covered.
 
     The moment is returned unchanged if it has no candidates, if none is covered, or if the search fails.
+
+    Args:
+        located: The *moment*, which is the frames that were chosen so far to illustrate a rejection. Each of its
+            candidates has a time in the source, and the face's landmarks as fractions of the frame.
+        readers: The processes in which the model runs, or None to start a new one.
     """
     if located.looks:
         (index,) = read_in_subprocesses(
@@ -33,6 +38,8 @@ def find_occluded_frame(
         if isinstance(index, int) and index >= 0:
             candidate = located.looks[index]
             face = compute_bounding_box(candidate.points)
+
+            # The kind "value" tells the page that this frame is one of those that the rule has counted.
             return replace(located, moment=EvidenceMoment("value", ()), times_s=(candidate.time_s,), faces=(face,))
     return located
 
@@ -45,10 +52,13 @@ def _find_first_covered(task: tuple[CuratedSource, CurationConfig, tuple[Occlusi
     """
     source, config, candidates = task
     try:
+        # Use the settings and the versions of the weights with which the dataset was measured.
         cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)
         model = cover.load("cpu")
         with source.open() as probed:
             frame_times_s = probed.pts_s - probed.pts_s[0]
+
+            # Search slightly before each time, so that rounding cannot select the following frame.
             frames = FrameReader(probed).frames(
                 np.searchsorted(frame_times_s, [candidate.time_s - 1e-4 for candidate in candidates])
             )

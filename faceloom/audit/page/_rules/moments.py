@@ -9,8 +9,13 @@ Terms:
 - A *window* is a range of analysed frames that can become a sample.
 - The *analysis* is the stored shots, faces and landmarks of a clip. Its *census* is a sparse face detection that
   precedes tracking.
-- A rule's *curve* (:class:`RuleCurve`) is the quantity over time from which its value derives. ``WINDOWS`` means that
-  there is no per-frame quantity.
+- A rule's *curve* (:class:`RuleCurve`) is the quantity over time from which its value derives. ``rule.told.curve``
+  names it, and is ``WINDOWS`` if there is no per-frame quantity.
+- A rule's ``scope`` is the step after which it is evaluated. With ``window``, it judges each window separately.
+
+An analysed lane has the times of its frames in ``sampling``. ``followed`` is its tracked face, or None if it was not
+tracked. ``census.cast.main`` has its face, or None, at each of the times ``census.cast.times_s``. A ``record`` holds
+the landmarks of each frame (``points``), and whether the face was ``found`` there.
 """
 
 from collections.abc import Mapping, Sequence
@@ -153,6 +158,8 @@ class MomentFinder:
         """
         if rule.name == "motion":
             return _find_most_different_frames(points)
+
+        # For the rules on the size of the face, show the frame with the median height.
         if rule.told.curve in (RuleCurve.FACE_PX, RuleCurve.FACE_IN_CROP, RuleCurve.FACE_SHARE):
             heights = face_height_px(points, *meta["source_wh"])
             return EvidenceMoment("value", (_find_nearest(heights, np.median(heights)),))
@@ -173,6 +180,8 @@ class MomentFinder:
         curves = [_compute_pose_curve(rule, candidate_pose, meta["fps"]) for candidate_pose in poses]
         window_values = [float(np.nanpercentile(curve, _POSE_PERCENTILES.get(rule.name, 95))) for curve in curves]
         best_index = _find_nearest(np.array(window_values), value)
+
+        # Shift the curve, so that its percentile equals the recorded value exactly.
         return _make_value_moment(
             rule, np.arange(len(points)), curves[best_index] + value - window_values[best_index], value
         )
@@ -235,6 +244,9 @@ class MomentFinder:
         """
         width, height = size
         w, h = int(picture[2]), int(picture[3])
+
+        # Move `centre` to the middle of the image, and normalise to that image's size. Depth is scaled like x. Only the
+        # pose is needed, so a single landmark is requested, which is faster.
         centred = (points * [width, height, width] - [*centre, 0]) / [w, h, w] + [0.5, 0.5, 0]
         return np.asarray(metric_landmarks(centred, w, h, _load_canonical_face(), only=[0]).pose)
 
@@ -268,6 +280,8 @@ class MomentFinder:
             (start, start + length)
             for start, length in product(starts, {config.window.min_frames, config.window.frames})
         ]
+
+        # Take the window whose value is closest, and stop at one that reproduces the recorded value.
         for candidate_span in candidate_spans:
             if (
                 window := evaluate_span_as_window(lane, candidate_span, config)
@@ -306,7 +320,9 @@ class MomentFinder:
         if curve is RuleCurve.WINDOWS or value is None:
             return None
 
-        # Compute the rule's per-frame values again.
+        # Compute the rule's per-frame values again. No frames are decoded, so the trace has no reader, and there is no
+        # hand detector. The evidence has a `limit` only if the threshold applies to single frames, and its `decided`
+        # marks the frames that count against the stretch.
         if rule.scope == "window" and window is None:
             frame_evidence = self._trace_census(rule, lane)
         else:
@@ -347,6 +363,8 @@ class MomentFinder:
             )
             angles.append(np.nan if pose is None else abs(head_pose_deg(pose)[0, 0]))
         frames = np.searchsorted(lane.sampling.times_s, census.cast.times_s)
+
+        # The limit of 0 is a placeholder. Not being None, it makes the caller choose the frame with the nearest value.
         return Evidence(frames, RuleCurve.YAW, np.array(angles), 0.0, np.zeros(len(frames), bool))
 
 
@@ -390,6 +408,7 @@ def _find_nearest(values: Floats, value: float) -> int:
 
 def _find_most_different_frames(points: Floats) -> EvidenceMoment:
     """Return the two frames in which head pose and mouth differ most, from landmarks ``[T, 478, 3]``."""
+    # Subtract the face's centroid, so that a mere shift in the image does not count. Then compare all pairs of frames.
     shapes = points[:, _MOUTH_AND_NOSE, :2] - points[:, :, :2].mean(axis=1, keepdims=True)
     distances = np.nan_to_num(np.linalg.norm(shapes[:, None] - shapes, axis=3).sum(axis=2))
     return EvidenceMoment("range", tuple(sorted(map(int, np.unravel_index(distances.argmax(), distances.shape)))))

@@ -4,6 +4,10 @@ They illustrate the kept and the rejected stretches nearest to the limit. A *str
 with one outcome. Kept stretches are shown from their stored samples, and rejected (*lost*) ones from their source
 videos. :mod:`faceloom.audit.page._rules.moments` chooses the frames, partly from the stored *analysis* of a clip's
 shots, faces and landmarks.
+
+A rule's ``scope`` is the step after which it is evaluated: ``probe`` reads only the file's metadata, and ``window``
+judges one range of frames that could become a sample. The *curve* ``WINDOWS`` means that a rule has no per-frame
+values. A *moment* is the one or two frames to show. If its ``shows`` is ``any`` or ``unknown``, the frame is arbitrary.
 """
 
 import base64
@@ -126,6 +130,9 @@ def add_rule_thumbnails(
         if rule is not None and stretch["outcome"] == "kept":
             stretch.update(_make_sample_thumbnails(field_reader, finder, rule, near))
             continue
+
+        # A rule on the file's metadata has no frame to look for. Without a result, the empty times allow any frame of
+        # the stretch.
         located = finder.search_analysis(rule, stretch, near.row) if rule and rule.scope != "probe" else None
         located = located or LocatedMoment(guess_moment(rule, 0), (), (stretch["face"],))
         stretch["is_followed"] = located.is_followed
@@ -155,6 +162,8 @@ def _make_sample_thumbnails(
         meta, quantised_points, pose, video = (
             decode_field(name, field_reader.read(part, stretch["sample"], name)) for name in _SAMPLE_FIELDS
         )
+
+        # A short sample is padded to the full length. `n_valid` is its number of frames before that.
         num_frames = meta["n_valid"]
         points = dequantise(quantised_points)[:num_frames]
         times_s = stretch["t0_s"] + np.subtract(meta["pts_s"], meta["pts_s"][0])
@@ -254,6 +263,8 @@ def _add_source_thumbnails(
     for refined_stretches, thumbnails in zip(
         pending_stretches, read_thumbnails(files_and_requests, _READ_TIME_LIMIT_S, readers), strict=True
     ):
+        # The requests were listed stretch by stretch, one for each face box. A stretch gets pictures only if all of its
+        # requests were served.
         request_counter = itertools.count()
         for _, near, located, _ in refined_stretches:
             request_indices = [next(request_counter) for _ in located.faces]

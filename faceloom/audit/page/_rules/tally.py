@@ -125,6 +125,7 @@ class RuleTimeTally:
             distances = np.abs(values - self.limit) + _BRIEF_PENALTY * (batch.lengths_s[indices] < _BRIEF_STRETCH_S)
             batch.find_nearest(side.nearest, indices, values, distances)
         elif not self.bins and side is self.lost:
+            # The negated length serves as the distance, so that the longest stretches rank first.
             batch.find_nearest(side.nearest, indices, values, -batch.lengths_s[indices])
         if side is self.lost:
             self.longest_s = np.fmax.reduce(batch.lengths_s[indices], initial=self.longest_s)
@@ -154,6 +155,9 @@ class _StretchBatch:
         self.seconds = [column.to_numpy() for column in (stretches["seconds"], count_full_seconds(stretches))]
         self.lengths_s = pc.subtract(stretches["t1_s"], stretches["t0_s"]).to_numpy()
         self._row_numbers = rows[ROW_COLUMN].to_numpy()[self.row_of]
+
+        # Hidden stretches never become examples. A kept one is shown from its sample, so a withheld source does not
+        # hide it.
         self._is_hidden = (self.row_of < 0) | (withheld[self.row_of] & ~self.is_kept)
         self._is_hidden |= pc.is_in(stretches["sample"], dropped).to_numpy()
 
@@ -169,6 +173,8 @@ class _StretchBatch:
             distances: Their distances from the limit, ``[N]``. Smaller is better.
         """
         row_numbers = self._row_numbers[indices]
+
+        # Once the examples are from different sources, only a stretch that beats the last of them can matter.
         max_distance, max_row_number = (
             nearest[-1].rank if len({*map(_get_source, nearest)}) == _NUM_NEAREST else (np.inf, 0)
         )
@@ -189,6 +195,8 @@ class _StretchBatch:
             (row,) = self._rows.slice(self.row_of[indices[position]], 1).to_pylist()
             stretch["value"] = float(values[position]) if np.isfinite(values[position]) else None
             nearest.append(NearLimitStretch((distances[position], row_numbers[position]), stretch, row))
+
+        # Keep the best example, and the best of the others, preferring one from another source.
         nearest.sort(key=lambda near: near.rank)
         nearest[1:] = sorted(nearest[1:], key=lambda near: _get_source(near) == _get_source(nearest[0]))[:1]
 
@@ -221,6 +229,8 @@ class RuleTallyBuilder:
         for name, values in self._iter_rule_values(batch, np.flatnonzero(pc.equal(rows["outcome"], "kept").to_numpy())):
             self._histogram_builders[name].survey(values)
 
+        # The values of rejections are stored with the stretches. Their rules get the names that the second pass sees,
+        # in which `no_face` is `face_lost` if the stretch has a face box.
         recorded_stretches = pc.list_flatten(rows["stretches"]).combine_chunks()
         rule_names = to_display_rules(recorded_stretches.field("rule"), recorded_stretches.field("face"))
         stretches = pa.table(
@@ -246,10 +256,15 @@ class RuleTallyBuilder:
         for name, rule in self._rules.items():
             limit = self._limits[name]
             builder = self._histogram_builders.pop(name)
+
+            # Show a fifth of the limit on either side of it, but do not extend the range above the limit of a fraction.
             builder.include_in_range(
                 [limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5]
             )
             max_value = _MAX_LIMIT_MULTIPLE * limit if limit > 0 and not rule.at_most else np.inf
+
+            # There is no chart if the builder has seen no finite value, or if the rule is switched off and its limit is
+            # NaN.
             bins = builder._make_empty_histogram(max_value) if builder._seen and np.isfinite(limit) else None
             if bins and bins.low == limit:  # Values that pass a maximum of 0 need a bar on their own side of the limit.
                 bins = replace(bins, low=limit - bins.step, kept=[0, *bins.kept])
@@ -267,6 +282,8 @@ class RuleTallyBuilder:
         kept_indices = np.flatnonzero(batch.is_kept)
         for name, values in self._iter_rule_values(rows, batch.row_of[kept_indices]):
             self.tallies[name].count(self.tallies[name].kept, batch, kept_indices, values)
+
+        # A rejected stretch counts only for its own rule. A rule without a chart gets a tally without bins here.
         values = stretches["value"].to_numpy()
         for name, indices in _iter_indices_by_name(
             null_where(pc.not_equal(stretches["outcome"], "rejected"), stretches["rule"])
@@ -294,6 +311,7 @@ def _get_source(near: NearLimitStretch) -> tuple[str, str]:
 
 def _has_chartable_value(rule: Rule) -> bool:
     """Return whether a rule's value is worth a chart, because its message quotes the value or its threshold is a setting."""
+    # `told.says` is the rule's rejection message, with "{}" in place of the value.
     # A face that is seen only briefly is reported as `face_lost`, so the values of `no_face` are all zero.
     return rule.name != "no_face" and ("{}" in rule.told.says or isinstance(rule.threshold, Setting))
 
