@@ -135,11 +135,15 @@ class HandLandmarks:
 
         It is twice as large as the bounding box of the palm and the lower finger joints.
         """
+        # "Up" leads from the wrist (0) to the knuckles of the index (5), middle (9, counted twice) and ring finger
+        # (13).
         up = _normalise_vector(self.points[[5, 9, 9, 13]].mean(axis=0) - self.points[0])
         axes = np.array([[-up[1], up[0]], up])
         # Fingertips move too fast to be included.
         projected = self.points[[0, 1, 2, 3, 5, 6, 9, 10, 13, 14, 17, 18]] @ axes.T
         extent = np.ptp(projected, axis=0)
+
+        # Move the centre towards the fingers by a tenth of the box's height.
         centre = (projected.min(axis=0) + extent / 2) @ axes + 0.1 * extent[1] * up
         return RotatedSquare(centre, up * max(extent.max(), 1))
 
@@ -150,6 +154,8 @@ class BodyModels:
     def __init__(self, body_file: Path, palm_file: Path, hand_file: Path) -> None:
         self._body = load(body_file.read_bytes())
         self._hand = load(hand_file.read_bytes())
+
+        # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
         self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], lowest=0)
 
     def detect_body(self, frame: ImagePyramid, square: RotatedSquare) -> BodyLandmarks | None:
@@ -157,6 +163,8 @@ class BodyModels:
         outputs, presence, _, heatmaps, _ = self._body(square.crop(frame, _BODY_PX, cv2.BORDER_CONSTANT))
         if presence.item() < 0.5:
             return None
+
+        # Each row holds a landmark's x, y and z, and the logits of being unoccluded and of being inside the square.
         outputs = outputs.reshape(-1, 5).astype(np.float64)
         points = square.to_frame_coordinates(
             _refine_with_heatmaps(outputs[: _NUM_BODY_POINTS + 2, :2], heatmaps[0]), _BODY_PX
@@ -187,10 +195,15 @@ class BodyModels:
         """
         image, factor = frame.downscale(side / _PALMS_PX)
         squares = []
+
+        # Candidates need a score of 0.5, and are merged above an IoU of 0.3. A palm's points are the two corners of its
+        # box and then key points, of which the first is the wrist and the third the middle finger's knuckle.
         for _, palm_points in self._palms.detect(image, (centre - side / 2) / factor, side / factor, 0.3, 0.5):
             top_left, bottom_right, wrist, _, knuckle = palm_points[:5] * factor
             up = _normalise_vector(knuckle - wrist)
             size = max(*(bottom_right - top_left), 1)
+
+            # The box ends where the fingers begin, so move the square towards them, and make it 2.6 times as large.
             squares.append(RotatedSquare((top_left + bottom_right) / 2 + size / 2 * up, 1.3 * size * up))
         return squares
 

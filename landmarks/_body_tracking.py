@@ -6,6 +6,11 @@ smoothed here; ``_steadying.py`` does that.
 
 Lengths are measured in *face sizes*: the longer side of the face's box, about the distance from forehead to chin. A
 ``side`` is 0 for the person's left and 1 for their right.
+
+The body and hand models see a rotated *square* of the frame. Each of their results has a ``square`` that fits its
+landmarks, which guides the next frame. A body's ``seen`` is the probability that each landmark is visible. A hand has
+``presence``, the probability that it is a hand at all, ``right``, the probability that it is a right hand, and
+``seen_in``, the square on which it was found. Its first point is the wrist.
 """
 
 import math
@@ -152,6 +157,9 @@ class SkeletonTracker:
         for box in filter(None, boxes):
             if face := self._faces.follow(image, _scale_box(box, 1 / factor)):
                 self._face = _scale_box(face.box, factor)
+
+                # The mesh is normalised to the image, with depth in units of the width. Rows 3 and 4 of ``head`` are
+                # the right and the left ear.
                 height, width = image.shape[:2]
                 head = face.points[_HEAD_MESH_PAIRS].mean(axis=1) * np.array([width, height, width]) * factor
                 ear_to_ear = head[4] - head[3]
@@ -259,6 +267,9 @@ def assemble_skeletons(observations: Sequence[SkeletonObservation]) -> np.ndarra
     points = np.zeros((len(observations), POINTS, 3))
     for skeleton, observation in zip(points, observations, strict=True):
         skeleton[BODY] = observation.body
+
+    # Note which wrists the body model sees, and then lower their confidence. A wrist that has a hand is replaced below
+    # by the hand's own first point.
     has_wrist = points[:, WRISTS, 2] >= MIN_CONFIDENCE
     points[:, WRISTS, 2] **= _BARE_WRIST_POWER
     has_hand = np.array([[hand is not None for hand in observation.hands] for observation in observations]).reshape(

@@ -19,6 +19,7 @@ def choose_thickness(sizes: Iterable[tuple[int, int]]) -> int:
     """Return one line thickness for drawings of all the given (width, height) sizes.
 
     It follows the shortest side rather than the height, because a tall image does not show a larger face than a wide one.
+    The thickness is 1 for each 480 px of that side, and at least 1.
     """
     return max(1, round(min(map(min, sizes), default=0) / 480))
 

@@ -32,6 +32,8 @@ def measure_eye_opening(points: Floats, size: Sequence[int]) -> NDArray[np.float
         points: The landmarks, ``[T, 478, 3]``, normalised to the frame.
         size: The frame's width and height in px.
     """
+    # Gather ``[T, 2 eyes, 2 pairs, 2 ends, 3]`` in px. The pairs are the middles of the lids, and the eye's corners.
+    # Depth is normalised by the frame's width.
     endpoints = points[:, np.array([(eye.lids[0], eye.corners) for eye in EYES])] * np.array(
         [*size, size[0]], np.float64
     )
@@ -48,7 +50,10 @@ def select_open_eye_frames(is_candidate: NDArray[np.bool_], opening: Floats) -> 
         is_candidate: A mask ``[T]`` of the frames to choose from. It must contain at least one.
         opening: The result of :func:`measure_eye_opening`, ``[T]``.
     """
+    # Take the candidates' largest opening, but cap it at ``_WIDE_OPENING``, or at their median if that is higher.
     widest = np.clip(_WIDE_OPENING, np.median(opening[is_candidate]), opening[is_candidate].max())
+
+    # Also exclude shut eyes, unless even the widest are shut.
     return np.asarray(
         is_candidate
         & (opening >= max(_MIN_FRACTION_OF_WIDEST * widest, SHUT_EYE_THRESHOLD if widest >= SHUT_EYE_THRESHOLD else 0))

@@ -35,6 +35,8 @@ def list_frames_near_first_yaw(pose: Floats) -> NDArray[np.intp]:
 
     ``pose`` is ``[T, 4, 4]``, and NaN in frames without a face.
     """
+    # Entry (0, 2) of a pose is the x of the direction in which the head faces. For a level head, that is the sine of
+    # the yaw.
     yaw_sines = pose[:, 0, 2]
     frames = np.flatnonzero(np.abs(yaw_sines - yaw_sines[np.isfinite(yaw_sines).argmax()]) < _SAME_YAW_TOLERANCE)
     return frames[:: 1 + len(frames) // _MAX_FRAMES]
@@ -52,8 +54,13 @@ def find_pupil_shifts(faces: Floats, first_pose: Floats, portrait: MetricFace, m
         portrait: The portrait's face, with one frame.
         matched: The driving face with the portrait's expression, ``[478, 3]``.
     """
+    # ``full_shifts`` would give the median frame exactly the portrait's gaze. ``pose_shift`` is the horizontal shift
+    # that the difference in yaw between the first driving frame and the portrait can explain.
     full_shifts = measure_gaze(portrait.points)[0] - np.median(measure_gaze(faces), axis=0)
     pose_shift = np.array([_EYE_RADIUS_CM * (first_pose[0, 2] - portrait.pose[0, 0, 2]), 0])
+
+    # The difference in identity runs from 0 for the same face to 1 for two people. It is ignored if an eye of the
+    # portrait is shut. Metric points need no scaling, hence the size (1, 1).
     shows_pupils = measure_eye_opening(portrait.points, (1, 1))[0] >= SHUT_EYE_THRESHOLD
     identity_difference = measure_face_difference(matched, portrait.points[0]) if shows_pupils else 0.0
 

@@ -47,7 +47,9 @@ def match_expression(
 ) -> NDArray[np.float64]:
     """Estimate the driving face with a given expression, ``[478, 3]``, as a weighted mean of the driving frames.
 
-    This implements :func:`faceloom.landmarks.retarget.matching_face`, which explains the weights.
+    This implements :func:`faceloom.landmarks.retarget.matching_face`, which explains the weights. In short, a frame's
+    weight is 1/d⁴, where d is the distance from its blendshapes to the target. The eyes and the mouth are then replaced
+    by means of the few frames that come nearest for each.
 
     Args:
         driving: The driving faces, ``[T, 478, 3]``.
@@ -66,11 +68,15 @@ def match_expression(
     # Start with a broad mean of all frames. A frame with exactly the target expression dominates it, and needs no
     # refinement.
     differences = blendshapes[usable_frames].astype(np.float64) - target_blendshapes
+
+    # Blendshape 0, ``_neutral``, is left out.
     distance = np.linalg.norm(differences[:, 1:], axis=1)
     face = _average_faces(driving, usable_frames, np.maximum(distance, 1e-6) ** -4.0)
     if not distance.all():
         return face
 
+    # ``excess_smile`` is how much more the least smiling driving frame smiles than the target. At the end, an excess
+    # above ``_RESTING_SMILE`` is removed.
     driving_smiles = blendshapes[usable_frames][:, list(SMILE_BLENDSHAPES)].mean(axis=1).clip(0)
     target_smile = float(target_blendshapes[list(SMILE_BLENDSHAPES)].mean().clip(0))
     excess_smile = driving_smiles.min() - target_smile
@@ -130,6 +136,9 @@ def _weigh_nearest(differences: NDArray[np.float64]) -> NDArray[np.float64]:
     """
     squared_distances = (differences**2).sum(axis=1)
     min_distance = squared_distances.min()
+
+    # This is an unnormalised softmax. Its temperature is capped at the smallest squared distance, so a nearly exact
+    # match takes almost all the weight.
     return np.asarray(
         np.exp(
             (min_distance - squared_distances)
@@ -152,6 +161,7 @@ def _compute_smile_offsets(face: Floats) -> NDArray[np.float64]:
 
     The mouth moves outwards, up and back, as in the mean of the London Set.
     """
+    # The position runs from -1 at one corner of the mouth to 1 at the other, so the corners move furthest.
     horizontal_position = np.interp(face[:, 0], np.sort(face[MOUTH_CORNERS, 0]), (-1, 1))
     offsets = np.stack(
         [0.75 * horizontal_position, 0.2 + 0.5 * horizontal_position**2, -0.25 - 0.4 * horizontal_position**2], axis=1

@@ -36,6 +36,8 @@ def interpolate_percentile(values: Any, percent: float) -> Any:
     low = values[lower_index]
     high = values[min(lower_index + 1, len(values) - 1)]
     fraction = position - lower_index
+
+    # Interpolate from the nearer end, as NumPy does, to get the same rounding.
     return low + (high - low) * fraction if fraction < 0.5 else high - (high - low) * (1 - fraction)
 
 

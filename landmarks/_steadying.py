@@ -62,6 +62,8 @@ def smooth_skeleton(
     for index in range(POINTS):
         rest_hz, hz_per_speed = (_HEAD_HZ, _HEAD_HZ_PER_SPEED) if index in HEAD else (_BODY_HZ, _BODY_HZ_PER_SPEED)
         for start, stop in find_true_runs(is_shown[:, index]):
+            # Convert the run of observations to frames. It ends at its last observation, or at the end of the clip if
+            # no observation follows. Gaps that were filled have no usable position, so only found points are fitted.
             span = slice(start * stride, num_frames if stop == len(observations) else (stop - 1) * stride + 1)
             found_indices = start + np.flatnonzero(is_found[start:stop, index])
             frame_offsets = (found_indices - start) * stride
@@ -194,7 +196,11 @@ def _apply_whittaker_smoother(values: np.ndarray, weights: np.ndarray, cutoff: n
         weights: The weight of each frame, ``[T]``. Frames of weight 0 are interpolated.
         cutoff: For each inner frame, the frequency whose amplitude is halved, ``[T - 2]``, in cycles per frame.
     """
+    # With a penalty λ, the gain at the angular frequency ω is about 1 / (1 + λω⁴), which is one half where λ = ω⁻⁴.
     stiffness = (2 * np.pi * np.minimum(cutoff, 1)) ** -4.0
+
+    # Solve (W + Dᵀ Λ D) x = W · values, where D takes second differences [1, -2, 1], and W and Λ are the diagonal
+    # matrices of weights and penalties. ``bands`` holds that matrix's main diagonal and the two below it.
     bands = np.zeros((3, len(values)))
     bands[0] = weights + np.convolve(stiffness, [1, 4, 1])
     bands[1, :-1] = np.convolve(stiffness, [-2, -2])

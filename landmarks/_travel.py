@@ -3,6 +3,9 @@ seen.
 
 Retargeting itself transfers only expression and rotation, so the head turns in place. This module adds the translation
 and the change of size.
+
+A *record* holds the landmarks of one face in every frame. ``backend.own(record)`` returns them as they were filmed, and
+``backend.onto(record, reference)`` retargets them onto the reference's face. Both are normalised to the frame.
 """
 
 import numpy as np
@@ -17,7 +20,8 @@ from faceloom.landmarks.record import LandmarkRecord
 def forward_fill_indices(has_face: NDArray[np.bool_]) -> NDArray[np.intp]:
     """Return for each frame the index of the latest frame up to it in which ``has_face[T]`` is true.
 
-    Frames before the first such frame get the index of that frame.
+    Frames before the first such frame get the index of that frame. Indexing landmarks with the result holds the head
+    still wherever the face is missing.
     """
     indices = np.maximum.accumulate(np.where(has_face, np.arange(len(has_face)), -1))
     return np.where(indices < 0, int(has_face.argmax()), indices)
@@ -44,6 +48,9 @@ def add_head_translation(
     """
     size = (record.width, record.height)
     first_frame = record.frames(slice(frame_indices[0], frame_indices[0] + 1))
+
+    # Measure three heads: the driving head as filmed (``true_``), the same head turning in place (``fixed_``), and the
+    # head to be moved, which is already in px.
     true_centre, true_radius = _measure_centre_and_radius(backend.own(record), frame_indices, size)
     fixed_centre, fixed_radius = _measure_centre_and_radius(backend.onto(record, first_frame), frame_indices, size)
     centre, radius = _measure_centre_and_radius(points_px, np.arange(len(frame_indices)), (1, 1))
@@ -52,6 +59,8 @@ def add_head_translation(
     min_centre = np.array([bounds.x0, bounds.y0]) + radius[0]
     max_centre = np.array([bounds.x1, bounds.y1]) - radius[0]
 
+    # Scale the head about its centre, and move it. The limits widen to include the head's unmoved position, so a head
+    # that starts beyond the bounds is not pushed inside.
     points_px -= centre[:, None]
     points_px *= (true_radius / fixed_radius)[:, None]
     points_px += moved_centre.clip(np.minimum(min_centre, centre), np.maximum(max_centre, centre))[:, None]

@@ -95,6 +95,8 @@ def _extract_rotations(pose: Floats) -> NDArray[np.float64]:
     errors = np.abs(R @ R.transpose(0, 2, 1).copy() - _IDENTITY)
     if (errors > 1e-3).any():
         frame_errors = errors.max(axis=(1, 2))
+
+        # Each frame has nine entries in the flattened array.
         frame = int(np.flatnonzero(errors > 1e-3)[0]) // 9
         raise ValueError(
             f"the rotation of frame {frame} is not orthonormal (error {frame_errors[frame]:.3g}); is it scaled?"

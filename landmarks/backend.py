@@ -1,7 +1,9 @@
 """Define the interface of landmark backends, and load a backend by name.
 
 A *record* holds the landmarks of one face in every frame of a clip. A *backend* turns a record into 2D points for
-drawing: either on the recorded face itself, or retargeted onto another face.
+drawing: either on the recorded face itself, or retargeted onto another face. The *modes* ``self``, ``relative`` and
+``cross`` are the names that ``faceloom landmarks render`` gives to these uses. SMIRK is a network that predicts the
+parameters of FLAME, a 3D head model.
 """
 
 from typing import Literal, Protocol
@@ -69,6 +71,8 @@ def load_backend(name: BackendName, wanted_by: str) -> Backend:
     Raises:
         UserError: If a model is missing or unusable.
     """
+    # Fetch MediaPipe's model bundle if this machine lacks it. Only the average face in it is read, against which poses
+    # are measured.
     if name == "mediapipe":
         return MediaPipeBackend(read_geometry(bring_to_node({"face_landmarker": wanted_by})["face_landmarker"]))
     from faceloom.landmarks.smirk_backend import load_smirk_backend

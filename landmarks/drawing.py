@@ -171,6 +171,9 @@ def _draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thi
     thickness = thickness or max(1, round(height / 480))
     size = np.array([width, height])
     is_inside = np.all((points_px >= 0) & (points_px <= size), axis=-1)
+
+    # Points on the right or bottom edge move onto the last pixel. Points that are outside or NaN become 0, so that they
+    # can be cast to integers; they are not drawn.
     pixels = np.minimum(np.where(is_inside[..., None], points_px, 0), size - 1).astype(np.int32)
 
     for colour, line in STYLES[style].lines:

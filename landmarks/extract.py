@@ -47,6 +47,9 @@ def extract(
     face: Face | None = None
     for frame_index, frame in enumerate(frames):
         height, width = frame.shape[:2]
+
+        # Try the cheapest search first: the face mesh at the last detection, then the detector around the last box, and
+        # then the whole frame. The first two return None if they lose the face.
         face = landmarker._track_without_detector(frame, face) if face and _in_place else None
         face = face or (landmarker.follow(frame, last_box) if last_box else None)
         face = _correct(frame_index, frame, face) if _correct else face or next(iter(faces_of(frame, landmarker)), None)
@@ -96,6 +99,9 @@ def faces_of(frame: NDArray[np.uint8], landmarker: Landmarker, *, small: bool = 
         # Tiles produce false detections and cut real faces in two, so a face counts only if a search around it finds it
         # again.
         confirmed_faces = [landmarker.follow(frame, face.box) for face in candidates]
+
+        # A face may have been found in several regions. ``continues`` says whether two boxes are alike enough in
+        # position and size to show the same face.
         for face in sorted((face for face in confirmed_faces if face is not None), key=lambda face: -face.box.area):
             if not any(face.box.continues(other.box) for other in distinct_faces):
                 distinct_faces.append(face)

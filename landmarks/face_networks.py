@@ -67,6 +67,8 @@ class FaceDetector:
     def short_range(cls, task_file: AnyPath) -> "FaceDetector":
         """Load the detector from MediaPipe's bundle. It finds faces from about 0.2 of the image's height upwards."""
         task_file = location(task_file)
+
+        # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
         return cls(
             Detector(_read_bundled_model(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], lowest=-1)
         )
@@ -82,6 +84,9 @@ class FaceDetector:
         Candidates whose boxes have an IoU above ``max_overlap`` are averaged into one face, weighted by their scores.
         """
         height, width = picture.shape[:2]
+
+        # Search a centred square that contains the whole image. A detection's points are the two corners of its box and
+        # then key points, of which the first two are the eyes.
         side = max(height, width)
         corner = (np.array([width, height]) - side) / 2
         detections = self._detector.detect(picture, corner, side, max_overlap, min_score)
@@ -94,6 +99,9 @@ class FaceMesh:
     def __init__(self, task_file: AnyPath, _blendshapes: bool = True) -> None:
         task_file = location(task_file)
         mesh_model = _read_bundled_model(task_file, "face_landmarks_detector")
+
+        # ``with_wide_slopes`` rewrites the model so that it runs faster with identical results. The rewritten model is
+        # cached on disk, under the hashes of the bundle and of that code.
         cache_key_files = (task_file, _wide_slopes.__file__)
         self._mesh = load_generated_model(lambda: _wide_slopes.with_wide_slopes(mesh_model), cache_key_files)
         self._blendshapes = load(_read_bundled_model(task_file, "face_blendshapes")) if _blendshapes else None

@@ -1,7 +1,8 @@
 """Load the face models, and extract landmark records from images and videos.
 
 A *record* holds the landmarks of one face in every frame. A *backend* (MediaPipe or SMIRK) places those landmarks for
-drawing. The SMIRK backend needs FLAME parameters in the record, which this module adds.
+drawing. The SMIRK backend needs the parameters of FLAME, a 3D head model, in the record. This module adds them with
+SMIRK's encoder, which predicts them from a crop of the face.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -69,6 +70,7 @@ class FaceReader:
 
     def _record_face(self, image: NDArray[np.uint8], face: Face) -> LandmarkRecord:
         """Return the one-frame record of a face that the caller has already found in ``image``."""
+        # ``_correct`` chooses the face of each frame, so this callback replaces the search.
         record = extract([image], self.landmarker, self._canonical, _correct=lambda *_: face)
         return self._add_smirk_parameters(record, lambda: [image], averaged=True)
 
@@ -79,6 +81,9 @@ class FaceReader:
             The record in the coordinates of the full image, or None if the copy shows no face.
         """
         height, width = image.shape[:2]
+
+        # Drop the incomplete blocks at the right and bottom edges, which would be padded with black. The landmarks are
+        # then normalised to this region (x, y, width, height), and ``from_region`` normalises them to the full image.
         covered_region = (0, 0, width // block_px * block_px, height // block_px * block_px)
         downscaled = block_means(image[: covered_region[3], : covered_region[2]], block_px)
         try:

@@ -99,6 +99,8 @@ class FlameModel:
         joint_rotations = np.tile(np.eye(3), (num_frames, JOINTS, 1, 1))
         joint_rotations[:, _ROOT] = rotation
         joint_rotations[:, _JAW] = rotation_matrices(jaw)
+
+        # Add the corrective offsets, which are linear in the entries of R - I of all joints but the root.
         posed_vertices = shaped_vertices + _combine_basis(
             self.pose_basis, (joint_rotations[:, 1:] - np.eye(3)).reshape(num_frames, -1)
         )
@@ -109,6 +111,8 @@ class FlameModel:
         skin_t = np.einsum("vj,tja->tva", self.weights, t)
         skinned_vertices = np.einsum("tvab,tvb->tva", skin_R, posed_vertices) + skin_t
         skinned_vertices += np.einsum("te,eva->tva", np.asarray(eyelids, dtype=np.float64), self.eyelids)
+
+        # Interpolate each landmark between the three corners of its triangle.
         return np.asarray(np.einsum("tnca,nc->tna", skinned_vertices[:, self.corners], self.barycentric))
 
     def _compute_joint_transforms(
@@ -350,6 +354,7 @@ def _unwrap_array(path: Path, key: str, value: object) -> NDArray[Any]:
     The entry may be the array itself, a ``chumpy.ch.Ch`` around it, or a sparse matrix. Anything else raises
     :class:`UserError`.
     """
+    # A chumpy object keeps its array in the attribute ``x``. A sparse matrix is recognised by its ``indptr``.
     state = vars(value) if isinstance(value, _PickledState) else {}
     if "x" in state:
         return _unwrap_array(path, key, state["x"])

@@ -123,6 +123,8 @@ def _fit_metric_face(points: Floats, depth: Floats, width: int, height: int, can
     pose[has_face, :3, :3] = R
     pose[has_face, :3, 3] = t
     pose[has_face, 3] = (0, 0, 0, 1)
+
+    # Apply the inverse pose. Multiplying row vectors by R from the right rotates them by its transpose.
     metric[has_face] = (cloud[:, num_basis_points:] / scale[:, None, None] - t[:, None]) @ R
     return MetricFace(pose, metric)
 

@@ -29,6 +29,8 @@ class HandFinder:
     def __init__(self, palm_file: AnyPath, landmark_file: AnyPath) -> None:
         palm_file = location(palm_file)
         landmark_file = location(landmark_file)
+
+        # Each grid of anchors is (cells per side, anchors per cell). ``lowest`` is the input value for black.
         self._palms = Detector(palm_file.read_bytes(), side=192, grids=[(24, 2), (12, 6)], lowest=0)
         self._landmarks = load(landmark_file.read_bytes())
 
@@ -66,6 +68,8 @@ class HandFinder:
         x, y = np.array([x, y]) / max(float(np.hypot(x, y)), 1e-9)
         # The model expects an upright hand, so rotate the direction from the wrist to the knuckle to point up.
         crop_to_image = np.array([[-y, -x], [x, -y]]) * _compute_crop_side(palm) / _LANDMARKS_PX
+
+        # Move the crop from the palm's centre towards the fingers, by half the height of the palm's box.
         centre = palm[:2].mean(axis=0) + height / 2 * np.array([x, y])
         crop_origin = centre - crop_to_image @ np.full(2, _LANDMARKS_PX / 2)
         pixels = warp(picture, np.column_stack([crop_to_image, crop_origin]), _LANDMARKS_PX, cv2.BORDER_REPLICATE)

@@ -64,6 +64,9 @@ def _build_remap_tables(
     coordinates = np.arange(side)
     x = np.rint(32 * xx * coordinates + (32 * xy * coordinates[:, None] + 32 * x0)).astype(np.int32)
     y = np.rint(32 * yx * coordinates + (32 * yy * coordinates[:, None] + 32 * y0)).astype(np.int32)
+
+    # ``x`` and ``y`` count 1/32 px, so their lowest five bits are the fraction. OpenCV expects both fractions in one
+    # code, with that of y in the higher bits.
     integer_positions = np.empty((side, side, 2), np.int16)
     integer_positions[..., 0] = x >> 5
     integer_positions[..., 1] = y >> 5

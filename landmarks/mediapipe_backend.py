@@ -46,6 +46,9 @@ class MediaPipeBackend:
         pose = transfer_rotation(driving_faces.pose, reference_face.pose[0])
         size = reference.width, reference.height
         retargeted = np.empty((len(driving), POINTS, 2), np.float32)
+
+        # The faces were measured as if centred, so move each projection from the frame's centre, 0.5, to the
+        # reference's position.
         for chunk, points in _transfer_motion_in_chunks(
             driving_faces, driving.blendshapes, reference_face, reference.blendshapes[0]
         ):
@@ -61,11 +64,16 @@ def _transfer_motion_in_chunks(
     Yields:
         A slice of the driving frames, and the reference's metric points in those frames, ``[n, 478, 3]``.
     """
+    # ``matched`` is the driving face with the reference's expression. ``worn`` adds each frame's difference from it to
+    # the reference, and corrects the gaps between lips and lids.
     matched = matching_face(driving_faces.points, driving_blendshapes, reference_blendshapes, reference_face.points[0])
     # A reference that is a frame of the driving clip needs no correction. Stored training latents are drawn from such
     # references, so their result must also stay the same to the byte.
     is_own_frame = bool((driving_blendshapes == reference_blendshapes).all(axis=1).any())
     pupil_shifts = np.zeros((2, 2))
+
+    # Rotation is transferred relative to the first frame. If the head was turned there and the pupils made up for it,
+    # the result would look aside. Estimate one shift per eye against that, from frames with a similar yaw.
     if not is_own_frame:
         sample_frames = list_frames_near_first_yaw(driving_faces.pose)
         retargeted_samples = worn(
@@ -92,8 +100,13 @@ def _measure_centred_faces(record: LandmarkRecord, canonical: CanonicalFace) -> 
         The metric faces, and the head's true position in each frame, ``[T, 2]``, normalised to the frame.
     """
     size = record.width, record.height
+
+    # ``only=()`` asks for the poses without any points. The head's position is the projection of its origin.
     pose = metric_landmarks(record.points, *size, canonical, only=()).pose
     positions = reproject(np.zeros((len(record), 1, 3)), pose, *size) / size
+
+    # The pose's z translation gives the distance from the camera. A face that is twice as far away as in the first
+    # frame with a face is enlarged twice.
     distances = pose[:, 2:3, 3:]
     zooms = distances / distances[np.isfinite(distances).argmax()]
     face = MetricFace(np.empty_like(pose), np.empty_like(record.points))

@@ -124,6 +124,8 @@ def interpolate_missing(record: LandmarkRecord, max_gap: int = 3) -> LandmarkRec
 
     previous_frames = found_frames[np.maximum(next_found - 1, 0)]
     next_frames = found_frames[np.minimum(next_found, len(found_frames) - 1)]
+
+    # This is the weight of the next frame. In a gap at either end of the clip, both neighbours are the same frame.
     weight = np.where(
         next_frames > previous_frames,
         (missing_frames - previous_frames) / np.maximum(next_frames - previous_frames, 1),

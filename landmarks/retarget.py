@@ -8,6 +8,10 @@ The reference face keeps its identity and receives the difference in expression:
 The *matched face* V_matched is the driving face with the reference's expression. With a neutral face in its place, a
 smiling portrait would smile twice. With differences alone, lips could cross or never meet, so the gaps between lips and
 between lids are transferred as such: closed is closed on any face.
+
+Landmark indices come from ``topology.py``. Each entry of ``LIPS`` pairs a column of landmarks across the upper lip with
+the column of the lower lip that it meets, both from the outer edge to the inner. An eye's ``lids`` are (upper, lower)
+pairs, the middle pair first, and its ``blink`` is the index of its blink among the blendshapes.
 """
 
 from typing import Any
@@ -164,6 +168,7 @@ def _limit_scale_when_shut(eye: Eye, points: Floats, driving: Floats, lid_scale:
     It is ``lid_scale`` while the driving eye is open, and at most 1 while it is shut. The gap that remains between shut
     lids is measurement error, and must not grow.
     """
+    # Measure the gap and the width of the driving eye, and the width of the retargeted eye.
     gap, width, new_width = (
         np.linalg.norm(faces[:, a] - faces[:, b], axis=1, keepdims=True)
         for faces, (a, b) in ((driving, eye.lids[0]), (driving, eye.corners), (points, eye.corners))
@@ -210,6 +215,8 @@ def _compute_eye_scale(
     if is_shut:
         lid_scale = _measure_width(reference, eye.corners) / _measure_width(matched, eye.corners)
         return lid_scale, lid_scale * np.eye(2)
+
+    # Fit a linear map between the two centred contours. Its singular values are its stretch factors, which are clipped.
     source = matched[list(eye.contour), :2]
     target = reference[list(eye.contour), :2]
     affine = np.linalg.lstsq(source - source.mean(axis=0), target - target.mean(axis=0), rcond=None)[0]

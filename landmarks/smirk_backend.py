@@ -95,6 +95,8 @@ class SmirkBackend:
             target.shape, parameters[:, EXPRESSION], rotation, parameters[:, JAW], parameters[:, EYELIDS]
         )
         frame_px = to_frame(project(head, target.parameters[:, CAMERA]), target.crop)
+
+        # ``numbers`` holds MediaPipe's index for each of FLAME's 105 landmarks.
         points = np.full((len(driving), POINTS, 2), np.nan)
         points[:, self._flame.numbers] = frame_px / [width, height]
 

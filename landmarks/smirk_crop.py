@@ -37,6 +37,7 @@ def cut(frame: NDArray[np.uint8], crop: Floats, *, averaged: bool = False) -> ND
         averaged: If the square is about twice as large as the crop or more, first downscale the frame by averaging, to
             avoid aliasing (:mod:`faceloom.landmarks.block_means`).
     """
+    # ``crop[0, 0]`` is the number of the frame's pixels per pixel of the crop.
     block_px = int(crop[0, 0])
     if averaged and block_px > 1:
         frame = block_means(frame, block_px)

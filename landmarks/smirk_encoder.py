@@ -131,6 +131,8 @@ class _Network(nn.Module):
 
     def forward(self, pictures: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
         """Predict the parameters ``[B, 61]`` and shapes ``[B, 300]`` of ``pictures[B, 3, 224, 224]`` (RGB, 0 to 1)."""
+        # The order is: head rotation (3), camera (3), expression (50), eyelids (2) and jaw (3, axis-angle). The slices
+        # below are views, so clamping them changes ``parameters``.
         parameters = torch.cat([self.pose_encoder(pictures), self.expression_encoder(pictures)], dim=1)
         eyelids = parameters[:, EYELIDS]
         jaw = parameters[:, JAW]

@@ -1,5 +1,8 @@
 """Define what the SMIRK backend stores for a clip: the FLAME head's parameters, with identity separate from pose and
 expression.
+
+FLAME is a parametric 3D head model, and SMIRK is a network that predicts its parameters from a crop of the face. The
+SMIRK *backend* places landmarks on that head, as an alternative to MediaPipe's face mesh.
 """
 
 from dataclasses import dataclass

@@ -26,6 +26,9 @@ def smooth(record: LandmarkRecord) -> LandmarkRecord:
     The filter is symmetric, so nothing is shifted in time. Runs of frames between gaps are filtered separately, and a
     run of fewer than five frames is left unchanged. Lids and lips never part further than they did, because a blink may
     last a single frame.
+
+    The landmarks, blendshapes and head poses are filtered. So are the parameters of the FLAME head model and their
+    crops (``record.smirk``), if the record has them.
     """
     # This import takes a second, and all code that animates or draws imports this module.
     from scipy.signal import savgol_filter
@@ -42,13 +45,17 @@ def smooth(record: LandmarkRecord) -> LandmarkRecord:
                 values[run] = savgol_filter(values[run].astype(np.float64), _WINDOW_FRAMES, _DEGREE, axis=0)
         pose[run, :3, :3] = nearest_rotation(pose[run, :3, :3])
 
-    # Undo the smoothing wherever it has opened the lips or the lids further.
+    # Undo the smoothing wherever it has opened the lips or the lids further, by moving the lower lip or the upper lid.
+    # ``LIPS`` pairs columns of landmarks across the two lips, each of which ends at the lip's inner edge.
     for upper, lower in LIPS:
         _limit_gap(points, record.points, lower, upper[-1])
     for eye in EYES:
         blendshapes[:, eye.blink] = np.maximum(blendshapes[:, eye.blink], record.blendshapes[:, eye.blink])
         for upper_lid, lower_lid in eye.lids:
             _limit_gap(points, record.points, (upper_lid,), lower_lid)
+
+    # Do the same for FLAME. Its eyelids are 1 when closed, and the first component of the jaw's rotation opens the
+    # mouth.
     if smirk is not None and parameters is not None and crop is not None:
         parameters[:, EYELIDS] = np.maximum(parameters[:, EYELIDS], smirk.parameters[:, EYELIDS])
         parameters[:, JAW.start] = np.minimum(parameters[:, JAW.start], smirk.parameters[:, JAW.start])

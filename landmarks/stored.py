@@ -12,12 +12,17 @@ from faceloom.landmarks.smirk_motion import SmirkMotion
 def record_of(sample: Mapping[str, Any]) -> LandmarkRecord:
     """Return the landmark record of a sample, without the padding frames that only repeat its last frame.
 
-    ``sample`` maps the names of the sample's fields to their decoded values.
+    ``sample`` maps the names of the sample's fields to their decoded values. A *sample* is a training clip of 49 frames,
+    of which the first ``n_valid`` are real. The landmarks are stored as uint16, normalised to the source video's frame
+    (``source_wh`` px) and not to the sample's crop. ``found`` says in which frames the face was detected.
     """
     meta = sample["meta.json"]
     valid_frames = slice(meta["n_valid"])
     width, height = meta["source_wh"]
     smirk = None
+
+    # Only datasets that were made with the SMIRK backend have these parameters of the FLAME head model. The shape is
+    # the same for all frames.
     if "smirk.npy" in sample:
         smirk = SmirkMotion(
             sample["smirk.npy"][valid_frames], sample["smirk_shape.npy"], sample["smirk_crop.npy"][valid_frames]

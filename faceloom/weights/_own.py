@@ -63,7 +63,10 @@ class WeightsProvenance:
 
 
 def _declare_version() -> Any:
-    """Return the pydantic field for a version of weights. It defaults to 1, and that value is omitted from records."""
+    """Return the pydantic field for a version of weights. It defaults to 1, and that value is omitted from records.
+
+    A *record* is the serialised config that a dataset stores.
+    """
     # The default must stay 1, because a record without the key implies it. configs/build.yaml chooses later versions.
     return Field(1, exclude_if=lambda version: version == 1)
 

@@ -99,6 +99,8 @@ class _TensorUnpickler(pickle.Unpickler):
 
     def persistent_load(self, saved: Any) -> torch.Tensor:
         """Return the flat tensor for a reference to a storage, and allocate it on first use."""
+        # A reference is ("storage", type, key, device, number of elements, view). :meth:`find_class` has already
+        # replaced the type by a dtype. ``view`` is None, or (key, offset, size) for a part of the storage.
         match saved:
             case "storage", torch.dtype() as dtype, str(key), _, int(count), view:
                 if key not in self._storages:

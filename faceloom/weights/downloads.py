@@ -143,6 +143,8 @@ def download_wheel(wheel: str, folder: Path) -> Path:
     if result.returncode or wheel_file is None:
         raise_disk_error(result.stderr)
         lines = (result.stderr or result.stdout).strip().splitlines() or [f"exit code {result.returncode}"]
+
+        # Report pip's last error, without its prefix "error: ". A line that ends in a colon only introduces others.
         errors = [line[7:] for line in lines if line.lower().startswith("error: ") and not line.endswith(":")]
         raise Unavailable(f"could not be downloaded (pip: {(errors or lines)[-1]})")
     return wheel_file

@@ -92,6 +92,8 @@ def snapshots(model: str, part: str = "") -> Iterator[Path]:
                 config_file = try_to_load_from_cache(hub_id, _get_config_path(part), revision=revision)
             except HFValidationError:  # The name looks like a path.
                 return
+
+            # The lookup returns None for a file that is not cached, and a sentinel for one that is known not to exist.
             if isinstance(config_file, str):
                 yield Path(config_file).parents[1 if part else 0]
 
@@ -124,6 +126,7 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
         files = _listing(hub_id, revision, parts or ("",))
         lock = cache / ".locks" / f"faceloom--{hub_id.replace('/', '--')}.lock"
         with downloads.writing_to(cache, "HF_HUB_CACHE"), downloads.one_process_at_a_time(lock):
+            # Look again, because another process may have downloaded the model while this one waited for the lock.
             if cached(model, *parts) is None:
                 files = _drop_unused_weights(hub_id, revision, files)
                 if row:
@@ -242,11 +245,15 @@ def _take_from_release(files: Sequence["RepoFile"], snapshot: Path) -> None:
 
     The release includes SigLIP and the VAE. Only files with identical bytes are taken, so this affects no fingerprint.
     """
+    # Look in ``./SkyReels-A1``, in the hub's cache, and above ``$FACELOOM_MODELS`` if that names the release's folder
+    # ``extra_models``.
     release_folders = [Path(Path(_RELEASE_HUB_ID).name), *snapshots(_RELEASE_HUB_ID, "transformer")]
     if (user_folder := _get_user_models_folder()) and user_folder.name == "extra_models":
         release_folders.append(user_folder.parent)
     for file, release in product(files, release_folders):
         target = snapshot / file.path
+
+        # The hub lists a SHA-256 only for files in Git LFS, so no other file can be compared.
         if not file.lfs or target.exists():
             continue
         with suppress(OSError, UserError):  # After an error, the file is downloaded instead.
@@ -295,6 +302,7 @@ def _download_files(hub_id: str, revision: str, files: Sequence["RepoFile"], cac
             path = Path(hf_hub_download(hub_id, file.path, revision=revision))
         # The hub's client compares only the size.
         if file.lfs and file_sha256(path) != file.lfs.sha256:
+            # A snapshot's file is usually a link to a blob in the cache, so delete both.
             path.resolve().unlink()
             path.unlink(missing_ok=True)
             raise downloads.Unavailable(f"sent a damaged {file.path}; try again")

@@ -1,7 +1,7 @@
 """A stand-in for the VAE encoder in the landmark guider, small enough to train on a CPU.
 
 The *guider* encodes drawings of facial landmarks into latents. A *cell* is one spatial position of a latent frame, and
-has 2×2 *quarters*.
+has 2×2 *quarters*. As in the VAE, latent frame 0 stands for video frame 0, and each later one for four (``STRIDE``).
 """
 
 import torch
@@ -42,6 +42,8 @@ class DrawingEncoder(nn.Module):
 
     def forward(self, quarters: Tensor) -> Tensor:
         """Encode the mean colours of the cells' quarters ``[B, 3, 4F−3, 2h, 2w]``, in [-1, 1], into ``[B, 16, F, h, w]``."""
+        # Shift black from -1 to 0, and turn each video frame's quarters into features of its cells. Then stack the four
+        # video frames of each latent frame as channels, and encode each latent frame on its own.
         cells = self.stem(_INPUT_GAIN * (quarters.transpose(1, 2).flatten(0, 1) + 1)).unflatten(0, (len(quarters), -1))
         cells = torch.cat([cells[:, :1]] * (STRIDE - 1) + [cells], dim=1)  # frame 0 fills latent 0
         cells = cells.reshape(-1, self.fine.in_channels, *self.grid).contiguous(memory_format=torch.channels_last)

@@ -22,6 +22,7 @@ class Muon(torch.optim.AdamW):
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> None:
+        # The learning rate starts at 0, because the caller sets it before every step.
         super().__init__(list(parameters), 0.0, config.betas, config.eps, config.weight_decay, fused=True)
 
     @torch.no_grad()
@@ -32,8 +33,13 @@ class Muon(torch.optim.AdamW):
         beta = group["betas"][0]
         for weight in group["params"]:
             if weight.dim() > 1 and weight.numel() <= _MAX_MUON_ELEMENTS and weight.grad is not None:
+                # Update the momentum in place, and orthogonalise its Nesterov blend with the gradient. A convolution is
+                # flattened to one row per output channel.
                 momentum = self.state[weight].setdefault("momentum", torch.zeros_like(weight))
                 update = _orthogonalise(weight.grad.lerp(momentum.lerp_(weight.grad, 1 - beta), beta).flatten(1))
+
+                # An orthogonal matrix has a root mean square of 1 / sqrt(its longer side). The step scales that to 0.2,
+                # about that of AdamW's updates.
                 weight.mul_(1 - learning_rate * group["weight_decay"])
                 weight.sub_(update.reshape(weight.shape), alpha=0.2 * learning_rate * max(update.shape) ** 0.5)
                 weight.grad = None
@@ -42,9 +48,12 @@ class Muon(torch.optim.AdamW):
 
 def _orthogonalise(matrix: Tensor) -> Tensor:
     """Approximately orthogonalise a matrix, with Newton-Schulz steps that bring its singular values near 1."""
+    # Work on the wide orientation, whose Gram matrix is the smaller one.
     if matrix.shape[0] > matrix.shape[1]:
         return _orthogonalise(matrix.T).T
     matrix = matrix / (matrix.norm() + 1e-12)
+
+    # Each step computes aX + (bG + cG²)X, where G = XXᵀ, with Muon's published coefficients.
     for _ in range(4):
         gram = matrix @ matrix.T
         matrix = torch.addmm(matrix, torch.addmm(gram, gram, gram, beta=-4.775, alpha=2.0315), matrix, beta=3.4445)

@@ -1,6 +1,8 @@
 """Augment samples by playing their frames in another order, so that a small model cannot memorise a few clips.
 
-This works only with the codec ``pixels``, whose latent channels belong to individual video frames.
+This works only with the codec ``pixels``, whose latent channels belong to individual video frames. Latent frame 0
+holds video frame 0, and each later one holds ``STRIDE`` (4) frames. ``LUMA``, ``ORANGE`` and ``GREEN`` are slices with
+one colour channel per frame, and ``ACROSS`` and ``DOWN`` have one channel of spatial detail per pair of frames.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,6 +37,7 @@ def reorder_frames(batch: "Prepared", choose: Callable[[int, int, str], int], po
             the count.
         positions: The position of each sample in the run's order of samples.
     """
+    # One random number gives both the roll and, as its lowest bit, whether to reverse.
     choices = [divmod(choose(position, 2 * (LATENT_FRAMES - 1), "order"), 2) for position in positions]
 
     def play(samples: Tensor, stride: int, is_latent: bool = False) -> Tensor:
@@ -50,6 +53,8 @@ def reorder_frames(batch: "Prepared", choose: Callable[[int, int, str], int], po
     def play_latents(latents: Tensor) -> Tensor:
         return play(latents.transpose(1, 2), 1, is_latent=True).transpose(1, 2)
 
+    # ``video`` and ``landmarks`` are latents ``[B, 16, F, h, w]``. A batch may have ``renders`` in place of
+    # ``landmarks``: the drawings themselves, one per video frame. ``weight`` is ``[B, F, h, w]``.
     return replace(
         batch,
         video=play_latents(batch.video),

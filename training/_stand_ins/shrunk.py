@@ -1,4 +1,10 @@
-"""Downsample and cache batches for the small stand-in models, whose steps take less time than preparing a sample."""
+"""Downsample and cache batches for the small stand-in models, whose steps take less time than preparing a sample.
+
+The setting ``data.shrink`` is the factor by which the width and height of the latents are reduced. A batch's
+``renders`` are its landmark drawings, and its *face tokens* are the embedding of the face. The *draws* are its random
+values, such as noise and timesteps. The *reference* is the portrait on which the model is conditioned, and a *recipe*
+holds the settings for preparing batches.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -37,6 +43,9 @@ def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBa
         batch = prepare(raw, draws)
         if batch.renders is not None:
             batch = replace(batch, renders=shrink_drawings(batch.renders, recipe.data.shrink))
+
+        # All batches are assumed to be as large as this one. The face tokens are not cached, because the loader
+        # delivers them again.
         batch_bytes = sum(value.nbytes for value in (vars(batch) | vars(draws)).values() if isinstance(value, Tensor))
         if can_cache and (len(cached_batches) + 1) * batch_bytes <= _MAX_CACHE_BYTES:
             cached_batches[key] = replace(batch, face_tokens=torch.empty(0))

@@ -2,7 +2,12 @@
 
 That table has one row per *lane*, a face tracked through one shot. Exports and training use only the samples of chosen
 people. A build that was begun with photos has already *skipped* the faces that are far from them, so those people lack
-samples that only a new build can make.
+samples that only a new build can make. ``config.people.photos`` holds the hashes of those photos, and is empty in any
+other build. A *sample* is a finished training clip.
+
+A *person* is a cluster of lanes with the same face. Matching photos against the people gives those who are ``taken`` as
+the person in the photos, best first, and ``others`` who may be that person. Each of these *candidates* has the ``lane``
+that shows them best, and the time ``best_s`` in it.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -67,15 +72,20 @@ def choose_people(request: BuildRequest, query: PersonQuery, config: CurationCon
     Raises:
         UserError: If the dataset is damaged or in use.
     """
+    # Without this setting, the faces were not clustered into people.
     if not config.people.find:
         return PersonChoiceResult()
     if not (request.person or config.people.photos or has_person_choice(read_people(request.dataset, ["chosen"]))):
         return PersonChoiceResult()
     from faceloom.building._person.sheet import remove_people_sheet
 
+    # Take two write locks (leases): the build's own, and that of the table of people, which a review also writes.
     with lease_for_writing(request.dataset, "build", "build"), lease_people_table(request.dataset, "build"):
         if request.person:
             remove_people_sheet(request)
+
+        # The cached report is returned only if the request, the dataset and the table are unchanged, so the choice is
+        # already stored.
         if lines := recall_choice(request, query):
             return PersonChoiceResult(lines)
 
@@ -84,6 +94,8 @@ def choose_people(request: BuildRequest, query: PersonQuery, config: CurationCon
         def store_choice(chosen_ids: Collection[str] | None) -> pa.Table:
             """Mark these people as chosen, or everybody for None. Write the table if it has changed, and return it."""
             table = mark_chosen_people(people, None if chosen_ids is None else pa.array(chosen_ids, pa.string()))
+
+            # Carry over the table's note of the dataset checksum for which the people were found.
             if not table.equals(people, check_metadata=True):
                 write_people(request.dataset, table, get_base_checksum(people) or "")
             return table
@@ -132,6 +144,7 @@ class _PersonSearch:
 
     def find_all_ids(self) -> list[str]:
         """Return the sorted ids of all the people whom the user has asked for."""
+        # ``names`` come from the user's list of clips, and ``given`` names were assigned by a reviewer.
         id_groups = [self._find_by_name(person_id, "nobody has this id now") for person_id in self.wanted.ids]
         id_groups += [
             self._find_by_name(name, "no clip with this name shows one face alone") for name in self.wanted.names
@@ -181,6 +194,9 @@ class _PersonSearch:
                 return []
             raise self._make_no_match_error(photo_path, match.others)
         matched_ids = [candidate.person for candidate in match.taken]
+
+        # Only new photos can ask for somebody whom the build has skipped. With the photos that it was begun with,
+        # skipped footage gives only a note, in ``_describe_choice``.
         if not {photo.sha256 for photo in photos} <= set(self.config.people.photos):
             self._refuse_skipped(matched_ids)
         for candidate in doubtful_candidates:
@@ -202,6 +218,8 @@ class _PersonSearch:
 
         The footage reveals a photo of a lookalike better than a comparison with the other photos does.
         """
+        # With three or more photos, match each one alone, and let it vote for its best match. Outliers are removed only
+        # if more than half of all photos vote for one person.
         photo_matches = (
             [(photo, matcher.match(photo.embedding[None]).taken) for photo in photos] if len(photos) > 2 else []
         )
@@ -267,6 +285,7 @@ def _describe_choice(
     request: BuildRequest, config: CurationConfig, people: pa.Table, totals: PerPersonTotals
 ) -> Iterator[str]:
     """Yield the lines that say who is chosen, and how much footage of other people is left out or was skipped."""
+    # Grouping without aggregates gives the distinct pairs of id and name.
     rows = people.filter(people["chosen"]).group_by(["person", "person_name"]).aggregate([]).to_pylist()
     names = {row["person"]: row["person_name"] for row in rows}
 
@@ -287,6 +306,8 @@ def _describe_choice(
             else samples_text
         )
 
+    # List the chosen people who have samples or photos, the most footage first. If none of the first few has any, still
+    # name one.
     people_with_data = totals.samples.keys() | totals.photos.keys()
     ranked_ids = sorted(names, key=lambda person: (-totals.seconds[person], -totals.count_photos([person]), person))
     listed_ids = [person for person in ranked_ids[:_MAX_LISTED_PEOPLE] if person in people_with_data] or ranked_ids[:1]

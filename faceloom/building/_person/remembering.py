@@ -1,4 +1,9 @@
-"""Cache the report of a ``--person`` choice, so that repeating a command reads neither per-clip results nor embeddings."""
+"""Cache the report of a ``--person`` choice, so that repeating a command reads neither per-clip results nor embeddings.
+
+``build --person`` marks some of a dataset's people as chosen in its table of people, and prints a report on them. The
+report is cached as a *memo*, a small Parquet file in the dataset's *catalogue*, which is its folder of cached tables. A
+small local dataset has no catalogue, so nothing is cached for it.
+"""
 
 import hashlib
 import os
@@ -24,6 +29,7 @@ _REVISION = 1
 
 def recall_choice(request: BuildRequest, query: PersonQuery) -> list[str]:
     """Return the lines of the last choice if the request and the dataset are unchanged, otherwise an empty list."""
+    # Both are empty if the memo is missing or damaged.
     memo, metadata = read_memo(request.dataset, _MEMO_NAME)
     is_same = bool(metadata) and metadata.get("key") == _make_cache_key(request, query)
     return list(map(os.fsdecode, memo.column(0).to_pylist())) if is_same else []
@@ -41,7 +47,12 @@ def remember_choice(request: BuildRequest, query: PersonQuery, lines: Sequence[s
 
 
 def _make_cache_key(request: BuildRequest, query: PersonQuery) -> str:
-    """Return a fingerprint of the dataset, its table of people, and the people who are asked for."""
+    """Return a fingerprint of the dataset, its table of people, and the people who are asked for.
+
+    The dataset's checksum changes when clips are added or removed. It does not cover the table of people, which holds
+    the choice, so that file is hashed too. ``request.person`` has the option's raw values, and ``query`` what they
+    resolved to: ids, names from the list of clips, names that a reviewer has ``given``, and photos.
+    """
     photos = [
         (photo_path, [(photo.path, photo.sha256) for photo in embedded_photos])
         for photo_path, embedded_photos in query.photos.items()

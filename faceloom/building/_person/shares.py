@@ -1,7 +1,9 @@
 """Count each person's samples, seconds and photos in a dataset, and how much of their footage was skipped.
 
 A *lane* is one face tracked through one shot, and the table of people assigns lanes to people. The *ledger* is the
-table of per-clip results, whose *stretches* are time spans with one outcome.
+table of per-clip results, whose *stretches* are time spans with one outcome. A stretch names the ``sample`` (training
+clip) that was made from it, or the ``rule`` that rejected it. A *track* is a lane that has samples. Clips are stored in
+numbered *blocks*, and the column ``part`` holds that number.
 """
 
 from collections import Counter
@@ -51,21 +53,28 @@ def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
         UserError: If the ledger cannot be read.
     """
     clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
+
+    # A photo's lanes are recognised by their nominal end time. A clip is *replaced* if its source was processed again
+    # or removed from the input list.
     photo_lanes = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
     totals = PerPersonTotals(Counter(), Counter(), Counter(), {})
     for lane in photo_lanes.select(["person", "clip_id"]).to_pylist():
         totals.photos.setdefault(lane["person"], []).append(lane["clip_id"])
 
+    # Read the ledger ``VOLUME_BLOCKS`` blocks at a time, together with the lanes of those blocks.
     lane_parts = people["part"].to_numpy()
     people = people.select(["clip_id", "lane", "t0_s", "track", "person"])
     blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
     for first_part in range(0, len(clips.parts), VOLUME_BLOCKS):
         ledger = concat_ledger_rows(islice(blocks, VOLUME_BLOCKS))
         lanes = people.filter((first_part <= lane_parts) & (lane_parts < first_part + VOLUME_BLOCKS))
+
+        # Each kept row is a sample. Its track leads to its lane, and so to its person.
         sample_rows = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
         sample_people = lanes["person"].take(pc.index_in(get_track_ids(sample_rows), lanes["track"]))
         totals.samples.update(sample_people.to_numpy())
 
+        # A sample's duration is the sum of the stretches that name it.
         stretch_lists = ledger["stretches"].combine_chunks()
         stretches = pa.Table.from_struct_array(stretch_lists.flatten())
         seconds = pc.subtract(stretches["t1_s"], stretches["t0_s"])

@@ -1,4 +1,9 @@
-"""Write ``people.png``, a contact sheet of the candidates for a ``--person`` photo that matched nobody clearly."""
+"""Write ``people.png``, a contact sheet of the candidates for a ``--person`` photo that matched nobody clearly.
+
+A *candidate* is a person of the dataset who resembles the photo. Their ``lane`` is the tracked face that shows them
+best, with its clip, the number of that clip's block (``part``), and the time and the box of the best view (``best_s``,
+``best_box``). The faces are cut from the original footage.
+"""
 
 from collections.abc import Sequence
 from io import BytesIO
@@ -27,6 +32,7 @@ _LABEL_HEIGHT_PX = 44
 _CROP_SCALE = 1.6
 """The side of the crop relative to the longer side of the face box. It leaves room for hair and chin."""
 _DEADLINE_S = 120.0
+"""The time limit for reading one face."""
 
 
 def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandidate"]) -> str:
@@ -45,6 +51,9 @@ def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandid
         (source, candidate.lane["best_s"], candidate.lane["best_box"])
         for source, candidate in zip(sources, candidates, strict=True)
     ]
+
+    # Decode in other processes, because a decoder may crash or hang. A face that cannot be read comes back as a
+    # message, and its tile stays white.
     faces = list(read_in_subprocesses(_read_face_crop, face_requests, _DEADLINE_S))
     if all(isinstance(face, str) for face in faces):
         return f"there are no pictures: {faces[0]}"
@@ -88,6 +97,7 @@ def _read_face_crop(face_request: tuple[CuratedSource, float, Sequence[float]]) 
     if reason := explain_unreadable(source.clip.path):
         return reason
     try:
+        # Decode only the frame whose timestamp is nearest to the time.
         with source.open() as probed:
             (frame,) = FrameReader(probed).frames(np.abs(probed.pts_s - probed.pts_s[0] - time_s).argmin()[None])
     except Exception as error:  # Whatever goes wrong, the user should still get the message, without this picture.

@@ -1,7 +1,10 @@
 """Parse and check the values of ``--person`` before any footage is processed.
 
 A value is a person's id, a name from the list of clips, a name that a reviewer gave, a photo or folder of photos, or
-the keyword for everybody. A new build that is given nothing but photos *skips* the faces that are far from them.
+the keyword for everybody. A new build that is given nothing but photos *skips* the faces that are far from them. It
+makes no samples (training clips) of those, so the choice cannot be widened later. ``config.people.photos`` holds the
+hashes of these photos, and is empty in any other build. Their embeddings are never stored, so the photos must be passed
+again whenever that build processes more footage.
 """
 
 import difflib
@@ -38,11 +41,14 @@ The embedding of a profile is as far from the same face seen from the front as i
 def inherit_export_target(request: BuildRequest) -> BuildRequest:
     """Return the request with the trainer of the existing export as its target, if it has ``--person`` but no ``--for``.
 
+    The *export* is the folder of clips that a build writes for another trainer, which ``--for`` names.
     Without this, the export would keep the people who are no longer chosen. The request is returned unchanged if there
     is no export, or if that has its own caption, filter, frame rate or pairs.
     """
     if not request.person or request.target or not (request.export / RECORD).is_file():
         return request
+
+    # ``RECORD`` is the file in which an export stores its options, and ``CAPTION`` is the default caption.
     record = read_record(request.export)
     is_build_export = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
     return replace(request, target=record.trainer) if is_build_export else request
@@ -98,6 +104,8 @@ class PersonQuery:
         if ALL_PEOPLE in request.person:
             _check_all_people_option(request, config)
             return cls(request)
+
+        # This setting clusters the faces into people.
         if not config.people.find:
             remedy = (
                 "leave people.find, character.each and run.store_analysis on" if is_new else suggest_new_build(request)
@@ -110,6 +118,8 @@ class PersonQuery:
             return cls(request, ids, names, given=reviewer_names)
         if not downloads and needs_download(config.people.model):
             return cls(request, notes=["note: the photos are checked when the build has fetched its networks"])
+
+        # ``stranger_distance`` is the embedding distance beyond which two photos show different people.
         embedded_photos, stranger_distance = read_photos(
             [file for photo_files in files_by_path.values() for file in photo_files], config.people.model
         )
@@ -126,6 +136,8 @@ class PersonQuery:
         ]
         notes = [describe_unused_photo(*photo_and_path) for photo_and_path in unused_photos]
 
+        # A limit that the user has set wins, even None, which turns skipping off. Ids and names also turn it off,
+        # because the people whom they mean need not resemble the photos.
         max_distance = config.people.max_photo_distance
         if "max_photo_distance" not in config.people.model_fields_set:
             max_distance = round(_SKIP_DISTANCE_FACTOR * stranger_distance, 2)
@@ -142,6 +154,8 @@ class PersonQuery:
         people = config.people.model_copy(update=skip_settings if self.skips_at else {})
         if not people.photos or not self.faces.keys() >= set(people.photos):
             return config
+
+        # This private attribute carries the embeddings during the build, and is not saved with the settings.
         people._faces = tuple(tuple(self.faces[photo].tolist()) for photo in people.photos)
         return config.model_copy(update={"people": people})
 
@@ -193,6 +207,8 @@ def _classify_person_values(
     Raises:
         UserError: If a value is none of these, or a name occurs in several datasets of the list.
     """
+    # In the list of clips, ``person_id`` is the user's own name for a person, and ``dataset`` labels the collection
+    # that a clip comes from. A name may be given with or without that prefix.
     manifest_people = pq.read_table(manifest, columns=["dataset", "person_id"]).drop_null()
     manifest_people = manifest_people.group_by(manifest_people.column_names).aggregate([])
     known_names = {f"{row['dataset']}/{row['person_id']}": row["person_id"] for row in manifest_people.to_pylist()}

@@ -1,6 +1,9 @@
 """Tell the user what an export for a model with audio lacks, such as transcripts or a sync check, and how to get it.
 
-No trainer would notice these gaps. A *measure* is a plug-in that scores or annotates samples.
+No trainer would notice these gaps. A *measure* is a plug-in that scores or annotates samples. It runs either during
+curation, if ``config.measures`` lists it, or later with ``faceloom measure``, which stores a record of its own. An
+*export* is a folder of clips and prompts for another trainer. ``plan.target`` describes that trainer, and
+``plan.record`` holds the export's options. In settings, ``sound`` means audio.
 """
 
 import re
@@ -20,6 +23,7 @@ from faceloom.shards._side_tables.measures import find_measure
 from faceloom.shards.dataset import DatasetRecord
 
 _SMALL_WHISPER = re.compile(r"whisper-(?:tiny|base|small|medium)(?:\.en)?/?$")
+"""Matches the names of the Whisper models for which a larger one is recommended."""
 
 
 def describe_audio_problems(
@@ -39,6 +43,8 @@ def describe_audio_problems(
     config = recorded_config(DatasetRecord.load(plan.dataset).config)
     whisper_settings = _read_transcript_settings(plan, config)
 
+    # ``speech`` is the style in which the trainer's prompts quote speech, or None if they do not. With
+    # ``other_voices``, the export also has clips of listeners and of people who speak at once.
     if plan.target.speech is not None and num_with_words < num_clips:
         if whisper_settings is not None:
             explanation = "their speech was not understood well enough, or was not transcribed when they were cut"
@@ -50,12 +56,15 @@ def describe_audio_problems(
         if whisper_settings and (advice := _suggest_better_whisper(whisper_settings)):
             yield f"note: {advice}"
 
+    # The keys of ``CHINESE_SCRIPT_PROMPTS`` are the two language codes that fix the script.
     if num_in_chinese and whisper_settings and whisper_settings.get("language") not in CHINESE_SCRIPT_PROMPTS:
         yield (
             f"note: Whisper chose between simplified and traditional characters for {pluralize(num_in_chinese, 'prompt')}; "
             "to choose yourself, transcribe with --set measures.transcript.language=zh-Hans or zh-Hant"
         )
 
+    # The sync counts as checked if the export applies the audio limits, or if curation corrected or limited the offset.
+    # People who speak at once are found by the measure ``speaker``, and do not matter if the user wants such clips.
     sound = config.sound
     missing_checks = []
     if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
@@ -76,6 +85,8 @@ def _read_transcript_settings(plan: ExportPlan, config: CurationConfig) -> Mappi
     """
     if TRANSCRIPT_MEASURE in config.measures:
         return {"model": CPU_MODEL, **config.measures[TRANSCRIPT_MEASURE]}
+
+    # Otherwise the dataset may have been transcribed after curation. An imported table has no ``declaration``.
     record = find_measure(plan.dataset, TRANSCRIPT_MEASURE)
     return None if record is None else dict((record.declaration or {}).get("settings", {}))
 
@@ -84,6 +95,8 @@ def _suggest_better_whisper(whisper_settings: Mapping[str, Any]) -> str | None:
     """Return advice on how to transcribe more of the speech, or None if the settings name no model."""
     if "model" not in whisper_settings:
         return None
+
+    # "ID" is a placeholder, which the user replaces with a model of their choice.
     model = GPU_MODEL if _SMALL_WHISPER.search(str(whisper_settings["model"])) else "ID"
     model_description = "a larger Whisper" if model == GPU_MODEL else "a Whisper that is fine-tuned for the language"
     return (

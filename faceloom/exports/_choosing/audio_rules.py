@@ -21,7 +21,11 @@ from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.measures import find_measure
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
-"""The limits on a clip's audio, keyed by their names in the configuration section ``sound``."""
+"""The limits on a clip's audio, keyed by their names in the configuration section ``sound``.
+
+They are the smallest fraction of the time that has speech, the largest fraction with speech while the lips are still,
+the lowest score for how well lips and audio match (0 for not at all), and the largest offset between them.
+"""
 _MIN_SYNCNET_GAIN = 3
 """The value of ``min_sync_gain`` when SyncNet measures the sync."""
 _REASONS = {
@@ -44,6 +48,7 @@ def get_audio_limits(sound: SoundConfig) -> dict[str, float]:
 
 def has_limits(sound: SoundConfig) -> bool:
     """Return whether curation with these settings rejects clips because of their audio."""
+    # ``required`` treats a clip without audio as one without speech.
     return sound.required or any(getattr(sound, key) is not None for key in _LIMITS)
 
 
@@ -62,6 +67,8 @@ def find_unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[s
     """
     if not is_judged_later(config.sound):
         return {}
+
+    # ``sound.statistics`` names the ledger's audio columns. The iterator yields one table per part.
     (table,) = ClipTable(dataset, [part]).iter_samples(config.sound.statistics)
     return judge_audio(table, config)
 

@@ -3,7 +3,8 @@ selection stable.
 
 The same options would select other clips once footage is added or taken down, or once copies (near-duplicates) are
 found. So the selection is stored in ``chosen.parquet`` before the first clip is cut. A *part* is the files of one block
-of consecutive clips in the dataset. Later runs follow these rules:
+of consecutive clips in the dataset. A *sample* is a clip of the dataset, from whose source the export cuts a clip with
+the same id. *Taken down* means deleted from the dataset on request. Later runs follow these rules:
 
 - A selected clip stays selected. Normally, only parts that are new to the export can add clips.
 - The samples that were *unwanted* at the time, such as those of other people, are stored too. If selected clips become
@@ -109,6 +110,7 @@ def select_export_clips(
     Args:
         base: The dataset's record.
         out: The export's folder.
+        selection: The caps and ``--take``.
         where: The SQL condition of ``--where``, if any.
         seconds: The durations that a clip may have, in ascending order. Each clip counts with the longest that fits
             into its sample.
@@ -119,6 +121,8 @@ def select_export_clips(
             or a limit is too small for any; if the stored selection cannot be read; or if none is stored and the
             committed parts hold other clips. The result may be empty, for example if all samples are dropped.
     """
+    # ``traits`` has the id, duration, person and source of each sample. All masks below are over its rows, and
+    # ``mask_clips`` makes one from ids.
     traits = _use_clip_durations(read_traits(dataset, base), seconds)
     table = SampleTable(dataset, base)
     is_matching = mask_matching_samples(table, traits, where, may_be_none=bool(committed_parts))
@@ -127,8 +131,10 @@ def select_export_clips(
     ]
     earlier = _read_earlier_choice(out, traits)
 
-    # Find what is unwanted now. If a reviewer's cut has replaced a selected sample, its successor inherits the
-    # selection.
+    # Find what is unwanted now. ``left_out`` lists the samples that exports omit. Those that are dropped, replaced by a
+    # newer version or of an unchosen person are *always* left out, whereas a worse copy is left out only while better
+    # samples stand in for it. A drop does not change whether a sample counts as unwanted. If a reviewer's cut has
+    # replaced a selected sample, its successor inherits the selection.
     left_out = table.read_left_out()
     is_dropped = traits.mask_clips(table.sources.dropped["clip_id"])
     is_always_left_out = traits.mask_clips(get_always_left_out_ids(left_out))
@@ -147,10 +153,12 @@ def select_export_clips(
     stays_chosen = np.zeros(len(traits), bool) if starts_afresh else had_place & is_allowed
     is_cut_by_hand = traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
     stays_chosen |= is_available & is_cut_by_hand
-    # A worse copy of other footage would use up some of the quota.
+    # A worse copy of other footage would use up some of the quota. It remains a candidate only if a better sample that
+    # stands in for it is not allowed, for example because it fails ``--where``.
     is_candidate &= ~traits.mask_clips(filter_still_left_out(left_out, traits.clip_id.filter(~is_allowed))["clip_id"])
 
-    # Select the clips.
+    # Select the clips. ``choose_samples`` raises if it has nothing to choose from. Without candidates, that is wanted
+    # only in a first selection in which no sample is unwanted or dropped.
     is_taken = (
         choose_samples(traits, selection, is_candidate, stays_chosen)
         if is_candidate.any() or not (earlier.num_parts or (is_unwanted | is_dropped).any())
@@ -158,15 +166,22 @@ def select_export_clips(
     )
     chosen_ids = frozenset(traits.clip_id.filter(is_taken).to_pylist())
     parts = tuple(chosen_ids.intersection(part_ids.to_pylist()) for part_ids in ids_by_part)
+
+    # If clips were already cut but no selection is stored, as after the file was deleted, the new one must agree with
+    # them.
     if not earlier.num_parts and any(
         previous_ids != parts[part] for part, previous_ids in read_previous_choice(out, committed_parts).items()
     ):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
 
     notes = describe_selection(traits, selection, is_available, is_taken & ~is_dropped)
+
+    # Keep only the first line, which says how much is selected.
     if not starts_afresh:
         # The caps need not be the reason for a shortfall, because clips that were taken down are not replaced.
         notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
+
+    # Remember the unselected samples that are dropped or fail ``--where``, so that a later run may add them.
     is_waiting = (is_dropped | ~is_allowed) & ~is_unwanted & ~is_taken
     unwanted_ids, waiting_ids = (tuple(traits.clip_id.filter(mask).to_pylist()) for mask in (is_unwanted, is_waiting))
     return ExportClipChoice(parts, notes, unwanted_ids, waiting_ids)
@@ -178,6 +193,7 @@ def _use_clip_durations(traits: SampleTraits, seconds: Sequence[float]) -> Sampl
     Args:
         seconds: The durations that a clip may have, in ascending order. The first is used if none fits.
     """
+    # The tolerance keeps an error in the timestamps from ruling out a length that just fits.
     num_fitting_lengths = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
     return replace(traits, seconds=np.array(seconds)[np.maximum(num_fitting_lengths - 1, 0)])
 
@@ -206,6 +222,9 @@ def _mask_successors(dataset: Path, traits: SampleTraits, samples: _Mask) -> _Ma
 def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
     """Return the ids of the clips that were selected when each of these committed parts was last updated, from the
     export's outcomes.
+
+    The *outcomes* are one table per part, with a row for each clip that the export has dealt with. A clip that has files
+    but is no longer selected keeps its row, with ``UNCHOSEN_MESSAGE``.
     """
     return {
         part: frozenset(

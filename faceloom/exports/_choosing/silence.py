@@ -1,6 +1,8 @@
 """Implement ``--silent-share``, the maximum fraction of an export's clips in which the person is silent or listening.
 
-A *part* is the files of one block of consecutive clips in the dataset.
+A *part* is the files of one block of consecutive clips in the dataset. An *export* cuts a clip for another trainer
+around each *sample*, a short clip of the dataset. The measure ``speaker``, a plug-in, records for each sample the
+person's *role* (speaking, listening or silent) and for how many seconds they speak. A listener may say a few words.
 """
 
 from collections.abc import Set
@@ -36,6 +38,8 @@ def validate_silent_share(
     """
     if not (isinstance(share, int | float) and 0 <= share <= 1):
         raise UserError(f"{OPTION} {share}: give a share from 0 to 1, such as 0.15")
+
+    # A trainer gets audio if its model is trained on it (``hears``), or if its videos have an audio ``track``.
     capable_trainers = [name for name, target in TARGETS.items() if target.hears or target.track]
     if trainer not in capable_trainers:
         raise UserError(
@@ -44,10 +48,14 @@ def validate_silent_share(
     if has_voices:
         raise UserError(f"{OPTION} and --voice-references cannot be combined, because a silent clip has no voice")
     rebuild_advice = f"run: faceloom build FOOTAGE --for {trainer} {OPTION} {share:g} --out NEW"
+
+    # With this setting, exported clips extend beyond their samples, but roles are known only for the samples.
     if config.window.longer_s:
         raise UserError(
             f"{OPTION}: the clips of {dataset} outlast its samples, so it cannot tell who is silent; {rebuild_advice}"
         )
+
+    # These settings make curation reject clips without speech, which matters only if some are wanted.
     if share and config.sound.min_speech_share and not config.sound.allow_silent:
         raise UserError(f"{OPTION}: {dataset} rejects clips without speech; {rebuild_advice}")
     require_speakers(OPTION, dataset, config)
@@ -66,6 +74,8 @@ def find_silent(dataset: Path, part: int) -> dict[str, str]:
 def find_surplus(table: SampleTable, share: float, chosen_ids: Set[str] | None, absent_ids: Set[str]) -> pa.Table:
     """Return the silent or listening clips that exceed the allowed fraction, as rows of :data:`SCHEMA`.
 
+    That is the schema of the clips that an export leaves out, each with a state and a message.
+
     The clips with the lowest ids stay. Ids are hashes, so this is a random choice that changes little as the dataset
     grows.
 
@@ -76,6 +86,8 @@ def find_surplus(table: SampleTable, share: float, chosen_ids: Set[str] | None, 
     """
     num_other_clips = 0
     silent_tables = [SCHEMA.empty_table()]
+
+    # The scope "stored" reads every sample of the dataset, even dropped ones, so only the two arguments exclude any.
     for batch in table.iter_batches(["clip_id", "part", ROLE_COLUMN, SPEAKING_COLUMN], "stored"):
         rows = []
         for clip_id, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
@@ -95,5 +107,8 @@ def find_surplus(table: SampleTable, share: float, chosen_ids: Set[str] | None, 
         silent_tables.append(pa.Table.from_pylist(rows, SCHEMA))
 
     silent_clips = pa.concat_tables(silent_tables).sort_by("clip_id")
+
+    # Beside n other clips, s silent ones may stay if s / (s + n) ≤ share, that is s ≤ n · share / (1 - share). Exact
+    # fractions keep rounding from losing a clip. The rest are returned.
     exact_share = Fraction(str(share))
     return silent_clips[len(silent_clips) if share == 1 else num_other_clips * exact_share // (1 - exact_share) :]

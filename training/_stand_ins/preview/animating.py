@@ -1,7 +1,8 @@
 """Animate a portrait frame by frame with the preview, the small model that learns only how lips and eyes move.
 
 Unlike the diffusion model, it needs neither noise nor overlapping windows of frames. A *drawing* is an image of facial
-landmarks on black.
+landmarks on black. The model predicts a *change* of the face for each drawing: a flow, and where the inside of the mouth
+shows. :func:`move_portrait` applies it, and moves the head by a fixed rule.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -51,10 +52,13 @@ def animate_portrait(
             "the preview needs both eyes and the nose of the portrait; give a picture that shows them from the front"
         )
     portrait = _fill_bars(canvas)
+
+    # The model sees the portrait at a quarter of its width and height. The frames are warped from the full image.
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
     for start in range(0, len(drawings), _FRAMES_PER_BATCH):
         detected_faces = map(find_drawn_face, drawings[start : start + _FRAMES_PER_BATCH])
-        # Beyond the profile, the eyes change places, as if the head stood upside down.
+        # A face's ``scale`` is a complex number whose angle is its tilt. Beyond the profile, the eyes change places, as
+        # if the head stood upside down. Such a face, or a missing one, is replaced by the last good one.
         faces = [
             last_face := face if face and abs(np.angle(face.scale / portrait_face.scale)) < _MAX_TILT_RAD else last_face
             for face in detected_faces
@@ -74,6 +78,8 @@ def _fill_bars(canvas: np.ndarray) -> np.ndarray:
     in.
     """
     is_lit_column = canvas.max(axis=(0, 2)) > 0
+
+    # Count the black columns on each side, and add the smeared ones only where there is a bar.
     left, right = (
         bar_px and bar_px + _SMEARED_PX for bar_px in (int(is_lit_column.argmax()), int(is_lit_column[::-1].argmax()))
     )

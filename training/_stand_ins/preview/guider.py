@@ -14,7 +14,13 @@ from faceloom.training.encoding.latents import CHANNELS
 
 
 class PreviewGuider(DeviceAndDtype):
-    """A U-Net that encodes the view of each drawing independently. Its output starts at zero."""
+    """A U-Net that encodes the view of each drawing independently. Its output starts at zero.
+
+    The base class only adds the properties ``device`` and ``dtype``.
+
+    Args:
+        channels: The width of the finest level, which has half the resolution of the input.
+    """
 
     def __init__(self, channels: int) -> None:
         super().__init__()
@@ -29,9 +35,12 @@ class PreviewGuider(DeviceAndDtype):
 
     def forward(self, pixels: Tensor) -> Tensor:
         """Encode views of drawings ``[B, 3, T, 2h, 2w]``, with values from 0 to 1, into latents ``[B, 16, T, h, w]``."""
+        # Fold time into the batch, and amplify the input, which consists of thin lines on black.
         features = 8 * pixels.to(self.dtype).transpose(1, 2).flatten(0, 1)
         levels = [features := functional.silu(down(features)) for down in self.down]
         features = features + functional.silu(self.middle(features))
+
+        # Go up through the second and then the first level, with skip connections.
         for up, mix, level in zip(self.up, self.mix, levels[1::-1], strict=True):
             features = level + functional.interpolate(up(features), scale_factor=2.0, mode="bilinear")
             features = features + functional.silu(mix(features))

@@ -7,6 +7,9 @@ from -1 to 1.
 
 The latents of a view are just its pixels, packed 2×2. Whole samples instead have the latents of the codec ``pixels``,
 which decode to one colour per *quarter* of 4×4 px.
+
+A *sample* is a training clip, a *drawing* is an image of its facial landmarks, and the *guider* is the network that
+encodes drawings. A :class:`DrawnFace` says where a view lies in a drawing; ``shrink`` adapts it to a smaller image.
 """
 
 from collections.abc import Sequence
@@ -62,6 +65,9 @@ class PreviewModel(nn.Module):
 
     Its noise schedule leaves only noise, which it ignores. The transformer sees one frame at a time, with the
     portrait's drawing in place of the noisy latents. The face projector ``face`` is not used.
+
+    ``PortraitModel`` is the large diffusion model. Sharing its interface lets the same code train and export both. That
+    code reads the sizes of the inputs from ``latent_shape`` and ``_drawing_shape``.
     """
 
     latent_shape = SHAPE
@@ -87,6 +93,11 @@ class PreviewModel(nn.Module):
 
         In training, the inputs are views with the shape :data:`SHAPE`. Validation passes whole samples, which get no
         gradient. The values of ``noisy`` are ignored, as are the timestep, the face tokens and ``drop_landmarks``.
+
+        Args:
+            reference: Latents ``[B, T, 16, h, w]`` whose first frame is the portrait.
+            landmarks: The encoded drawings, ``[B, T, 16, h, w]``, or None to encode ``renders``.
+            renders: The drawings themselves, uint8 ``[B, frames, H, W, 3]``.
         """
         if landmarks is None:
             assert renders is not None
@@ -97,6 +108,9 @@ class PreviewModel(nn.Module):
         portraits = functional.pixel_shuffle(reference[:, 0].float(), 2)[:, :3].repeat_interleave(
             VIEWS_PER_SAMPLE, dim=0
         )
+
+        # The target's fourth channel is zero, so putting the flow's roughness there makes the ordinary loss penalise
+        # it.
         views = torch.cat([_apply_view_changes(portraits, changes), _measure_roughness(changes[:, :2])], dim=1)
         return -functional.pixel_unshuffle(views, 2).view_as(noisy)
 
@@ -130,6 +144,8 @@ class PreviewModel(nn.Module):
             landmarks: The encoded drawings, ``[B, T, 16, h, w]``. The first is that of the portrait.
             portrait: The portrait's packed view, ``[B, 16, h, w]``.
         """
+        # Make each frame a one-frame video of its own, whose channels are the portrait's drawing, the frame's drawing
+        # and the portrait. The video transformer also requires text and a timestep, which are zero.
         inputs = [latents.expand_as(landmarks) for latents in (landmarks[:, :1], landmarks, portrait[:, None])]
         frames = torch.cat(inputs, dim=2).flatten(0, 1)[:, None]
         text = frames.new_zeros(len(frames), 1, self.transformer.config.text_embed_dim)
@@ -138,6 +154,8 @@ class PreviewModel(nn.Module):
         rotary = get_3d_rotary_pos_embed(head_dim, ((0, 0), patch_grid), patch_grid, 1, device=frames.device)
         timestep = frames.new_zeros(len(frames))
         (output,) = self.transformer(frames, text, timestep, image_rotary_emb=rotary, return_dict=False)
+
+        # Add the transformer's output to the encoded drawings, and unpack the 16 channels to 4 at the size of a view.
         output = functional.pixel_shuffle(landmarks + output.view_as(landmarks), 2).float()
         # Subtract the output for the portrait's own drawing, so that this drawing changes nothing.
         flow, cover = ((output - output[:, :1]) * _OUTPUT_SCALE.to(output.device)).chunk(2, dim=2)
@@ -147,6 +165,8 @@ class PreviewModel(nn.Module):
         # back.
         leaky = functional.leaky_relu(cover, 0.1)
         cover = leaky + (cover.clamp(min=0) - leaky).detach()
+
+        # Scale the two covers down where they add up to more than the whole pixel.
         return torch.cat([flow, cover / cover.sum(dim=2, keepdim=True).clamp(min=1)], dim=2)
 
     def _animate_sample(self, reference: Tensor, renders: Tensor) -> Tensor:

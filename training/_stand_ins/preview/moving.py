@@ -2,7 +2,8 @@
 
 The rule shifts, tilts and scales the head. A *view* is an aligned crop of the face, and a *change* gives each of its
 pixels a flow (two channels) and a *cover*: how much of it shows the dark of the mouth, and teeth. Points are complex
-numbers x + iy, in pixels.
+numbers x + iy, in pixels. A :class:`DrawnFace` places a view in an image: the point u of the view lies at
+``scale`` · u + ``origin``, and ``matrix`` is the same map in OpenCV's form.
 """
 
 import cv2
@@ -36,12 +37,17 @@ def move_portrait(portrait: np.ndarray, portrait_face: DrawnFace, face: DrawnFac
         change: The predicted flow and cover of the view, ``[*VIEW_SIZE, 4]``.
     """
     height, width = portrait.shape[:2]
+
+    # Find where in the portrait each pixel of the result comes from. Convert the flow to px of the portrait, place it
+    # at the new face, and add the head's motion.
     flow = portrait_face.scale * (change[..., 0] + 1j * change[..., 1])
     source_offsets = cv2.warpAffine(np.dstack([flow.real, flow.imag]), face.matrix, (width, height))
     source_offsets += cv2.resize(_compute_head_offsets(portrait_face, face, height, width), (width, height))
     x = source_offsets[..., 0] + np.arange(width, dtype="f")
     y = source_offsets[..., 1] + np.arange(height, dtype="f")[:, None]
     frame = cv2.remap(portrait, x, y, cv2.INTER_CUBIC, borderMode=cv2.BORDER_REPLICATE)
+
+    # Paint the mouth, only within the bounding box of the cover. ``mouth`` shares its memory with ``frame``.
     cover = cv2.warpAffine(change[..., 2:].copy(), face.matrix, (width, height))
     left, top, box_width, box_height = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))
     mouth, cover = (image[top : top + box_height, left : left + box_width] for image in (frame, cover))
@@ -62,6 +68,9 @@ def _compute_head_offsets(portrait_face: DrawnFace, face: DrawnFace, height: int
         face.scale
     )
     fade = ((np.abs(in_view - _HEAD_CENTRE) - _HEAD_RADIUS_PX) / (_BLEND_PX + 2 * travel_px)).clip(0, 1)
+
+    # Each offset leads to the same point of the view in the portrait. A smoothstep fades it from full on the head to
+    # zero beyond the ring.
     shifts = (1 - fade * fade * (3 - 2 * fade)) * (
         portrait_face.scale * in_view + portrait_face.origin - square_centres
     )

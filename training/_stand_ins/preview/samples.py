@@ -1,7 +1,9 @@
 """Make the training examples of the preview, the small model that learns only how lips and eyes move.
 
 An example consists of the *views* (small aligned crops of the face) of a few frames of a sample, and of their landmark
-drawings. The frames are decoded from the dataset's *layer* of latents, which the codec ``pixels`` made.
+drawings. The frames are decoded from the dataset's *layer* of latents, which the codec ``pixels`` made. That codec
+stores a thumbnail video, at a quarter of the width and height, in the shape of VAE latents. A *sample* is a clip of 49
+frames.
 """
 
 from pathlib import Path
@@ -33,9 +35,17 @@ def resolve_render_config(root: Path, layer: str, render: RenderConfig, layout: 
     """Return the settings with which the preview draws the landmarks of a layer: those of the layer, in the mode
     ``first``.
 
+    That mode draws each frame's face where it is, and takes frame 0 as the reference. The mode ``self`` draws the same,
+    whereas the other modes keep the head in one place.
+
+    Args:
+        root: The dataset.
+        render: The mode and the drawing style with which the layer was encoded.
+        layout: Which frames the layer holds. The preview needs ``contiguous49``, the sample's own frames.
+
     Raises:
         UserError: If the layer's landmarks do not lie on its frames because of their mode or layout, or have the style
-            ``fye``.
+            ``fye`` (Follow-Your-Emoji's, which has no nose).
     """
     if not fits_preview({"codec": {"codec": "pixels"}, "landmarks": render.model_dump(), "layout": layout}):
         encode_command = format_command("encode", root, "--config", "preview", "--layer", "latents-preview")
@@ -76,9 +86,14 @@ def make_sample_views(
         zip(frames, draw_clip(points_px[frames], HEIGHT, WIDTH), strict=True)
     ):
         if (face := find_drawn_face(drawing)) is not None:
+            # The point u of a view lies at ``scale`` · u + ``origin`` in the drawing, with points as complex numbers.
+            # ``shrink`` adapts that to the thumbnail.
             face = face._replace(scale=face.scale * zoom, origin=face.origin + face.scale * shift)
             images[view_index] = crop_face_view(_decode_frame(latents, frame), face.shrink(QUARTER))
             drawings[view_index] = draw_face_view(face)
+
+            # Channel 1 of a drawn view holds the eyes and the inner lower lip. Take them from both this frame and the
+            # portrait, at the size of the latents.
             lines = cv2.resize(
                 drawings[view_index, ..., 1] | drawings[0, ..., 1], SHAPE[:1:-1], interpolation=cv2.INTER_AREA
             )
@@ -87,6 +102,9 @@ def make_sample_views(
     if random.random() < 0.5:
         for array in (images, drawings, weight):
             array[:] = array[:, :, ::-1]
+
+    # Draw one gain for brightness and one for each colour. The images range from -1 to 1, so shift black to 0 before
+    # applying them.
     colour_gains = np.exp(random.normal(-0.1, 0.2) + random.normal(0, 0.05, 3)).astype(np.float32)
     video = pack_views(torch.from_numpy((images + 1) * colour_gains - 1).permute(0, 3, 1, 2))
     return video.transpose(0, 1), torch.from_numpy(drawings), torch.from_numpy(weight)
@@ -97,10 +115,12 @@ def _choose_frames(points_px: np.ndarray, random: np.random.Generator) -> np.nda
 
     Frames whose mouth or eyes differ from the portrait's are preferred, because blinks are rare.
     """
+    # Measure the gaps of the mouth and of both eyes in px, ``[T, 3]``.
     openings = np.nan_to_num(
         np.linalg.norm(points_px[:, _OPENING_LANDMARKS[:, 0]] - points_px[:, _OPENING_LANDMARKS[:, 1]], axis=2)
     )
-    # Prefer closed lips for the portrait. Most photos show them, and their opening is the hardest to learn.
+    # Prefer closed lips for the portrait: cubing the random number favours the start of the sorted frames. Most photos
+    # show them, and their opening is the hardest to learn.
     portrait_frame = np.argsort(openings[:, 0])[int(len(openings) * random.random() ** 3)]
     weights = 1 + np.square((openings - openings[portrait_frame]) / (openings.std(axis=0) + 0.5)).sum(
         axis=1, dtype=np.float64
@@ -112,6 +132,9 @@ def _decode_frame(latents: Tensor, frame: int) -> np.ndarray:
     """Decode one video frame from latents ``[16, F, h, w]`` at the codec's resolution, as float32 ``[2h, 2w, 3]`` in
     [-1, 1].
     """
+    # Latent frame 0 holds video frame 0, and each later one holds four frames. Channels 0 to 11 are three colour
+    # components with one channel per frame. Channels 12 to 15 are two kinds of detail with one channel per pair of
+    # frames.
     latent_index, offset = divmod(int(frame) + STRIDE - 1, STRIDE)
 
     # Fill all four frames of the latent frame with the channels of the wanted one, so that it decodes to that frame

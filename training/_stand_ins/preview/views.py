@@ -30,6 +30,7 @@ _SUPERSAMPLING = 4
 _RIGHT_EYE = 1
 _LEFT_EYE = 2
 _NOSE = 3
+# A lip is a tuple of (colour, landmarks) pairs, so ``dict`` of it iterates over its colours. The nose is white or grey.
 _PARTS = {
     drawing._RIGHT_EYE_COLOUR: (1, _RIGHT_EYE),
     drawing._LEFT_EYE_COLOUR: (1, _LEFT_EYE),
@@ -81,6 +82,7 @@ def find_drawn_face(image: np.ndarray) -> DrawnFace | None:
     Returns:
         The face, or None if it is in profile or lacks an eye or the nose.
     """
+    # Look up the colour of each drawn pixel in ``_PARTS``, and ignore unknown ones. Every colour there has some green.
     y, x = np.divmod(np.flatnonzero(image[..., 1] > 0), image.shape[1])
     colours = image[y, x] @ _RGB_TO_INT
     colour_index = _PACKED_COLOURS.searchsorted(colours).clip(max=len(_PACKED_COLOURS) - 1)
@@ -90,6 +92,9 @@ def find_drawn_face(image: np.ndarray) -> DrawnFace | None:
     right_eye, left_eye, nose = (points[parts == part] for part in (_RIGHT_EYE, _LEFT_EYE, _NOSE))
     if not (len(right_eye) and len(left_eye) and len(nose)) or left_eye.mean() == right_eye.mean():
         return None
+
+    # The sign of a complex number is its direction. Find both corners of each eye along that rough axis, and then
+    # refine the axis from the outer corners.
     eye_axis = np.sign(left_eye.mean() - right_eye.mean())
     right_corner, *inner_corners, left_corner = (
         _find_line_end(eye, side * eye_axis) for eye in (right_eye, left_eye) for side in (-1, 1)
@@ -112,6 +117,9 @@ def draw_face_view(face: DrawnFace) -> np.ndarray:
     y = positions.imag.astype(int)
     x = positions.real.astype(int)
     is_inside = (y >= 0) & (y < canvas.shape[0]) & (x >= 0) & (x < canvas.shape[1])
+
+    # A line has ``abs(face.scale)`` drawn pixels per pixel of the view, so divide by that. The other factor makes up
+    # for the averaging in the two halvings below.
     np.add.at(canvas, (y[is_inside], x[is_inside], face.channels[is_inside]), 255 * _SUPERSAMPLING**2 / abs(face.scale))
     return np.asarray(cv2.pyrDown(cv2.pyrDown(canvas)).clip(max=255), np.uint8)
 
