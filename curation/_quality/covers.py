@@ -85,6 +85,9 @@ class CoverFinder:
         """
         features = self.extract_landmark_features(image, points)
         hidden_probabilities = {part: scipy.special.expit(features[part] @ self._fit[part]) for part in PARTS}
+
+        # A part scores the mean over its landmarks or, if that is higher, its score for a small cover. The file's entry
+        # ``spots`` weights the latter, and a file without it disables them.
         spot_scores = np.minimum(self._fit.get("spots", 0) * _measure_spots(points, **hidden_probabilities), 1)
         return {
             part: float(max(hidden_probabilities[part].mean(), spot_score))
@@ -98,6 +101,9 @@ class CoverFinder:
         """
         face_crop, relative_points = _crop_upright_face(image, points)
         patches = self._network.extract_patch_features(face_crop)
+
+        # Interpolate the square grid of patch features bilinearly at each landmark. The weights are
+        # ``[2, 478, grid side]``, for x and y.
         grid_positions = np.clip(relative_points * len(patches) - 0.5, 0, len(patches) - 1)
         bilinear_weights = np.maximum(1 - np.abs(grid_positions.T[..., None] - np.arange(len(patches))), 0)
         patches = np.dstack([patches, np.ones(patches.shape[:2])])
@@ -117,8 +123,12 @@ def _measure_spots(points: np.ndarray, mouth: np.ndarray, eyes: np.ndarray) -> n
         An array ``[2]``: how hidden the middle of the lips is, and how much more hidden one eye is than the other. In a
         turned face, the first is 0, and the second is negative if the far eye is the more hidden one.
     """
+    # Project the nose's tip onto the line from the right eye to the left, on which 0 is the middle.
     eye_axis = points[LEFT_EYE_OUTER_CORNER] - points[RIGHT_EYE_OUTER_CORNER]
     nose_offset = (points[NOSE_TIP] - points[RIGHT_EYE_OUTER_CORNER]) @ eye_axis / (eye_axis @ eye_axis) - 0.5
+
+    # In :data:`PARTS`, the first three eye landmarks are the right eye's. Mouth landmarks 3 to 5 are the middle of the
+    # lower lip's outer edge, and of both inner edges.
     eye_difference = eyes[:3].mean() - eyes[3:].mean()
     if abs(nose_offset) > _TURNED_NOSE_OFFSET:  # the nose hides the far eye, and the lips border on the background
         return np.array([0, np.sign(nose_offset) * eye_difference])
@@ -127,6 +137,7 @@ def _measure_spots(points: np.ndarray, mouth: np.ndarray, eyes: np.ndarray) -> n
 
 def _crop_upright_face(image: np.ndarray, points: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return the upright square crop of the face that the model sees, and the landmarks as fractions of its side."""
+    # Rotate so that the eyes are level, and scale so that the crop's side is 1.
     eye_axis = points[LEFT_EYE_OUTER_CORNER] - points[RIGHT_EYE_OUTER_CORNER]
     linear_map = np.array([eye_axis, [-eye_axis[1], eye_axis[0]]], np.float64)
     linear_map /= _CROP_FRACTION * np.ptp(points @ linear_map.T, axis=0).max()

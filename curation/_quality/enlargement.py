@@ -39,6 +39,7 @@ def find_enlargement(frames: Sequence[np.ndarray]) -> float:
     strongest = _MIN_ORIGINAL_LINES + int(mirrors[_MIN_ORIGINAL_LINES:max_lines].argmax())
     for lines in (strongest // 2, strongest):  # enlarging leaves a second mirror at 2 N, which may be stronger
         # Borders and a codec's blocks leave a whole series of mirrors, so a real one must stand out from its rivals.
+        # These are the sizes between half and twice its own, except those within three lines of it or of either end.
         rivals = np.r_[mirrors[lines // 2 + 4 : lines - 3], mirrors[lines + 4 : 2 * lines - 3]]
         if lines >= _MIN_ORIGINAL_LINES and mirrors[lines] - rivals.max() >= _MIN_CORRELATION_LEAD:
             return float(side / lines)
@@ -56,10 +57,15 @@ def _correlate_mirrors(frames: Sequence[np.ndarray]) -> np.ndarray:
     # Compute the cosine transform through an FFT, which works for any height.
     phase = np.exp(-0.5j * np.pi * np.arange(height) / height).astype(np.complex64)
     spectrum = (np.fft.rfft(curvature, 2 * height, axis=0)[:height] * phase[:, None]).real
+
+    # Scale each coefficient to unit length across the strips, so that a dot product is a correlation. The padding
+    # allows shifts.
     spectrum = np.pad(
         spectrum / (np.linalg.norm(spectrum, axis=1, keepdims=True) + 1e-9),
         ((_MAX_MIRROR_OFFSET, _MAX_MIRROR_OFFSET), (0, 0)),
     )
+
+    # For all N at once, pair coefficient N − d with N + d, for odd d from 3. A mirror makes their correlation negative.
     pairs = (
         (spectrum[_MAX_MIRROR_OFFSET - d :][:height], spectrum[_MAX_MIRROR_OFFSET + d :][:height])
         for d in range(3, _MAX_MIRROR_OFFSET + 1, 2)

@@ -62,10 +62,17 @@ def measure_colour_jumps(colours: np.ndarray) -> np.ndarray:
         The jump that starts at each frame, ``[T - 4]``.
     """
     log_colours = np.log(colours + _DARK_OFFSET)
+
+    # Take the ratios red to blue, green to red and blue to green, and sort their changes over the skin's points.
     log_ratios = log_colours - np.roll(log_colours, 1, axis=2)
     changes = np.sort(log_ratios[COLOUR_JUMP_FRAMES:] - log_ratios[:-COLOUR_JUMP_FRAMES], axis=1)
+
+    # The lower quartile is the rise that three quarters of the points reach, and the negated upper quartile is such a
+    # fall.
     quarter = colours.shape[1] // 4
     jumps = np.nan_to_num(np.maximum(changes[:, quarter], -changes[:, -1 - quarter]).max(axis=1, initial=0))
+
+    # Subtract the largest jump that starts four to six frames earlier or later.
     padded = np.pad(jumps, _NEARBY_OFFSETS[-1])
     nearby_jumps = np.max([padded[_NEARBY_OFFSETS[-1] + offset :][: len(jumps)] for offset in _NEARBY_OFFSETS], axis=0)
     return np.asarray(np.expm1(np.maximum(jumps - nearby_jumps, 0)))

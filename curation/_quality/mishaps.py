@@ -85,12 +85,16 @@ def _is_rotated(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) ->
     num_turns = 0
     rotated = frame
 
-    # Without faces, rotate the frame until some are found.
+    # Without faces, rotate the frame until some are found. Upside down, it gets the full search (``census``). Sideways,
+    # only large faces are looked for.
     while not faces:
         if (num_turns := num_turns + 1) == 4:
             return False
         rotated = cv2.rotate(rotated, cv2.ROTATE_90_COUNTERCLOCKWISE)
         faces = finder.census(rotated) if num_turns == 2 else finder._detect_large_faces(rotated)
+
+    # Score the first two faces. Rotations are counted from the original frame, so the turns made above are subtracted.
+    # The detector reports nothing below a score of 0.5, which therefore also stands for no detection.
     squares = (face.box.square(_CROP_SCALE, rotated.shape[1], rotated.shape[0]) for face in faces[:2])
     crops = [cv2.resize(rotated[y : y + h, x : x + w], (_SIDE_PX,) * 2) for x, y, w, h in squares]
 
@@ -119,6 +123,7 @@ def is_swapped(frame: np.ndarray, face: Face) -> bool:
     def read_log_colours(*outlines: Sequence[int]) -> np.ndarray:
         return np.log(np.concatenate([_read_pixels_in_hull(frame, points[[*outline]]) for outline in outlines]) + 4.0)
 
+    # The skin must be bluer than it is red or green, and bright enough to judge.
     red, green, blue = np.median(read_log_colours(*_SKIN), axis=0)
     if (skin_blueness := blue - red) < _MIN_SKIN_BLUENESS or blue < max(green + _MIN_BLUENESS_LEAD, _MIN_LOG_BLUE):
         return False
@@ -127,6 +132,10 @@ def is_swapped(frame: np.ndarray, face: Face) -> bool:
     nostrils = read_log_colours(_NOSTRILS)
     middle = read_log_colours(_MIDDLE)
     blood_index = mouth @ [1, -2, 1]  # red plus blue over green, which a swap does not change
+
+    # Each cue is positive if what should be redder is bluer. In order, they compare the mouth's most and least
+    # blood-coloured pixels, the mouth's bluest pixels and the skin, the nostrils and the skin, the nostrils and the
+    # eyes' brightest pixels, and the middle of the face and its highlights.
     lip_cue = _measure_blueness(mouth, blood_index) - _measure_blueness(mouth, -blood_index)
     cues = (
         lip_cue,

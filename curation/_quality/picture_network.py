@@ -63,6 +63,10 @@ def normalise_patch(patch: np.ndarray) -> np.ndarray:
 def run_quality_model(weights: Mapping[str, np.ndarray], patch: np.ndarray) -> np.ndarray:
     """Run the model on one grey patch from :func:`cut_patch`.
 
+    Args:
+        weights: The parameters by their names in the ``nn.Sequential`` that was trained. Modules 0, 2, 4 and 6 are
+            convolutions, each followed by a ReLU. After global average pooling, 10 and 12 are linear layers.
+
     Returns:
         Three values: the logarithm of the detail per px, valid for a coarse patch; the logarithm of the detail per px,
         valid for a fine patch; and the strength of the compression.

@@ -191,6 +191,9 @@ def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float
     corrected = _remove_camera_motion(statistics, pose)
     if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
         skin_level = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
+
+        # A dark face counts as proportionally smaller. The factor is 0 from the reliable size up, and 1 at half that
+        # size. The noise is this factor times the statistic's default minimum.
         noise_factor = max(0.0, _RELIABLE_FACE_PX / max(1.0, face_px * min(1.0, skin_level / _RELIABLE_SKIN_LEVEL)) - 1)
         corrected |= {
             name: max(0.0, corrected[name] - noise_factor * getattr(_DEFAULTS, f"min_{name}")) for name in _NOISE_PER_CM
@@ -261,6 +264,7 @@ def _to_face_centred_camera(pose: np.ndarray) -> np.ndarray:
 
     Relative to the real camera's axis, a face seems to turn during a pan.
     """
+    # Build that camera's axes. Its z axis points from the face to the camera, and its x axis stays level.
     back = -pose[:, :3, 3] / np.linalg.norm(pose[:, :3, 3], axis=1, keepdims=True)
     right = np.cross([0.0, 1.0, 0.0], back)
     right /= np.linalg.norm(right, axis=1, keepdims=True)
@@ -298,8 +302,10 @@ def beyond_limits(pose: np.ndarray, fps: float, config: MotionConfig) -> np.ndar
 
 
 def motion_score(statistics: Mapping[str, float]) -> float:
-    """Return a score from 0 to 3 for how much the head, the mouth and the expression move. It ranks the windows of a
-    track.
+    """Return a score from 0 to 3 for how much the head, the mouth and the expression move.
+
+    Each adds up to 1, which it reaches at a head range of 25°, a range of the mouth's aspect ratio of 0.6, and an
+    expression activity of 0.1. The score ranks the windows of one tracked face.
     """
     return (
         min(1.0, statistics["head_range_deg"] / 25)

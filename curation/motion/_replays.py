@@ -6,6 +6,9 @@ of the three dot products.
 
 A loop shows as high similarity between frames at a constant lag. A boomerang shows as a *turn*: a moment after which
 the frames match those before it in reverse order, with their motion negated.
+
+The *analysed* frames are the T frames that have landmarks and thumbnails, which are sampled from the N source frames.
+Pixel changes are known for every source frame, in a grid of *cells*.
 """
 
 from collections.abc import Iterator
@@ -65,6 +68,9 @@ def find_replays(
 
     # Describe each source frame. Playing backwards negates the motion, but does not alter where the pixels change.
     midpoints_s = changes.times_s - 0.5 / fps
+
+    # The face's state is its blendshapes, and the last two columns of its pose matrix: the direction that it faces, and
+    # its position. Repeating these six values three times gives them more weight against the 52 blendshapes.
     face_state = np.hstack([np.sqrt(record.blendshapes), np.tile(record.pose[:, :3, 2:].reshape(-1, 6), 3)])
     face_motion, image_motion = (
         _differentiate(signal[has_face], times_s[has_face], midpoints_s) for signal in (face_state, views)
@@ -90,6 +96,7 @@ def find_replays(
         for start, stop in runs_of(
             _moving_average(_compare(forward[lag::step], forward[::step]), num_loop_steps) >= _MIN_LOOP_SIMILARITY
         ):
+            # Convert the run of moving averages back to source frames. Each average covers ``num_loop_steps`` steps.
             repeated = slice(start * step, (stop + num_loop_steps - 1) * step)
             shown_s[lag:][repeated] = changes.times_s[:-lag][repeated]
 
@@ -117,6 +124,10 @@ def _find_turns(
     """
     for reach_s, min_similarity in _TURN_TESTS:
         reach = round(reach_s * fps)
+
+        # A turn lies on a frame (gap 0) or between two (gap 1). For all positions at once, compare the frame ``step``
+        # after the turn with the one ``step`` before it. Steps start beyond the interval over which motion is measured,
+        # and are about 1/15 s apart.
         for gap in (0, 1) if (num_positions := len(forward) - 2 * reach) > 0 else ():
             steps = range(round(_MOTION_STEP_S * fps), reach, max(1, round(fps / 15)))
             similarities = [

@@ -6,6 +6,11 @@ person, a *still* (a single training image), or a *stretch* (here, a time span o
 is one face tracked through one shot, and a person is a group of lanes.
 
 One request can make several decisions. They form a *batch*, which is saved and undone as a whole.
+
+A decision's ``action`` says what is done, and ``of`` names the kind of subject. To *keep* a clip or still approves it,
+and to keep a shot or person takes back its drop. To keep or drop a stretch says that it was wrongly or rightly
+rejected. A person is identified by *anchor spans*, which are the places of a few of their lanes. A merge has the second
+person's places in ``others``, and a split has there the places of the lanes that stay.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -54,7 +59,8 @@ class DecisionRequest(BaseModel):
 
     Attributes:
         id: The id of the request. The page chooses it, so a request that is sent twice counts once.
-        edition: The ``ReviewState.edition`` that the page showed. It is checked for stretches, whose ids are row numbers.
+        edition: The ``ReviewState.edition`` that the page showed, which changes when rows may have got other numbers.
+            It is checked for stretches, whose ids are row numbers.
         of: The kind of thing that the action applies to. None for an undo.
         target: The id of a clip (also for an action on its shot), a still, a person or a stretch. For an undo, it is
             the id of the decision, or empty to undo the newest one.
@@ -163,6 +169,7 @@ def _make_decision_fields(state: ReviewState, request: DecisionRequest) -> dict[
     if request.of == "shot":
         return {"places": _find_shot_places(state, row, request)}
 
+    # A caption conflicts only if it is now neither the one that the reviewer started from nor the one being saved.
     if (
         request.action == "caption"
         and request.was is not None
@@ -178,8 +185,12 @@ def _find_shot_places(state: ReviewState, row: int, request: DecisionRequest) ->
 
     A shot is restored with the places by which it was dropped, because this sample may give another span for the shot.
     """
+    # Here, ``restored`` has the samples of a video that was overwritten, which count again after having been replaced.
+    # They share only the source's name with the other samples, so a time span would not identify their footage.
     if request.target in state.clips.replaced.restored:
         raise UserError("the video of this clip was overwritten; keep or drop its clips one by one")
+
+    # ``verdicts.drops`` maps the row of each dropped sample to the decisions that drop it.
     dropped_places = [place for drop in state.verdicts.drops.get(row, ()) if drop.of == "shot" for place in drop.places]
     return dropped_places if dropped_places and request.action == "keep" else state.people.find_shot_spans(row)
 
@@ -192,6 +203,8 @@ def _make_still_fields(state: ReviewState, request: DecisionRequest) -> dict[str
         UserError: If the still is unknown, or if it was rejected and the request does not or cannot keep it.
     """
     still = state.stills.find(request.target)
+
+    # A rejected photo has no still of its own, so the decision names the candidate still of its tallest eligible face.
     if still["status"] == "rejected":
         if request.action != "keep":
             raise UserError("this photo gave no still")
@@ -252,6 +265,7 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
         return {"places": places, "others": others}
 
     if request.action == "split":
+        # Without any lanes, match an empty id, because Arrow cannot infer the type of an empty list.
         is_leaving = pc.field("lane_id").isin(request.lanes or [""])
         leaving_lanes = lanes.filter(is_leaving)
         staying_lanes = lanes.filter(~is_leaving)
@@ -291,8 +305,12 @@ def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
         )
         # Undoing an undo restores the original decision, so the two prefixes cancel out.
         return message.removeprefix("undone: ") if message.startswith("undone: ") else f"undone: {message}"
+
+    # The batch of a cut or a stretch is one action on one subject, so its first decision describes it.
     if len(batch) == 1 or first_decision.action == "cut" or first_decision.of == "stretch":
         return _describe_decision(first_decision)
+
+    # Several decisions about people come from ``only``: a drop for each of the others, and then one keep.
     if first_decision.of == "person":
         return f"kept only one person, and dropped {pluralize(len(batch) - 1, 'other')}"
     verb = {"drop": "dropped", "keep": "kept"}.get(first_decision.action, "changed the captions of")

@@ -28,7 +28,8 @@ class BatchDecisionRequest(BaseModel):
 
     Attributes:
         id: The id of the request. The page chooses it, so a request that is sent twice counts once.
-        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed.
+        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed, because
+            the rows may then have other numbers.
         listing: The name that the page gave to the listing.
         query: The query of the listing.
         positions: The positions of the selected cards in the listing, or None for all of its cards.
@@ -112,7 +113,8 @@ def _get_selected_rows(state: ReviewState, batch: BatchDecisionRequest, listing_
     if listing_rows is None or batch.edition != state.edition or max(batch.positions or [-1]) >= len(listing_rows):
         raise UserError("the dataset has changed; reload the page")
 
-    # In the view of stills, rejected photos and frames are numbered after the kept stills.
+    # In the view of stills, rejected photos and frames are numbered after ``stills.kept``. That lists the stills that
+    # passed the filters, including those that a reviewer has dropped.
     rows = listing_rows if batch.positions is None else listing_rows[sorted(batch.positions)]
     selected_rows: list[int] = (rows[rows < len(state.stills.kept)] if batch.query.view == "stills" else rows).tolist()
     return selected_rows
@@ -140,8 +142,12 @@ def _compute_caption_changes(
     pattern = re.compile(regex, re.NOFLAG if batch.match_case else re.IGNORECASE)
 
     changes = dict[int, tuple[str, str]]()
+
+    # Load the captions together, rather than once per clip.
     if batch.find and batch.query.view == "clips":
         state.clips.texts.fetch(rows)
+
+    # Splitting and joining inserts the new text literally, whereas ``re.sub`` would interpret its backslashes.
     for row in rows if batch.find else ():
         old_caption = (
             (state.stills.kept[row]["caption"] or "") if batch.query.view == "stills" else state.get_caption(row)

@@ -8,6 +8,12 @@ A *card* is one tile in the page's grid. Depending on the view, it describes one
 - a rejected *stretch*, which is a time span of footage that gave no sample.
 
 A *cut* is a clip whose time span a reviewer has chosen. The *export* is the folder of clips for another trainer.
+It is *behind* where it lacks a reviewer's decision. *Training* means Faceloom's own trainer, which reads the dataset.
+
+``state.status`` gives each sample one of four statuses: ``new`` (not reviewed), ``kept`` (approved), ``dropped`` (by a
+decision), or ``left out`` (for another reason, such as being a near-duplicate). ``state.verdicts.drops`` maps the row
+of a dropped sample to the decisions that drop it. ``state.stills.kept`` has the stills that passed the filters,
+whatever their status, and ``found`` and ``used`` count by person all of these and those that are trained on.
 """
 
 from collections import Counter
@@ -46,7 +52,13 @@ FACES_AT_ONCE = 60
 
 
 def make_summary(state: ReviewState) -> Card:
-    """Return the data for the page's header: the counts by status, the state of the export, and the limits of requests."""
+    """Return the data for the page's header: the counts by status, the state of the export, and the limits of requests.
+
+    The ``edition`` changes when rows may have got other numbers, and the ``revision`` whenever anything that the page
+    shows may have changed. ``stills`` is None if the build was not asked for any.
+    """
+    # Do not count the near-duplicates that the export has in place of a better copy, because training does not get
+    # them.
     status_counts = np.bincount(state.status[~state.only_exported], minlength=len(STATUSES))
     export_record = state.exported and state.exported.record
     num_unexported = state.count_unexported() + len(state.stills.behind)
@@ -113,6 +125,7 @@ def make_cards(state: ReviewState, query: ListingQuery, rows: RowIndices) -> lis
             card["values"].append([SCORE_COLUMN, score])
     column_names = [*(condition.column for condition in query.list_conditions()), "" if query.is_search else query.sort]
 
+    # ``doubt`` (closeness to a filter's threshold) and ``time`` are sort orders, and the card already has the caption.
     # JSON cannot represent NaN or infinity, so these are sent as null.
     for name in dict.fromkeys(name for name in column_names if name not in ("", "doubt", "time", "caption")):
         for card, value in zip(clip_cards, read_sample_column(state, name).take(rows).to_pylist(), strict=True):
@@ -128,10 +141,13 @@ def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
 
     Returns:
         The number of all of the person's lanes (``total``), the page of lanes (``faces``), and the cards of the people
-        who are most often confused with this person (``similar``).
+        who are most often confused with this person (``similar``). A lane is ``sure`` if its face is well within this
+        person's distance limit, and clearly shows nobody else.
     """
     people = state.people
     lane_rows = people.find_person_lanes(person_row := people.find_row(person_id))[::-1]
+
+    # ``people.doubts`` has a pair of person rows, in both orders, for each lane of one person that may show the other.
     similar_rows, doubt_counts = np.unique(people.doubts[people.doubts[:, 0] == person_row, 1], return_counts=True)
     lanes = people.lanes.take(lane_rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
@@ -149,6 +165,15 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
     Args:
         sample: The sample's row of ``state.clips.samples``.
         lane_row: The row of the sample's lane in ``state.people.lanes``, or -1 if it is unknown.
+
+    Returns:
+        The card. Its less obvious keys are:
+
+        - ``dropped_with``: the kinds of subject (clip, shot or person) of the decisions that drop the sample.
+        - ``withheld``: a reason if it was dropped because it may show somebody who was removed on request.
+        - ``prompt``: the text that the export gives its trainer, if the export lists the sample.
+        - ``words``: the transcript.
+        - ``doubt``: a description of the filter whose threshold the sample comes closest to.
     """
     people = state.people
     exported = state.exported
@@ -178,6 +203,7 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
 
 def _describe_difference(state: ReviewState, row: int) -> tuple[str, str] | None:
     """Return a label and a reason if only one of training and the export gets the sample at ``row``, and otherwise None."""
+    # ``unfit`` is the export's own reason for omitting a sample. Without one, the export is merely out of date.
     if state.exported and state.not_exported[row]:
         return NOT_EXPORTED, state.exported.unfit[row].as_py() or AWAITS_UPDATE_MESSAGE
     return (ONLY_EXPORTED, STANDS_IN_MESSAGE) if state.only_exported[row] else None
@@ -231,7 +257,11 @@ def _describe_person(state: ReviewState, row: int) -> Card:
 
 
 def _make_stretch_card(state: ReviewState, row: int) -> Card:
-    """Return the card of a rejected stretch. Its row number serves as its id."""
+    """Return the card of a rejected stretch. Its row number serves as its id.
+
+    ``by_rule`` says whether a filter rejected it. ``mark`` is the reviewer's verdict, if any: ``keep`` (wrongly
+    rejected), ``drop`` (rightly rejected) or ``cut``.
+    """
     stretch = state.rejected.get_row(row)
     config = state.clips.config
     return {
@@ -265,5 +295,8 @@ def list_signals(state: ReviewState) -> list[str]:
     """
     has_control = state.export is None or "control" in read_record(state.export).target.parts
     config = recorded_config(DatasetRecord.load(state.dataset).config)
+
+    # Optical flow exists if curation computed it, or if it was added later as a layer (a group of fields with its own
+    # tars).
     has_flow = config.flow.model != "none" or FLOW_LAYER in layer_names(state.dataset)
     return ["landmarks", *["control"] * has_control, *["flow"] * has_flow]

@@ -1,6 +1,7 @@
 """The table of a dataset's samples, which the review page shows as clips.
 
-The other parts of the review identify a sample by its row number in this table.
+The other parts of the review identify a sample by its row number in this table. It has fewer rows than the dataset
+stores: a sample is omitted if it was *replaced* (its footage was processed again) or *taken down* (removed on request).
 """
 
 import numpy as np
@@ -38,6 +39,9 @@ class ReviewClips:
         table = overview.table
         self.config = recorded_config(table.record.config)
         self.replaced = table.sources.replaced
+
+        # The ranking has one row for each sample to show. Its column ``row`` is that sample's index among the stored
+        # ones.
         stored_samples = overview.read_samples()
         ranking = overview.read_ranking(lambda: stored_samples)
         self._stored_indices = ranking["row"]
@@ -45,6 +49,8 @@ class ReviewClips:
         self.samples = self.select(stored_samples)
         self.doubts = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
         self.texts = SampleTexts(table, self.samples, default_caption)
+
+        # In a large dataset, texts are read only when they are needed.
         if not overview.is_large:
             self.texts.read_all()
 

@@ -94,6 +94,8 @@ class ReviewColumns:
         """
         if name not in self.kinds:
             raise UserError(f"the dataset has no column {name!r}")
+
+        # The scope ``stored`` includes the samples that are dropped or left out of training, which the page shows too.
         if name not in self._cached_columns:
             rows = SampleTable(self._dataset).read(["clip_id", name], "stored")
             values = rows[name].cast(pa.string() if self.kinds[name] == "text" else pa.float64(), safe=False)
@@ -115,6 +117,9 @@ class ReviewColumns:
         config = self._clips.config
         if (rule := find_rule(name, config)) is None:
             raise UserError(f"the dataset has no rule {name!r}")
+
+        # A rule's ``value`` is an expression over statistics and settings. Its ``threshold`` is evaluated from the
+        # settings alone.
         statistic_names = statistics_in(rule.value) & self.kinds.keys()
         columns = {
             statistic: self.read_column(statistic).to_numpy(zero_copy_only=False) for statistic in statistic_names
@@ -124,6 +129,7 @@ class ReviewColumns:
 
     def read_clip_values(self, row: int) -> dict[str, Any]:
         """Return the values of the sample at ``row`` by column name, omitting nulls and numbers that are not finite."""
+        # Read only the sample's part, which is the numbered group of samples whose files were written together.
         part, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
         rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [part])
         sample = rows.filter(pc.equal(rows["clip_id"], clip_id)).to_pylist()[0]

@@ -23,7 +23,8 @@ class _EditorQuery(BaseModel):
     """The query string of a request from the editor.
 
     Attributes:
-        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed.
+        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed, because
+            the id of a stretch is its row number, which holds only within one edition.
         at: The time in the source, in seconds, around which footage is shown. By default, the middle of the proposed cut.
     """
 

@@ -4,6 +4,10 @@ A *cut* is a reviewer's decision to make a clip from a time span, whatever the f
 clip, or from a *stretch*, which here is a time span of footage that gave no sample. The clip is only made by the next
 update of the dataset. Until then, or if it was refused, the cut is *pending*.
 
+A *decision* is one line of ``decisions.jsonl``. It names its subject by a *place*, which is a time span of one face in
+a source. A cut has its new time span in ``places``, and the clip that it replaces, if any, in ``others``. Its *bounds*
+are the time for which that face was tracked in the shot. A row's ``part`` is the number of the file that holds it.
+
 Times are in seconds from the first frame of the source video.
 """
 
@@ -48,7 +52,8 @@ class CutTarget:
     Attributes:
         is_clip: True for a clip, and False for a stretch.
         row: Its row in the table of samples or of stretches.
-        room: The time range, lengths and sizes that are available to the cut.
+        room: The time range, lengths (in frames, ascending) and sizes that are available to the cut. Its ``fit``
+            returns the start and length of the longest clip that fits into a place, or else of the shortest clip.
         step_s: The interval in seconds between the times at which a clip can start.
         unmade: Its pending cut, if it has one.
         others: The ``(start, end)`` times of the other clips of the same face, as they will be after the update.
@@ -116,7 +121,9 @@ class CutTarget:
         Its ``crop`` is x, y, width and height in source pixels, or None.
 
         Args:
-            scene: The result of ``MediaService.get_scene`` for the footage that the editor plays.
+            scene: The result of ``MediaService.get_scene`` for the footage that the editor plays. ``frame_s`` is the
+                duration of a source frame. For a clip, ``clip`` has its ``start``, its ``crop``, and the ``seconds``
+                from its start to the last frame that it may have.
         """
         bounds = self.room
         (start_s, num_frames) = self._propose_cut()
@@ -124,6 +131,8 @@ class CutTarget:
         if self.unmade is None and self.is_clip:
             start_s = scene["clip"]["start"]
             crop = scene["clip"]["crop"]
+
+            # Allow half a source frame for rounding, and add 1 because ``seconds`` ends where the last frame begins.
             max_frames = (scene["clip"]["seconds"] + scene["frame_s"] / 2) * bounds.fps + 1
             num_frames = max((length for length in bounds.lengths if length <= max_frames), default=bounds.lengths[0])
         elif self.unmade and self.unmade.crop:
@@ -223,6 +232,8 @@ def mark_stretch(state: ReviewState, card_id: str, keep: bool) -> Iterator[Revie
                 raise
             failure_reason = str(error)
 
+    # The outcome ``rejected`` means that a filter rejected the stretch. With any other outcome, there is no threshold
+    # to learn.
     places = (get_face_span(stretch, stretch["clip_id"]),)
     if stretch["outcome"] == "rejected":
         yield ReviewDecision(

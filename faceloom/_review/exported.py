@@ -34,10 +34,12 @@ class ExportedClips:
             sample = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]
             return sample["part"], sample["clip_id"]
 
+        # The export has one table of outcomes for each part, which is a numbered group of samples.
         self.rows = SampleDetailCache(export, locate, partial(_find_fragment, export))
 
     def has_caption(self, row: int, caption: str) -> bool:
-        """Return whether the exported prompt of the sample at ``row`` was made from ``caption``. The sample must be
-        listed.
+        """Return whether the exported prompt of the sample at ``row`` was made from ``caption``.
+
+        The prompt is the text that the trainer gets. The sample must be in the trainer's list of clips.
         """
         return bool(outcome_row := self.rows[row]) and has_caption(self.record.target, outcome_row, caption)

@@ -105,6 +105,8 @@ def _find_refusal_reason(request: web.Request, token: str, proxy: ProxyAddress |
     if not secrets.compare_digest(sent_token.encode(errors="replace"), token.encode()):
         return "Open the whole address that faceloom review has printed. It changes with every start."
 
+    # Allow a request without an origin, one from the proxy's origin, and one from the local address that it was sent
+    # to.
     origin = request.headers.get("Origin")
     if origin not in (None, proxy and proxy.origin, f"http://{host}" if host_name in _LOCAL_HOST_NAMES else None):
         return f"faceloom review answers only its own page, not one at {origin!a}. {_PROXY_ADVICE}"

@@ -4,6 +4,10 @@ The views show *clips* (the videos of samples), *stills* (single training images
 (time spans of footage that gave no sample). The page displays each row as a *card*. A *rule* is a curation filter,
 which compares a value with a threshold. By default, clips and stretches are sorted by *doubt*, which is how close they
 came to such a threshold.
+
+A clip or still is ``new`` (not reviewed), ``kept`` (approved), ``dropped`` (by a decision), or ``left out`` (excluded
+from training for another reason, such as being a near-duplicate). The *export* is the folder of clips for another
+trainer. Somebody who was *taken down* has been removed from the dataset on request.
 """
 
 from collections.abc import Callable
@@ -149,6 +153,8 @@ def _compute_clip_filter_masks(state: ReviewState, query: ListingQuery) -> dict[
     has_status = state.status != LEFT_OUT if not query.status else np.ones(len(samples), bool)
     if query.status in STATUSES:
         has_status &= state.status == STATUSES.index(query.status)
+
+    # ``withheld`` has the rows of the samples that a takedown has dropped, because they may show the removed person.
     if query.status == "doubtful":
         has_status &= np.isin(np.arange(len(samples)), list(state.verdicts.withheld))
     if query.status == "exported":
@@ -182,8 +188,13 @@ def _find_clip_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     if query.is_search:
         scores = ranker.score(query.search, query.like)
         return ranker.rank(scores, is_shown, by_source=query.by_source, reverse=query.reverse)
+
+    # The default order is already computed.
     if query.sort == "doubt" and not query.reverse:
         return state.clips.order.compress(is_shown[state.clips.order])
+
+    # ``doubts.share`` rises from 0 at the dataset's median to 1 at a threshold. Negating it puts the closest clips
+    # first.
     if query.sort in ("doubt", "time"):
         return _sort_shown_rows(
             samples, pa.array(-state.clips.doubts.share) if query.sort == "doubt" else None, is_shown, query
@@ -199,6 +210,8 @@ def _find_people_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     screen time.
     """
     people = state.people
+
+    # Count all of each person's clips and stills, including those that are dropped or left out.
     counts_per_person = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(
         state.stills.found
     )
@@ -207,6 +220,8 @@ def _find_people_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
         is_shown &= to_numpy_mask(pc.is_in(people.ids, pa.array(state.dropped_people, pa.string())))
     elif query.status != "all":
         is_shown &= counts_per_person > 0
+
+    # ``people.doubts`` has pairs of rows of people who may be the same person, each in both orders.
     if query.status == "doubtful":
         is_shown &= np.bincount(people.doubts[:, 0], minlength=len(is_shown)) > 0
     order: RowIndices = np.lexsort((-people.seen_s, -counts_per_person))

@@ -68,6 +68,7 @@ class SearchRanker:
         """Return, for each of these positions in ``rows``, the ``(start, stop)`` of the surrounding run of clips from
         one source.
         """
+        # Find where the source changes. No source has the number -1, so the padding makes both ends count as changes.
         edges = np.flatnonzero(np.diff(self._sources[rows], prepend=-1, append=-1))
         return [(int(edges[index - 1]), int(edges[index])) for index in edges.searchsorted(positions, "right")]
 

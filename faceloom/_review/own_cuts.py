@@ -2,7 +2,8 @@
 
 A *cut* is a reviewer's decision to make a clip from a chosen time span. It starts from an existing clip, or from a
 *stretch*, which here is a time span of footage that gave no sample. A cut *waits* until the next update of the dataset,
-which either makes its clip or refuses it.
+which either makes its clip or refuses it. It is *active* unless a reviewer has undone it. A *place* is a time span of
+one face in a source, and a cut has its chosen span in ``places``.
 """
 
 from collections.abc import Mapping, Sequence
@@ -48,6 +49,8 @@ class ReviewerCuts:
             for place in (cut.others or cut.places) if cut.of == kind else ():
                 start_s, end_s = place.span_s
                 t0_s, t1_s = row_place.span_s
+
+                # Two spans match if either contains the middle of the other.
                 is_same_time = t0_s <= (start_s + end_s) / 2 < t1_s or start_s <= (t0_s + t1_s) / 2 < end_s
                 is_same_source = (place.dataset, place.source) == (row_place.dataset, row_place.source)
                 if is_same_time and is_same_source and is_same_face(place.face, row_place.face):
@@ -67,6 +70,8 @@ class ReviewerCuts:
             has the reason for a refusal or the time span of a waiting cut, and is otherwise empty.
         """
         pending_cut = self.find_pending_cut(kind, row)
+
+        # ``samples`` maps the id of each sample that a cut has made to the id of that cut.
         made_cut_id = self._cut_states.samples.get(row["clip_id"]) if kind == "clip" else None
         if (cut_id := pending_cut.id if pending_cut else made_cut_id) is None:
             return None

@@ -4,6 +4,10 @@ A *lane* is one face tracked through one shot, and ``people.parquet`` assigns ea
 ``track`` column links it to its lane. A long source is processed in *pieces*, so one shot can have consecutive lanes in
 several pieces.
 
+A lane has the ``clip_id`` of its clip or piece, and its ``track`` is null if it gave no sample. It is ``sure`` if it
+clearly shows its person, and ``may_be`` lists the other people whom it may show. A *place* is a time span of a source,
+usually with a face box, by which a reviewer's decision names its subject.
+
 In shapes, N is the number of samples and P the number of people.
 """
 
@@ -67,6 +71,8 @@ class ReviewPeople:
         if len(tracks) < len(lane_tracks):  # Filter first, because hashing all lanes would take much longer.
             rows = np.flatnonzero(pc.is_in(lane_tracks, tracks))
             lane_tracks = lane_tracks.take(rows)
+
+        # An unknown track gets the index -1, which selects the appended -1.
         return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, lane_tracks).fill_null(-1), np.intp)]
 
     @cached_property
@@ -168,6 +174,9 @@ class ReviewPeople:
         lane = self.get_lane(row)
         while True:
             visited_piece_ids.add(lane["clip_id"])
+
+            # Among the lanes within a second of this end, look for one of the same person that continues it in another
+            # piece.
             around_border = get_face_span(lane | {"t0_s": lane[end_column] - 1, "t1_s": lane[end_column] + 1})
             next_lanes = [
                 candidate

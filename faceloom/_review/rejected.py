@@ -1,7 +1,8 @@
 """List the footage that gave no sample, for the review page's view of rejected stretches.
 
 A *stretch* is a time span with one outcome, such as being rejected by a *rule* (a curation filter). The stretches are
-read from the ledger, which is the dataset's table of per-clip results.
+read from the ledger, which is the dataset's table of per-clip results. A *takedown* is the removal of somebody's
+footage on request.
 """
 
 from pathlib import Path
@@ -65,6 +66,8 @@ class RejectedStretches:
         """Return each ``rule`` with its ``label`` and its ``count`` of stretches, starting with the rule that lost most
         footage.
         """
+        # The lost footage is measured in seconds, counting each person in view separately, and time without anybody
+        # once.
         rows = self.rows.append_column("full", count_full_seconds(self.rows))
         totals_by_rule = rows.group_by("rule").aggregate([("full", "sum"), ("outcome", "min"), ([], "count_all")])
         return [

@@ -6,6 +6,9 @@ gave no sample) as a grid of *cards*. A *lane* is one face tracked through one s
 The page requests its cards in ranges of a *listing*: the ordered rows that match one query. The server remembers each
 listing, so that cards do not move while the reviewer makes decisions. An *edition* is a token that changes when rows
 get other numbers, which makes the earlier listings invalid.
+
+A *decision*, such as a drop or a new caption, is saved at once. It reaches the *export*, which is the folder of clips
+for another trainer, only when that is updated.
 """
 
 import asyncio
@@ -248,6 +251,8 @@ class ReviewRoutes:
             listings = self._listings
 
             # Find or compute the listing, move it to the end of the cache, and evict the least recently used ones.
+            # People have an edition of their own, because a merge or a split renumbers them without renumbering the
+            # clips.
             key = (cards_request.listing, query, state.people.edition if query.view == "people" else state.edition)
             rows = listings.pop(key, None)
             rows = listings[key] = find_matching_rows(state, query) if rows is None else rows
@@ -329,6 +334,7 @@ class ReviewRoutes:
         It runs in a separate process, because cutting clips opens footage and may start Ray.
         """
         async with self._update_lock:
+            # ``-P`` keeps Python from importing modules from the working directory.
             command = ["-P", "-m", "faceloom", "review", "--update-export", "--", str(self._state.dataset)]
             pipe = asyncio.subprocess.PIPE
             devnull = asyncio.subprocess.DEVNULL
@@ -338,7 +344,12 @@ class ReviewRoutes:
             output, error_output = (
                 text.decode(errors="replace").strip() for text in await self._update_process.communicate()
             )
+
+            # The state caches the listings of remote folders. Discard them, so that the next refresh sees what the
+            # update wrote.
             await self._run_with_state(lambda state: state.stamps.forget())
+
+            # Report only what follows the command's last ``error:``, and at most the last 2,000 characters of that.
             if self._update_process.returncode:
                 raise UserError(error_output.rpartition("error: ")[2][-2000:] or "the update was stopped; try it again")
             return output
@@ -369,6 +380,8 @@ def _find_media_item(state: ReviewState, kind: str, item_id: str) -> MediaItem:
     Args:
         kind: ``"clip"``, ``"stretch"``, or ``"face"`` for a lane.
     """
+    # ``part`` is the number of the file that has the item's row. A sample needs no time span, since it has its own
+    # video.
     if kind == "clip":
         return MediaItem(state.clips.samples["part"][state.clips.find_row(item_id)].as_py(), item_id)
     row = state.people.get_lane(state.people.find_lane_row(item_id)) if kind == "face" else state.rejected.find(item_id)

@@ -4,7 +4,9 @@ The server offers either the review page or a *spot check*, in which the reviewe
 rejected footage. Both save *decisions*, which are lines of the dataset's ``decisions.jsonl``. While it runs, a server
 that can save holds the *lease* (lock file) on the decisions.
 
-A *build* is a folder with a ``dataset`` and perhaps an *export*, which holds clips for another trainer.
+A *build* is a folder with a ``dataset`` and perhaps an *export*, which holds clips for another trainer. The *reports*
+are the dataset's card and the build's audit page, which says why footage was rejected. ``people.parquet`` says which
+person each tracked face shows.
 """
 
 import asyncio
@@ -62,6 +64,8 @@ def find_dataset_and_export(folder: Path) -> tuple[Path, Path | None]:
     folder = find_build(folder)
     is_build = not (folder / RECORD_NAME).exists() and (folder / "dataset").is_dir()
     dataset = (folder / "dataset" if is_build else folder).absolute()
+
+    # Look for the export only if nobody is writing to the dataset. Then check the export's lease too.
     writer = find_active_writer(dataset, None)
     export = None if writer else BuildOutputs.from_dataset(dataset).export
     if writer := writer or find_active_writer(dataset, export):
@@ -89,7 +93,7 @@ def serve_review(
     Args:
         folder: A build, a build's export, or a dataset.
         port: The port to listen on, or 0 for any free one.
-        marks: Tables of a reviewer's marks, which are imported as decisions first.
+        marks: Tables of a reviewer's earlier verdicts on footage, which are imported as decisions first.
         say: Prints a message for the user.
         origin: The address at which a proxy shows the page.
         host: The address to listen on. Any but the default is for a proxy, and requires ``origin``.
@@ -111,6 +115,8 @@ def serve_review(
     with ExitStack() as exit_stack:
         if read_only_reason is None:
             lease = lease_for_decisions(dataset, "review")
+
+            # Refuse a second review with advice of its own. ``doing`` names the command that holds the lease.
             if (holder := read_holder(lease.path)) is not None and holder.doing == "review" and holder.alive:
                 raise UserError(
                     f"{folder} is already served by {holder}; open the address that it has printed, or stop it"
@@ -131,6 +137,9 @@ def serve_review(
             begin_spot_check(dataset, spot_check, say)
             asyncio.run(_serve(partial(SpotCheckRoutes, dataset, export, name), None, listener, proxy, say))
             decisions_after = read_decisions(dataset)
+
+            # A spot check has no review state in memory, so load one only if the check has changed the active
+            # decisions.
             note = (
                 describe_unexported_decisions(ReviewState(dataset, export))
                 if export and list_active_decisions(decisions_after) != list_active_decisions(decisions_before)
@@ -155,8 +164,12 @@ def serve_review(
 
 def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> ReviewState:
     """Load the review's state. If the dataset is writable, first bring an outdated ``people.parquet`` up to date."""
+    # ``stores`` allows computed tables to be cached in the dataset.
     state = ReviewState(dataset, export, stores=writable)
     people = state.people.stored
+
+    # The table is outdated if the dataset has changed since its faces were clustered, or if it lacks decisions about
+    # people.
     if writable and (
         _is_outdated(people, state.clips.overview.table.record) or not reflects_decisions(people, state.decisions)
     ):

@@ -5,7 +5,11 @@ footage, without knowing whether it was kept, and *marks* it as fit or unfit, or
 then gets a second mark for its cropped version. The check replaces the normal review page, which would give curation's
 verdicts away.
 
-The items and the marks are stored as lines of the dataset's ``decisions.jsonl``.
+The items and the marks are stored as lines of the dataset's ``decisions.jsonl``. An item's ``line`` has its place in
+the footage (``places``), and the filter that rejected it (``rule``). Its ``question`` has the time span to show
+(``shown_s``), the id of the check (``draw``), and the number of its file (``part``) in the *ledger*, which is the table
+of per-clip results. Its ``marks`` are those so far, by the ids of their lines, and its ``mark`` is the final one, or
+None. A check's ``position`` is the index of the item that is to be marked next.
 """
 
 import asyncio
@@ -60,6 +64,9 @@ def begin_spot_check(dataset: Path, num_clips: int, say: Callable[[str], None]) 
     """
     table = SampleTable(dataset, DatasetRecord.load_complete(dataset))
     decisions = read_decisions(dataset)
+
+    # ``draw.asked`` is the size that was asked for, and ``draw.dataset`` is the dataset's checksum at the time of the
+    # draw.
     for check in list_spot_checks(decisions)[-1:]:
         if not check.is_finished and (check.draw.asked, check.draw.dataset) == (num_clips, table.record.checksum):
             say(f"Resuming the spot check at {check.position + 1:,} of {len(check.items):,}.")
@@ -180,6 +187,8 @@ class SpotCheckRoutes:
             return f"dropped {pluralize(len(drops), 'clip')}; the figure stays as it is"
 
         if press.action == "undo":
+            # An undo here takes back only a mark. If the newest line is a drop, the reviewer probably means that
+            # instead.
             if check.is_finished and self._decisions[-1].action == "drop":
                 raise UserError("to take the drops back, press U in a review without --spot-check")
             if not (mark_ids := [mark_id for item in check.items for mark_id in item.marks]):
@@ -189,8 +198,8 @@ class SpotCheckRoutes:
         if check.is_finished:
             raise UserError("the check is finished")
         question_line = check.items[check.position].line
-        # The answer gets the question's places in the footage, so that a takedown of that footage removes both
-        # together.
+        # The answer gets the question's places in the footage, so that a takedown (the removal of that footage on
+        # request) removes both together.
         answer = SpotCheckAnswer(question=question_line.id, mark=press.action)
         self._append_decision(
             ReviewDecision(action="check", of=question_line.of, places=question_line.places, check=answer)

@@ -3,7 +3,9 @@
 A *decision* is one line of ``decisions.jsonl``, such as a drop or a new caption. A *cut* is a decision to make a clip
 from a chosen time span. The *export* is the folder of clips for another trainer, and lags behind the decisions until it
 is updated. A *still* is a single training image, a *stretch* is a time span of footage with one outcome, and a *lease*
-is the lock file of a command that writes.
+is the lock file of a command that writes. A decision is *active* unless it was undone, and names its subject by
+*places*, which are time spans of a face in a source. ``people.parquet`` says which person each tracked face shows. A
+*prompt* is the text that a trainer gets: the caption with the dataset's trigger word.
 
 The dataset's files are watched in groups: clips, people, export, stills and decisions. A refresh compares their
 *stamps* (values that change with a file), and reads again what depends on the groups that have changed. In shapes, N is
@@ -90,7 +92,8 @@ class ReviewState:
         revision: A counter that increases whenever something that the page shows may have changed.
         decisions: All decisions, oldest first, including those that were undone.
         in_force: The active decisions, oldest first.
-        verdicts: The effect of the active decisions on the samples, by row.
+        verdicts: The effect of the active decisions on the samples, by row: which are approved (``kept``), which are
+            dropped (``drops``), and the reviewers' ``captions``.
         status: Each sample's index into :data:`STATUSES`, ``[N]``.
         left_out: For each sample, why it is excluded regardless of reviewers' drops, or null. It is also null for a
             near-duplicate that the export has in place of a better copy.
@@ -132,6 +135,8 @@ class ReviewState:
         """Reload the parts of the state whose files have changed, and apply the decisions again. Do nothing if none has
         changed.
         """
+        # A kind of file affects ``samples`` if it changes what is known about them, and ``scope`` if it changes which
+        # of them are left out of training. So the group ``people`` also covers the table of near-duplicates.
         paths_by_group = {
             "clips": [self.dataset / kind.name for kind in DATASET_FILE_KINDS if kind.affects == "samples"],
             "people": [
@@ -154,6 +159,8 @@ class ReviewState:
         # people and the left-out samples are read in a second thread, at the same time as the clips.
         export_record = read_record(self.export) if self.export and stamps["export"][0] else None
         default_caption = CAPTION if export_record is None else export_record.caption
+
+        # The clips' texts include the export's default caption, so a new default also requires reading them again.
         must_reload_clips = "clips" in changed_groups or default_caption != self.clips.texts.default
         overview = ReviewOverview(self.dataset, stores=self._stores) if must_reload_clips else self.clips.overview
         with ThreadPoolExecutor(1) as executor:
@@ -178,9 +185,15 @@ class ReviewState:
         # Replace the parts of the state.
         if scope_future:
             cut_samples = read_cut_samples(self.dataset, clips.replaced)
+
+            # ``instead`` lists the better copies that take a near-duplicate's place. It is null for all other samples.
             self._left_out_reasons, self._substitute_ids = clips.align_columns(
                 scope_future.result()[1].select(["clip_id", "reason", "instead"])
             )
+
+            # The resolver finds the samples at the places that decisions name. A decision may be older than these
+            # samples, so it also gets those that were replaced when their footage was processed again, and those that
+            # cuts have made.
             self._resolver = DecisionResolver(
                 clips.samples, people.stored, clips.replaced.read_samples(), cut_samples, clips.replaced.restored
             )
@@ -215,6 +228,9 @@ class ReviewState:
         """
         path = self.dataset / DECISIONS_NAME
         is_up_to_date = [self.stamps.read([path])[path]] == self._stamps_by_group["decisions"]
+
+        # Append a single line. For several, replace the whole file, so that an interruption cannot save only some of
+        # them.
         if len(decisions) == 1:
             append_decisions(self.dataset, decisions)
         else:
@@ -289,6 +305,8 @@ class ReviewState:
         """Compute a mask ``[N]`` of the samples that are wrongly in or out of the export, or whose prompt lacks a
         reviewer's change.
         """
+        # The export should list a sample exactly if it is in use, and the export has no reason of its own (``unfit``)
+        # to omit it.
         is_outdated: Flags = exported.listed != ((self.status <= KEPT) & np.asarray(exported.unfit.is_null()))
 
         # Include the captions that were undone or cleared, because the export may still have them.

@@ -3,7 +3,8 @@
 A *still* is a single training image of a person, cut from a photo or a frame. ``stills.parquet`` has a row for each
 candidate, in which ``time_s`` is null for a photo. Each belongs to a *lane*, which is one face tracked through one shot
 or found in one photo. A lane is *chosen* unless the user's choice of people excludes it. The *ledger* is the dataset's
-table of per-clip results, in which each photo has a row too.
+table of per-clip results, in which each photo has a row too. The *export* is the folder of training data for another
+trainer, and a *prompt* is a caption with the dataset's trigger word. What was *taken down* has been removed on request.
 """
 
 from collections import Counter
@@ -49,6 +50,7 @@ class ReviewStills:
         wanted: The number of stills per person that the build was asked for, or 0.
         prompts: The prompt of each still in the export by id, or None if there is no export.
         kept: The stills that curation kept, as :func:`resolve_still_decisions` returns them. Dropped ones are included.
+            Each says whether a reviewer has approved it (``fine``), and why it is not used (``left_out``, or None).
         used: The number of stills that are trained on, by person id.
         found: The number of all rows of ``kept``, by person id.
         behind: The ids of the stills that must enter the export, leave it, or get another prompt. It also has the ids
@@ -91,6 +93,8 @@ class ReviewStills:
             if self.prompts is None
             else {still_id for still_id, _ in expected_prompts.items() ^ self.prompts.items()}
         )
+
+        # A rejected photo that a reviewer has kept is exempt from the filters, but has not become a still yet.
         self._faces = self._list_rejected_faces(decisions)
         approved_ids = list_approved_stills(decisions)
         self.behind |= {face["clip_id"] for face in self._faces if face["still_id"] in approved_ids}
@@ -142,6 +146,8 @@ class ReviewStills:
         lanes_by_photo: dict[str, list[StillRow]] = {}
         for lane in self._people.lanes.filter(are_photos(self._people.lanes["source_key"])).to_pylist():
             lanes_by_photo.setdefault(lane["clip_id"], []).append(lane)
+
+        # The outcome ``unused`` means that a face was never tried as a still.
         tried_photos = self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") != UNUSED_OUTCOME))
         attempt_by_lane = {row["lane_id"]: row for row in tried_photos.to_pylist()}
 
@@ -199,6 +205,9 @@ class ReviewStills:
         still = self.find(still_id)
         if still["status"] == "rejected":
             return MediaItem(still["part"], still["clip_id"], still["time_s"], still["time_s"])
+
+        # A media item names a ledger row by the number of its file (``part``) and its id. A still gets these from its
+        # lane.
         lanes = self._people.stored
         lane_row = pc.index(lanes["lane_id"], still["lane_id"]).as_py()
         return MediaItem(lanes["part"][lane_row].as_py(), lanes["clip_id"][lane_row].as_py(), file=still["file"])
@@ -212,6 +221,7 @@ def _explain_rejected_photo(photo: StillRow, faces: Sequence[StillRow], attempts
         faces: The lanes in the photo, with the chosen ones first.
         attempts: The rows of ``stills.parquet`` for those lanes that were tried.
     """
+    # The ledger gives a photo that shows a face the rule ``photo``. Any other entry is itself the reason.
     if photo["rule"] != PHOTO_RULE:
         return str(photo.get("message") or label_outcome(photo["outcome"], photo["rule"])).removeprefix(
             f"{photo['path']} "

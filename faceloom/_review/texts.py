@@ -37,8 +37,13 @@ class SampleTexts:
         self._clip_ids = samples["clip_id"]
         self.default = default
         self.trigger = table.sources.captions.trigger
+
+        # ``COLUMNS`` are the caption and its origin. The column of transcripts exists only if speech was transcribed.
         self._columns = ["clip_id", *COLUMNS, *{_TRANSCRIPT_COLUMN}.intersection(table.schema.names)]
         self._all_texts: pa.Table | None = None
+
+        # Texts are read by part, which is a numbered group of samples. Here and in ``read_all``, the scope None reads
+        # every row, including the samples that training leaves out.
         self._details = SampleDetailCache(
             table.root,
             lambda row: (samples["part"][row].as_py(), samples["clip_id"][row].as_py()),

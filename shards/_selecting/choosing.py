@@ -52,6 +52,8 @@ class _Limit:
         """Create a limit that allows each group the same amount, from the duration and the group of each sample."""
         is_duration = amount.unit == "s"
         cost = np.round(seconds * 1e6).astype(np.int64) if is_duration else np.ones(len(seconds), np.int64)
+
+        # A budget above the total cost is no limit, and might overflow int64.
         budget = min(round(amount.value * (1e6 if is_duration else 1)), int(cost.sum()))
         return cls(cost, group, np.full(group.max(initial=0) + 1, budget, np.int64))
 
@@ -66,6 +68,8 @@ def choose_samples(
     """Return a mask of the samples to take: those chosen earlier, and as many others as the limits permit.
 
     Args:
+        traits: Each sample's duration, its track (one person in one shot), and its value in each category, as an
+            integer code.
         allowed: A mask of the samples that may be added. The default is all.
         before: A mask of the samples that were chosen earlier. They stay, and count towards the limits.
 
@@ -79,6 +83,9 @@ def choose_samples(
     if selection.take is not None:
         clarity_steps = np.log(np.fmax(traits.clear_px[candidates], 1)) // np.log(_CLARITY_STEP_RATIO)
         candidates = candidates[np.argsort(-clarity_steps, kind="stable")]
+
+    # From here on, samples are indexed by their position in ``rows``: the earlier choices, and then the candidates in
+    # order.
     rows = np.concatenate([np.flatnonzero(before), candidates])
     if not len(rows):
         raise UserError("the dataset has no kept clips")
@@ -86,6 +93,8 @@ def choose_samples(
     candidate_traits = traits.take(rows)
     if not num_chosen_before:
         selection.check_fits_one_sample(float(candidate_traits.seconds.min()))
+
+    # The total of ``--take`` is a limit with a single group. It comes last.
     groups = (
         (selection.max_per_person, candidate_traits.categories["person"].codes),
         (selection.max_per_source, candidate_traits.categories["source"].codes),
@@ -96,13 +105,18 @@ def choose_samples(
     ]
     is_taken = np.arange(len(candidate_traits)) < num_chosen_before
     if selection.take is None:
+        # Without categories, all gains are 0, and the expected number of samples has no effect.
         _GreedyChooser(limits, [], 1, is_taken).fill()
     else:
         total_limit = limits[-1]
+
+        # Estimate the number of samples to take, as the budget over a sample's mean cost.
         num_expected = max(1, int(total_limit.left[0]) * len(candidate_traits) // int(total_limit.cost.sum()))
         # In a dataset that does not measure the strength of expressions, activity replaces that category. The same
         # options thus choose the same samples as in versions without that measurement.
         skipped_category = "expression" if "activity" in candidate_traits.categories else None
+
+        # Tracks count as one more category, which spreads the choice over shots.
         codes = [
             category.codes for name, category in candidate_traits.categories.items() if name != skipped_category
         ] + [candidate_traits.track.codes]
@@ -159,6 +173,8 @@ class _GreedyChooser:
                 chunk_indices = due_indices[start : start + _SAMPLES_PER_BATCH]
                 rows = waiting_rows[chunk_indices]
                 self._take_rows(rows[self._fits_limits(rows) & (self._compute_gains(rows) >= threshold)], threshold)
+
+            # Update the bounds of this pass's samples, and discard those that were taken or no longer fit.
             rows = waiting_rows[due_indices]
             gain_bounds[due_indices] = self._compute_gains(rows)
             is_still_waiting[due_indices] = self._fits_limits(rows) & ~self._is_taken[rows]

@@ -63,6 +63,8 @@ def format_composition(composition: Mapping[str, Any]) -> Iterator[str]:
     for category, shares in composition["categories"].items():
         yield category
         for value in shares["values"]:
+            # Only people have ``named_seconds``. The rest of their time is uncertain, which goes without saying for a
+            # placeholder such as "unnamed, in SOURCE".
             uncertain_fraction = 1 - value.get("named_seconds", value["seconds"]) / value["seconds"]
             is_uncertain = uncertain_fraction and not value["name"].startswith((UNNAMED_IN_GROUP, UNNAMED_IN_SOURCE))
             yield line(
@@ -93,6 +95,9 @@ def describe_selection(
     taken_duration, allowed_duration = (format_duration(float(traits.seconds[mask].sum())) for mask in (taken, allowed))
     samples_text = pluralize(int(allowed.sum()), "sample", grouped=True)
     lines = [f"{selection}: {int(taken.sum()):,} of {samples_text}, {taken_duration} of {allowed_duration}"]
+
+    # If one more sample would still fit into ``--take``, the caps per person or per source must have stopped the
+    # selection.
     if selection.take is not None and (is_left_over := allowed & ~taken).any():
         is_duration = selection.take.unit == "s"
         amount_with_one_more = (
@@ -100,6 +105,8 @@ def describe_selection(
         )
         if amount_with_one_more <= selection.take.value:
             lines.append(f"note: the caps allow less than --take {selection.take}")
+
+    # The notes say which people or languages are unknown, which does not matter for a cap per source alone.
     if selection.take or selection.max_per_person:
         lines += [f"note: {note}" for note in traits.notes]
     return tuple(lines)
@@ -142,6 +149,7 @@ def compute_category_fractions(sums: Iterable[pa.Table], total_s: float, top: in
     num_other_samples = 0
     other_seconds = 0.0
     for batch in sums:
+        # The columns after ``name`` and ``samples`` are durations.
         rounded = {key: np.round(batch[key].to_numpy(), 3) for key in batch.column_names[2:]}
         fractions = np.round(batch["seconds"].to_numpy() / total_s, 6)
         table = pa.table({"name": batch["name"], "samples": batch["samples"], **rounded, "share": fractions})

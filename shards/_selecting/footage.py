@@ -4,7 +4,13 @@ A *copy* is the same footage in another file, such as a re-upload. A condition t
 its copies, so ``with_copies(CONDITION)`` matches all samples that share footage with a row that meets the condition.
 
 The *ledger* is the table of per-clip results, and a *track* is one person in one shot. The names of the helper tables
-and columns begin with ``#``.
+and columns begin with ``#``:
+
+- ``#clips`` is the whole ledger, including rejected clips, whereas ``ledger`` has only the samples.
+- ``#rows`` has the ledger's linking columns. ``of_clip`` names the clip of a further sample, and ``duplicate_of`` names
+  an earlier source with identical bytes. A row without a ``track`` counts its clip as its track.
+- ``#copies`` gives the same ``footage`` number to tracks that are connected by copies.
+- ``#relations`` names, in ``copy_of``, a better clip with the same footage as a track.
 """
 
 import json
@@ -91,6 +97,7 @@ def list_identifying_columns(table: SampleTable) -> list[str]:
     These are ids, paths and labels, and the non-numeric columns of tables that the user has added. Measured values and
     the user's numeric columns are left out, because they judge a file and not what it shows.
     """
+    # ``measures`` are the sets of added columns. One without a declaration is a table that the user has imported.
     user_columns = (
         column for measure in table.sources.measures if measure.declaration is None for column in measure.columns
     )
@@ -114,8 +121,9 @@ def describe_leaks(
     if not terms:
         return None
     connection.register("#taken", pa.table({"clip_id": selected_ids}))
-    # A user's table of samples has no value for an identical file, which has no samples, and does not mean to exclude
-    # it. So null counts as true for such a file.
+    # Pair each source of selected samples with another source that has the same footage, but fails the naming terms. A
+    # user's table of samples has no value for an identical file, which has no samples, and does not mean to exclude it.
+    # So null counts as true for such a file.
     pairs = connection.sql(f"""
         SELECT own.source_key, min(other.source_key) FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
             SELECT DISTINCT "#footage", dataset, source_key FROM (
@@ -150,6 +158,8 @@ def _split_conjunction(connection: duckdb.DuckDBPyConnection, where: str) -> Ite
     if query["error"]:
         yield f"\n{where}\n"
         return
+
+    # Turn each term back into SQL by making it the only expression of the parsed query.
     select_list = query["statements"][0]["node"]["select_list"]
     for term in list_terms(select_list[0]):
         select_list[:] = [term]

@@ -3,6 +3,18 @@
 The *ledger* is the table of per-clip results, and a *fragment* is one of its files. The result has the form of
 :func:`faceloom.shards._selecting.composition.compute_composition`: the duration of the samples by person, pose,
 language and other categories. Intermediate results go to a DuckDB database that can spill to disk.
+
+A *track* is one person in one shot. The person of a sample is assigned from three tables:
+
+- ``samples`` has a ``name`` from the user's list of clips. It is stated for the sample if ``named`` is true, and is
+  otherwise only possible.
+- ``tracks`` has the ``person`` that face recognition found, any ``person_name``, and whether a reviewer has named,
+  merged or split that person (``reviewed``), which overrules the list.
+- ``relations`` has a ``person_group``, which is equal for clips that may show the same person or share a source.
+
+A sample's *unit* is its person group, or else its source. If nothing else identifies a sample's person, it counts for
+its unit's only name or, unless there is exactly one, for a placeholder that stands for the unit. ``known`` says on
+which grounds the person was assigned.
 """
 
 from collections.abc import Mapping
@@ -89,6 +101,8 @@ class RunningComposition:
             values: The batch's rows of each of :attr:`measures`, by the measure's name.
         """
         languages = [values[measure.name] for measure in self.measures]
+
+        # The empty ``KeptOut`` excludes nothing, because the caller has removed what was taken down.
         samples = extract_ledger_samples([batch], KeptOut(frozenset()), self._config, languages)
         people = {"source": samples.source, "track": samples.track, "name": samples.name, "named": samples.named}
         self._scratch.append("samples", pa.table({**people, "seconds": samples.seconds}))
@@ -120,6 +134,8 @@ class RunningComposition:
             name: f"SELECT name, sum(samples)::BIGINT AS samples, sum(seconds) AS seconds FROM by_{name} GROUP BY 1"  # noqa: S608
             for name in self._categories
         }
+
+        # There are five kinds of grounds, so the top five are all of them.
         known = compute_category_fractions(scratch.select(_PEOPLE_SUMS_SQL.format("known", "")), self._seconds, 5)[
             "values"
         ]

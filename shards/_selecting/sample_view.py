@@ -44,6 +44,9 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
         names = [
             name for name in self.schema.names if not columns or name in columns or mentions_columns(condition, [name])
         ]
+
+        # The third argument lists the parts (groups of rows) to read: none if only the keys are needed, and otherwise
+        # all.
         try:
             rows = self._table.read(names, self._scope, () if self._on.issuperset(names) else None)
         except UserError as error:
@@ -64,6 +67,9 @@ def list_visible_columns(table: SampleTable, sql: str = "") -> list[str]:
     table.require_complete_measures(re.findall(r"\w+", sql))  # a condition would drop every sample that lacks its value
     hidden_columns = {name for name in (LEFT_OUT_COLUMN, PROMPT) if not mentions_columns(sql, [name])}
     hidden_columns.update(() if has_people(table.root) else people.COLUMNS)
+
+    # Hide only columns that Faceloom itself joins to the table. A user's column of the same name (``override``) stays
+    # visible.
     hidden_columns &= {name for name, columns in table.added_columns.items() if not columns.override}
     return [name for name in table.schema.names if name not in hidden_columns]
 

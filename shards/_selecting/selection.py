@@ -24,6 +24,8 @@ class QuotaAmount(Record):
     def __str__(self) -> str:
         if (self.value, self.unit) == (1, "samples"):
             return "1sample"
+
+        # Use the largest unit in which the amount is at least 1, and is exact with two decimals.
         if self.unit == "s":
             for unit in ("h", "min"):
                 if self.value >= _SECONDS_PER_UNIT[unit] and self.value * 100 % _SECONDS_PER_UNIT[unit] == 0:

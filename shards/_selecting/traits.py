@@ -10,6 +10,16 @@ Quotas and the report of a dataset's composition are based on them. This module 
 - A *person group* joins the clips in which ``faceloom copies`` found similar faces.
 - A *measure* is a plug-in or a table that adds columns of per-sample results.
 - Footage that was *taken down* has been removed on request.
+- The *window* of a sample is its range of frames, and an *export* is a folder of clips for another trainer.
+- ``people.parquet`` says which person each track shows, according to face recognition and the reviewers.
+
+These ledger columns are less obvious:
+
+- ``of_clip``: the clip of a further sample. It is null in a clip's own row, which also stands for its first sample.
+- ``duplicate_of``: an earlier source with identical bytes.
+- ``person_id``, ``may_show``: the person whom the sample shows, or only may show, by the name in the user's list.
+- ``shot_run_s``: the longest time for which the clip's main face was followed within one shot.
+- ``upscale``: output pixels per source pixel.
 """
 
 from collections.abc import Iterable, Mapping
@@ -183,6 +193,7 @@ def mask_matching_samples(
         return np.ones(len(traits), bool)
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
+    # The scope ``not_dropped`` does not restrict the result. It only says for which samples to warn about copies.
     is_match = traits.mask_clips(select_ids(table, where, "not_dropped")) if len(traits) else np.zeros(0, bool)
     if not (is_match.any() or may_be_none):
         raise UserError(f"no kept clip meets: {where}")
@@ -271,6 +282,9 @@ def find_language_measures(root: Path, record: DatasetRecord) -> tuple[list[Meas
             continue
         if reason := measure.explain_unusable(record):
             notes.append(f"some languages are not known: {reason}")
+
+        # A measure without a declaration is an imported table, which only has to be complete. Computed values must also
+        # have been made for this dataset, although clips may have been added or removed since.
         if measure.complete and measure.parts and (measure.declaration is None or measure.matches_dataset(record)):
             usable_measures.append(measure)
     return usable_measures, notes
@@ -330,10 +344,13 @@ def _compute_durations(
     stretch_s = stretches["seconds"].take(stretch_index).to_numpy()
     # Only a further sample of a clip has a time span of its own in its row.
     span_s = np.where(rows["of_clip"].is_valid().to_numpy(), numbers["t1_s"] - numbers["t0_s"], np.nan)
-    # A repacked copy of a dataset has no stretches. Its samples still last as long as their windows.
+    # A repacked dataset (one made by copying samples of another) has no stretches. Its samples still last as long as
+    # their windows.
     export_s = np.where(rows["track"].is_valid().to_numpy(), np.nan, config.get("export", {}).get("seconds", 0))
     window_s = config.get("window", {}).get("frames", FRAMES) / np.nan_to_num(numbers["analysis_fps"], nan=FPS)
     seconds = np.fmin(window_s, numbers["shot_run_s"])
+
+    # Each later candidate overrides the earlier ones, except where it is NaN or 0.
     for preferred_s in (span_s, export_s, stretch_s):
         seconds = np.where(preferred_s > 0, preferred_s, seconds)
     return np.asarray(seconds, np.float64)
@@ -377,6 +394,8 @@ def _assign_people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray,
     track_people = join_people_columns(
         pa.table({"track": samples.track}), read_people(root, ["track", *PEOPLE_COLUMNS])
     )
+
+    # A reviewer overrules a stated name by naming, merging or splitting the track's person.
     is_named = pc.and_not(samples.named, pc.is_in(samples.track, read_reviewed_tracks(root)))
     cases = {
         PERSON_NAMED: pc.or_(is_named, track_people["person_name"].is_valid()),
@@ -384,6 +403,8 @@ def _assign_people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray,
         PERSON_MAY_SHOW: name.is_valid(),
         UNNAMED_IN_GROUP: group.is_valid(),
     }
+
+    # The first case that holds wins. If none does, only the source is known.
     grounds = np.select(
         [condition.to_numpy() for condition in cases.values()], list(range(len(cases))), len(cases)
     ).astype(np.int32)
@@ -399,6 +420,9 @@ def _assign_people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray,
 def _has_strength(config: Mapping[str, Any]) -> bool:
     """Return whether a dataset with this recorded configuration measures ``expression_strength``."""
     min_strength = config.get("motion", {}).get("min_expression_strength")
+
+    # ``history.fixes`` is 0 for the behaviour of version 0.5.0, and higher for that of later releases, which always
+    # measure it.
     return bool(config.get("history", {}).get("fixes")) or min_strength is not None
 
 

@@ -34,6 +34,9 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
     Raises:
         UserError: If the condition is invalid, or reads columns that are incomplete or out of date.
     """
+    # ``faceloom copies`` computes the columns ``copy_of`` and ``person_group``, and stores the dataset's checksum with
+    # them. If the checksum differs now, as after adding footage, they are out of date. Without that command's table of
+    # relations, they are null, except that ``copy_of`` may still come from ``copies.parquet``.
     if mentions_columns(where, relations.COLUMNS):
         remedy = f"run: faceloom copies {quote_path(table.root)}"
         if (relation_rows := table.sources.relations) is None:
@@ -42,10 +45,18 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
                     logger.warning("%s is null until copies are looked for; %s", name, remedy)
         elif get_base_checksum(relation_rows) != table.record.checksum:
             raise UserError(f"{table.root} has changed since copies were looked for; {remedy}")
+
+    # Identifying columns, such as ids and paths, can name particular footage. ``with_copies(CONDITION)`` also matches
+    # the copies of what meets the condition, and is rewritten as a subquery.
     columns = list_visible_columns(table, where)
     identifying_columns = footage.list_identifying_columns(table)
     expanded_where = footage.expand_with_copies(where)
+
+    # ``ledger`` has all stored samples. ``#clips`` also has the rejected clips, which ``with_copies`` may name too.
     views = {"ledger": SampleView(table, columns, "stored"), "#clips": SampleView(table, columns, None)}
+
+    # The tables that link copies are needed only for ``with_copies``, or for the warning about a condition that names
+    # footage.
     links = (
         footage.read_copy_links(table)
         if expanded_where != where or mentions_columns(where, identifying_columns)
@@ -61,6 +72,7 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
                 if note := footage.describe_leaks(connection, where, identifying_columns, ids_in_scope):
                     logger.warning("%s", note)
     except (duckdb.Error, KeyError) as error:
+        # Prefer the error with which a view failed to read the dataset, because DuckDB buries it in one of its own.
         read_error = next((view.error for view in views.values() if view.error), None)
         raise read_error or UserError(f"--where {where}: {error}{format_people_hint(table, where)}") from None
     return clip_ids

@@ -5,7 +5,9 @@ through one shot). Every item belongs to a row of the *ledger*, the dataset's ta
 file (*fragment*) for each *part* or *block* of the dataset. The *export* is the folder of clips for another trainer.
 
 A *takedown* removes a person's footage from the dataset, and leaves a *receipt*. Since a source frame shows everybody
-in it, no frames are shown of a source that has lost samples.
+in it, no frames are shown of a source that has lost samples. ``KeptOut`` is what the receipts exclude: ``has`` tests
+whether a row was taken down, and ``may_show`` whether its file may show somebody who was. A *probe* holds a video's
+properties and frame times.
 
 The lookup records the *version* (a value that changes with a file) of the files that a result depends on, so that the
 server can tell when its cached result is out of date.
@@ -174,7 +176,10 @@ class MediaLookup:
         return file
 
     def find_overlapping_sample(self) -> str | None:
-        """Return the id of a sample in the item's part that shows the item's face during its time span, or None."""
+        """Return the id of a sample in the item's part that shows the item's face during its time span, or None.
+
+        If there are several, this is the middle one of those found.
+        """
         samples = extract_sample_spans(self._kept_out.without(self._ledger_rows), self.job.item.part)
         t0_s, t1_s = self.span
         source = {"dataset": self.row["dataset"], "source": self.row["source_key"]}
@@ -190,7 +195,9 @@ class MediaLookup:
     def find_best_look(self) -> tuple[float, list[float]] | None:
         """Return the time and the face box at which curation saw the item's face best, according to the stored analysis.
 
-        Returns None if the analysis has no such moment within the item's time span.
+        Returns None if the analysis has no such moment within the item's time span. The analysis is what curation
+        stored about shots and faces. Each lane in it has a box for its whole time (``face``), and its best moment
+        (``best_s``) with the box at that moment (``best_box``).
         """
         item = self.job.item
         (t0_s, t1_s) = self.span
@@ -222,6 +229,9 @@ class MediaLookup:
         """
         root = self.job.dataset
         source_name = (self.row["dataset"], self.row["source_key"])
+
+        # Check the receipts, then the item's part of the ledger, and then, for old receipts that name no files, all
+        # parts.
         if (
             self._kept_out.may_show(self.row)
             or source_name in _find_sources_with_removals(root, self.job.item.part, self._ledger_version)
@@ -266,6 +276,8 @@ class MediaLookup:
         """
         assert self._opened_source is not None
         clip, source_cache = self._opened_source
+
+        # ``with_audio`` records its timings in a ``StepClock``, which is discarded here.
         if clip.audio_path:
             with suppress(UnpairedError, SourceChangedError, FetchError):
                 return (
@@ -279,6 +291,8 @@ class MediaLookup:
         """Return a probe that deinterlaces the ascending frame indices ``frames``, or ``probed`` itself if curation
         found no interlacing.
         """
+        # ``combed_share`` is the fraction of frames that curation found interlaced. It is missing if curation did not
+        # check.
         return detect_interlacing_around(probed, frames) if self.row.get("combed_share") else probed
 
     def close(self) -> None:
@@ -332,6 +346,8 @@ class MediaLookup:
             part: The kind of file, such as ``"video"``.
             block: The part of the dataset that holds the sample, by which its shard is found.
         """
+        # This format packs its clips into tars (shards). Until they are packed, they are loose files, which are tried
+        # next.
         if target is not None and target._packed:
             self._record_version(export / RECORD)
             if data := read_packed_video(export, block, clip_id, part):
@@ -340,9 +356,14 @@ class MediaLookup:
         if not is_remote(export):
             file = find_exported_file(export, part, clip_id)
             return file and self._resolve_inside_export(export, file)
+
+        # The export is remote, so the file's name comes from the format. Refuse an id that would lead into another
+        # folder.
         if target is None or Path(clip_id).name != clip_id:
             return None
         name = target.file(part, clip_id)
+
+        # The subfolder ``ASIDE`` holds the clips that were set aside, such as dropped ones, which the page still shows.
         return self._download(export / name) or self._download(export / ASIDE / name)
 
     def _download(self, file: Path) -> Path | None:

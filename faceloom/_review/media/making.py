@@ -3,7 +3,9 @@
 The *item* to show is a sample, a *still* (a single training image), or a time span of a source. Such a span may be a
 *stretch* (footage with one outcome, such as a rejection) or a *lane* (one face tracked through one shot). A sample is
 shown as the *export* (the folder of clips for another trainer) has it, and otherwise as the dataset stores it. A
-*probe* holds a video's properties and frame times, and says at which size its frames are decoded.
+*probe* holds a video's properties and frame times, and says at which size its frames are decoded. Its ``pts_s`` need
+not start at 0, and its ``duration_s`` ends where the last frame begins. The *ledger* is the table of per-clip results,
+and the *cut editor* lets a reviewer choose the time span and crop of a new clip.
 """
 
 import json
@@ -70,11 +72,13 @@ def make_media_file(job: MediaRequest) -> MediaFile | str:
             elif job.kind in get_args(OverlaySignal):
                 path = _make_overlay_video(lookup)
             elif job.kind == "footage":
+                # This is the cut editor's video, which is larger and has no limit on its number of frames.
                 path = _make_stretch_video(lookup, _EDITOR_SIDE_PX, math.inf)
             elif job.kind == "scene":
                 path = job.folder / "scene.json"
                 path.write_text(json.dumps(_describe_scene(lookup)), "utf-8")
             else:
+                # The kind ``still`` is a video's thumbnail. A training still is requested as ``small`` or ``large``.
                 path = job.folder / "picture.jpg"
                 path.write_bytes(
                     {"still": _make_thumbnail, "portrait": _make_portrait}.get(job.kind, _make_still_image)(lookup)
@@ -102,6 +106,8 @@ def _make_overlay_video(lookup: MediaLookup) -> Path:
     probed = probe(str(video))
     fps = probed.fps or 1.0
     duration_s = probed.duration_s + 1 / fps
+
+    # The overlay is drawn on the sample's own video or on the exported clip, and the file's name says which.
     if probed.has_audio:
         audio = media_sound.read_file_audio(video, float(probed.pts_s[0]), duration_s)
     else:
@@ -187,6 +193,8 @@ def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
     """
     probed = lookup.open_showable_source()
     frame_indices, middle_frame = _select_frames(probed, *lookup.span)
+
+    # A video may change its size midway. Use the size of the middle frame.
     size_span = _part_at(probed, middle_frame)
     frame_s = 1 / (probed.fps or 1.0)
     first_s, last_s = (probed.pts_s[frame_indices[[0, -1]]] - probed.pts_s[0]).tolist()
@@ -199,15 +207,24 @@ def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
         return scene
 
     meta = json.loads(lookup.read_sample_field("meta.json"))
+
+    # If the sample is shorter than an exported clip, use the longer span around it, if the metadata records one.
     if lookup.job.export is not None:
         record = read_record(lookup.job.export)
         meta = long_enough(meta, record.target.fps, record.target.written(record.frames))
+
+    # ``n_valid`` is the number of frames before the padding.
     times_s = align_meta_times(meta, probed)["pts_s"][: meta["n_valid"]]
+
+    # ``framed``, if present, has the crop that curation chose for the export's size. Otherwise the sample's own crop
+    # applies.
     x, y, width, height = (
         side * size_span.width / meta["source_wh"][0] for side in meta.get("framed", meta)["crop_xywh"]
     )
-    # A sample may be padded with bars.
+    # A sample may be padded with bars, so its crop may extend beyond the frame. Less than a pixel is tolerated.
     is_inside = min(x, y, size_span.width - x - width, size_span.height - y - height) > -1
+
+    # ``last_pts_s``, if present, is the time of the footage's last frame, which comes after the last analysed one.
     clip = {"start": times_s[0] - probed.pts_s[0], "seconds": meta.get("last_pts_s", times_s[-1]) - times_s[0]}
     return scene | {"clip": clip | {"crop": [x, y, width, height] if is_inside else None}}
 
@@ -312,6 +329,8 @@ def _select_frames(probed: Probe, t0_s: float, t1_s: float | None) -> tuple[np.n
     t1_s = end_s if t1_s is None else min(max(t0_s, t1_s), end_s)
     middle_s = (t0_s + t1_s) / 2
     half_duration_s = min(t1_s - t0_s, MAX_STRETCH_VIDEO_S) / 2
+
+    # Find the frame that is on screen at the middle. The microsecond absorbs rounding errors.
     middle_frame = int(np.searchsorted(probed.pts_s - probed.pts_s[0], middle_s + 1e-6, "right")) - 1
     frame_indices = in_span(probed.pts_s, middle_s - half_duration_s, middle_s + half_duration_s)
     return (

@@ -2,7 +2,7 @@
 
 An *item* is a sample, a *still* (a single training image), or a time span of a source, such as a *stretch* (footage
 with one outcome). Results are cached until a file that they depend on changes, and simultaneous requests for the same
-file share one job.
+file share one job. The *cut editor* is where a reviewer chooses the time span and crop of a new clip.
 """
 
 import asyncio
@@ -147,6 +147,9 @@ class MediaService:
 
         cache = self._cache = self._cache or MediaCache()
         pending_file = self._pending_files.setdefault(key, _PendingFile())
+
+        # The first request for a file sets an idle worker going. If all are busy, one of them takes it from the queue
+        # later.
         if not pending_file.waiting and (
             idle_worker := next((worker for worker in self._workers if worker not in self._tasks_by_busy_worker), None)
         ):
@@ -171,6 +174,7 @@ class MediaService:
     async def _process_queue(self, worker: MediaWorker, cache: MediaCache) -> None:
         """Have one worker make queued files, images last, until the queue is empty. Then mark the worker as idle."""
         while queue := [key for key, pending_file in self._pending_files.items() if not pending_file.started]:
+            # False sorts first, so this takes the oldest request that is not for an image, if there is one.
             key = min(
                 queue,
                 key=lambda queued_key: queued_key[0] not in ("video", "footage", "scene", *get_args(OverlaySignal)),

@@ -4,6 +4,10 @@ mask.
 The control drawing is the rendering of the landmarks that conditions the model. The server draws the signals into the
 frames, so that they stay in step with the video, even in full screen. The *export* is the folder of clips for another
 trainer, whose crops and lengths may differ from those of the dataset's samples.
+
+A sample's ``meta.json`` has the source's size (``source_wh``), the times of its frames (``pts_s``), their number before
+the padding (``n_valid``), and its crop (``crop_xywh``). ``framed`` holds the crop and size that curation chose for the
+export. Stored landmarks are normalised to the source frame.
 """
 
 import json
@@ -69,11 +73,15 @@ def _find_video_and_landmarks(lookup: MediaLookup, exported_video: Path | None) 
     if exported_video and lookup.job.export:
         record = read_record(lookup.job.export)
         probed = probe(str(exported_video))
+
+        # If the sample is shorter than an exported clip, use the longer span around it, if the metadata records one.
         clip_meta = long_enough(meta, record.target.fps, record.target.written(record.frames))
         size = (probed.width, probed.height)
         config = recorded_config(DatasetRecord.load(lookup.job.dataset).config)
 
         # The sample's metadata describes the exported crop, unless the export has cropped the clip anew.
+        # ``record.crops`` has the export's sizes and framing, or is None if its clips have the samples' own crops. If
+        # curation used the same settings and chose this size, the clip has the crop ``framed``.
         if not record.crops or (
             ExportCrops(record.crops, config).matches_main_sizes and tuple(clip_meta["framed"]["size"]) == size
         ):
@@ -109,11 +117,14 @@ def _dim_frame(frame: np.ndarray) -> np.ndarray:
 
 def _overlay_drawing(frame: np.ndarray, drawing: np.ndarray) -> np.ndarray:
     """Return a darkened frame with the pixels of ``drawing`` on top, except those that are nearly black."""
+    # The drawing comes from a video, in which compression may leave the black background a little above 0.
     return np.where(drawing.max(axis=2, keepdims=True) > 16, drawing, _dim_frame(frame))
 
 
 def _draw_flow(frames: Iterator[np.ndarray], flow: np.ndarray) -> Iterator[np.ndarray]:
     """Yield a sample's frames with ``flow[13, 60, 90]`` as a heat map. The legend covers the top, where it hides no chin."""
+    # Scale the colours to the fastest motion without outliers, but to at least 1, so that noise does not look like
+    # motion.
     max_speed = max(1.0, float(np.percentile(flow.astype(np.float32), 99.5)))
     legend = draw_legend(FLOW_TITLE, max_speed)
 

@@ -2,6 +2,10 @@
 
 Audio is float32 ``[1 or 2, N]`` at 48 kHz. The public functions return None if there is no audio, or if it cannot be
 read. A *stretch* is a time span of a source, and the *export* is the folder of clips for another trainer.
+
+A ``VoiceSource`` says from which file, track and channel a voice is read, and with which gain. Its first field,
+``from_file``, is true for a separate audio file rather than the video. In a sample's ``meta.json``, ``n_valid`` is the
+number of frames before the padding.
 """
 
 import json
@@ -52,10 +56,15 @@ def read_export_audio(lookup: MediaLookup, duration_s: float) -> np.ndarray | No
     assert lookup.job.export is not None
     record = read_record(lookup.job.export)
     target = record.target
+
+    # For some trainers, the audio file starts ``delay`` frames after the video. The negative start fills these with
+    # silence.
     if (audio_file := lookup.find_exported_audio()) is not None:
         return read_file_audio(audio_file, -target.delay / target.fps, duration_s)
     with suppress(*_AUDIO_ERRORS):
         sample_meta = json.loads(lookup.read_sample_field("meta.json"))
+
+        # If the sample is shorter than an exported clip, use the longer span around it, if the metadata records one.
         clip_meta = long_enough(sample_meta, target.fps, target.written(record.frames))
         with suppress(*_AUDIO_ERRORS):
             return _read_source_audio(lookup, clip_meta, duration_s)
@@ -86,6 +95,9 @@ def read_stretch_audio(lookup: MediaLookup, probed: Probe, start_s: float, durat
     with suppress(*_AUDIO_ERRORS):
         config = VoiceConfig(**DatasetRecord.load(lookup.job.dataset).config.get("voice", {}))
         voice_source = VoiceSource()
+
+        # Without the setting ``voice.find``, curation neither searches the tracks for speech nor reads a separate audio
+        # file.
         if config.find and (probed := lookup.with_audio_file(probed)).has_audio:
             try:
                 voice_source = find_voice(probed, start_s, duration_s, config, load_speech_finder(VOICE_KEY))

@@ -34,6 +34,8 @@ class MediaWorker:
         process = self.start()
         loop = asyncio.get_running_loop()
         result_ready = asyncio.Event()
+
+        # The first argument is the item's index, which does not matter with one request at a time.
         process.send_item(0, job)
         descriptor = process.connection.fileno()
         loop.add_reader(descriptor, result_ready.set)
@@ -45,6 +47,8 @@ class MediaWorker:
         except TimeoutError:
             await self.close()
             return f"reading it took more than {DEADLINE_S:g} s"
+
+        # The first value is the result, or None if the process has died.
         return process.receive_result()[0] or "its decoder crashed"
 
     async def close(self) -> None:

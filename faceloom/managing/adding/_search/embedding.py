@@ -35,6 +35,8 @@ class Search(Measure):
     model: str = "google/siglip2-base-patch16-224"
     """SigLIP with its text tower and `tokenizer.json`: a folder, or an id on the Hugging Face hub."""
 
+    # These tell the workers how much memory the measure adds, how many seconds one sample may take, that a GPU helps,
+    # and that its only result is a packed vector.
     memory_gib = 2.0
     window_s = 30.0
     uses_gpu = True
@@ -53,7 +55,10 @@ class Search(Measure):
         return VisionTower(load_model(fetch_model(self.model, _MODEL_SETTING), _MODEL_SETTING), device)
 
     def __call__(self, window: Window) -> dict[str, bytes]:
-        """Return the packed embedding of the window's middle frame, under the name of the column of vectors."""
+        """Return the packed embedding of the middle frame of a stored sample, under the name of the column of vectors.
+
+        ``window`` gives access to the sample's frames, and ``self.loaded`` is the vision tower from :meth:`load`.
+        """
         assert isinstance(window, StoredWindow)
         return {
             VECTOR_FIELD.name: pack_vector(self.loaded.pool_tokens(self.loaded.encode_image(window.decode_middle())))
@@ -67,6 +72,8 @@ def get_recorded_model(record: MeasureRecord) -> str:
         UserError: If that model is neither known to Faceloom nor on this machine. A dataset from elsewhere must not
             choose what is downloaded.
     """
+    # The declaration holds the measure's settings. ``hub.recorded`` finds the models that Faceloom lists in
+    # ``models.toml``.
     model = str((record.declaration or {}).get("settings", {}).get("model"))
     if not (hub.recorded(model) or Path(model).is_dir() or hub.cached(model)):
         raise UserError(

@@ -2,7 +2,11 @@
 
 The vectors are computed and stored as the *measure* (a plug-in that scores samples) named ``search``, so a repeated run
 embeds only the new samples. Each saved *phrase* becomes a column of that measure, which says how well each sample fits
-the phrase.
+the phrase. That is the dot product of the sample's vector with the phrase's *direction*, which is stored with the
+phrase.
+
+A *plan* says what running the measure would do. It has the measure itself (``own``), the record that will be stored
+with the vectors (``record``), and the dataset's record (``base``).
 """
 
 import re
@@ -48,10 +52,14 @@ def add_search(
     plan = plan_search(dataset, config, config.measures.get(SEARCH_MEASURE, {}))
     changes: dict[str, SearchPhrase | None] = {}
     for column, text in _parse_phrases(plan, phrases).items():
+        # Embedding a phrase needs the model in this process. Refuse a cluster that cannot be used before that slow
+        # download.
         if text and not plan_only:
             refuse_external_driver(address)
             plan.own.fetch()
         direction = embed_phrase(plan.record, text).round(6).tolist() if text and not plan_only else []
+
+        # None removes the column.
         changes[column] = SearchPhrase(text=text, direction=tuple(direction)) if text else None
     run_measure_plans([plan.with_phrases(changes)], console, address, log_file, plan_only=plan_only)
 
