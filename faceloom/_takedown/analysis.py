@@ -59,6 +59,9 @@ def find_analysed_clips(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipId
 
     If a block's analysis turns out to be damaged, all requested clips of that block are returned, because it may hold
     any of them.
+
+    Args:
+        survey: The state of the dataset's files. Its ``records`` has a key for each block with an analysis record.
     """
     root = survey.root
     parts = sorted(clips.keys() & survey.records.keys())
@@ -97,11 +100,19 @@ def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
     from another dataset. A block whose record or one of whose listed tables fails the check loses its whole analysis,
     and is erased from the catalogue (the cache of small tables). An intact table of export checksums, which no record
     lists, stays if its block is intact. Temporary files are deleted too.
+
+    Args:
+        survey: The state of the dataset's files. A block is ``suspect`` if the times at which its files changed do not
+            prove that its analysis is sound. ``tables`` maps the name of each analysis table to the blocks that have a
+            file of it, and ``committed`` holds the blocks that have a ledger fragment.
     """
     root = survey.root
     parts = sorted(survey.suspect)
     for folder in (root / ANALYSIS_FOLDER, *(root / ANALYSIS_FOLDER / name for name in survey.tables)):
         remove_temporaries(folder)
+
+    # Check each block. ``map_large_parts`` is an ordered ``map`` that may use a cluster. Its other arguments are the
+    # folders that the work uses, the number of items, their estimated size in bytes, and the folder that is written to.
     blocks = ((part, {name for name, table_parts in survey.tables.items() if part in table_parts}) for part in parts)
     intact_flags = map_large_parts(
         [root], partial(_check_and_clean_block, root), blocks, len(parts), count_shard_bytes(survey.record, parts), root
@@ -173,6 +184,9 @@ def prepare_analysis_without(
     """
     root = survey.root
     rewritten_parts = set(part_numbers(prepared / LEDGER_FOLDER))
+
+    # ``doubtful_parts`` are the blocks with a lane that stays, but loses the embedding of a second face in it, which
+    # may be the removed person's.
     parts = sorted(rewritten_parts.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
     blocks = ((part, clips.get(part, ()), part in rewritten_parts) for part in parts)
     prepare_block = partial(_prepare_block, root, prepared, set(survey.tables), lost)
@@ -203,6 +217,9 @@ def _prepare_block(
     except AnalysisError:
         return False
     remove_files([table_path(root, name, part) for name in table_names - block.record.tables.keys()])
+
+    # A table with a filter is exempt from the removal of ``clips``: the filter alone decides which rows stay. So even
+    # the filter that changes nothing is needed, to keep the embeddings.
     filter_by_table = {EMBEDDINGS_TABLE: lost_lanes.filter_embeddings if lost_lanes else lambda rows: rows}
     block.write_without(
         clips,

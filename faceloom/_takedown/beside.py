@@ -151,6 +151,9 @@ class BuildOutputs:
     def _clear_export(self, export: Path) -> Iterator[str]:
         """Apply the dataset's takedowns to the export, set ``unexplained``, and yield lines that report the changes."""
         num_stills_before = len(list_stills(export))
+
+        # The scope "takedowns" applies only removals, and the withholding of samples that may show a removed person.
+        # ``looks`` also searches the export for files that its tables do not list.
         changes = _sync_with_dataset(self.dataset, export, "takedowns", looks=True)
         self.unexplained[:] = changes.unexplained
         removed_counts = {
@@ -161,6 +164,10 @@ class BuildOutputs:
         if summary := " and ".join(pluralize(count, noun) for noun, count in removed_counts.items() if count):
             advice = "" if read_record(export).complete else "; run the command that made it again to complete it"
             yield f"{export}: {summary} removed{advice}"
+
+        # A clip that is set aside is moved to a separate folder of the export. ``set_aside`` counts the clips that may
+        # show the person. ``mending`` counts those that wait for a new reference (an image or a voice of their person).
+        # ``copies`` are backups of files that the user had edited, and that had to be written again.
         if changes.set_aside:
             yield f"{export}: {pluralize(changes.set_aside, 'doubtful clip')} set aside"
         if changes.mending:

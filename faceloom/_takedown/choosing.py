@@ -7,7 +7,11 @@ Terms:
 
 - The *ledger* has one row per clip, and one per further sample. Here the ledgers of all datasets are concatenated, and
   the column ``root`` holds the index of each row's dataset. The column ``dataset`` is something else: it names the
-  corpus or list that the footage came from.
+  corpus or list that the footage came from. In the row of a further sample, ``of_clip`` is the id of the clip.
+- ``person_id`` is the name that the user's list gives to a clip's person, and ``may_show`` names somebody who may be in
+  the clip. ``duplicate_of`` is the key of another source with the same bytes.
+- ``relations.parquet`` holds the results of ``faceloom copies``: ``copy_of`` is the id of a better clip with the same
+  footage, and all clips that may show one person share a ``person_group``.
 - A *source* is a video or photo, named ``DATASET/KEY``. A *closed* source keeps its remaining samples but gives no new
   ones, because nothing would recognise the removed face in them.
 - A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
@@ -17,6 +21,10 @@ Terms:
 
 Footage that is removed only for its licence is treated differently throughout, because it may return under another
 licence.
+
+The reasons for removing a row are ``taken down`` (by an earlier takedown), ``source``, ``person``, ``licence`` and
+``track`` (named in the request), ``may show the person``, ``recognised`` (by the face), ``same person`` (in the group
+of a named clip), ``copy`` and ``replaced``. The reason decides which keys the row gives.
 """
 
 import os
@@ -269,6 +277,8 @@ class TakedownSelection:
         Args:
             relations: The contents of the datasets' ``relations.parquet``.
         """
+        # All copies of some footage get the id of the best one, which has no ``copy_of`` itself. Rows that only share
+        # their id with a chosen track, but are another track in another dataset, are spared.
         best_copy_ids = pc.coalesce(self._look_up_relation("copy_of", relations), get_track_ids(self._ledger))
         is_chosen = (self.why != "") & (self.why != "licence")
         self._choose_rows(
@@ -309,6 +319,8 @@ class TakedownSelection:
 
         The keys for the content of videos come from :meth:`collect_content_keys`.
         """
+        # Bar the requested names, both as they were written and with the prefix of each corpus. ``_hash_person_name``
+        # also bars a person's name in any other list, whatever its case and spacing.
         sources = qualify_names(self._ledger, "source_key")
         keys = {key_of("licence", name) for name in request.licences}
         corpora = self._ledger["dataset"].unique().drop_null().to_pylist()
@@ -323,6 +335,9 @@ class TakedownSelection:
         is_barred = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
         in_removed_source = self._mask_removed_sources()
         in_affected_file = self._expand_to_same_bytes(self._mask_affected())
+
+        # Remember the affected files by their paths. A ``lost`` key marks a source that loses some footage, but not
+        # all.
         paths = {
             path
             for name in _PATH_COLUMNS
@@ -338,6 +353,8 @@ class TakedownSelection:
         # `of_clip`.
         is_single_track = self._mask_single_tracks()
         keys.update(list_track_keys(self._ledger, is_single_track & ~(in_removed_source & self._was_taken_down)))
+
+        # An ``unlicensed`` key bars nothing by itself. :meth:`add_relabelled` finds the clip by it in derived datasets.
         unlicensed_clips = _make_clip_names(self._ledger.filter((self.why == "licence") & mask_kept(self._ledger)))
         keys |= {key_of("unlicensed", clip) for clip in unlicensed_clips.unique().to_pylist()}
 
@@ -471,7 +488,9 @@ class TakedownSelection:
         ):
             raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
 
-        # The name may also lead to another file than the one that matches, as after a renaming. Refuse to guess.
+        # The name may also lead to another file than the one that matches, as after a renaming. Refuse to guess. A
+        # rival is a file that now lies at this path. Unless the name is an exact ``DATASET/KEY``, so is a renamed file
+        # whose path now ends with the name.
         is_rival = (
             is_at_path if mask_equal(sources, name).any() else is_at_path | (only_path_has_name & self._is_renamed)
         )
@@ -549,6 +568,8 @@ class TakedownSelection:
         """
         sources = qualify_names(self._ledger, "source_key")
         in_removed_source = self._mask_removed_sources()
+
+        # ``t0_s`` and ``t1_s`` bound a clip within its file. A null ``t1_s`` means that it runs to the end.
         end_masks = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
         is_covered = np.all(
             [mask_same_id(sources, in_removed_source & reaches_end) for reaches_end in end_masks], axis=0
@@ -602,5 +623,7 @@ def _find_container(path: str) -> str | None:
     """Return the path of the archive or folder of frames that holds the source at ``path``, or None if there is none."""
     if member := split_member_path(path):
         return member[0]
+
+    # A video that consists of numbered frames has a path such as ``folder/frame_{n}.png@25fps``.
     folder, _, name = path.rpartition("/")
     return folder if "{n}" in name else None

@@ -36,10 +36,15 @@ def find_same_content(ledger: pa.Table, rows: _Mask) -> _Mask:
     is_comparable = ~ledger["replaced"].to_numpy() & ledger["file_checksum"].is_valid().to_numpy()
     if not (rows & is_comparable).any():
         return np.zeros(len(rows), bool)
+
+    # Narrow the ledger down to the rows with the checksum of a chosen row. ``mask_same_id(ids, mask)`` expands a mask
+    # to all rows that share an id with a row in it.
     is_same_video = mask_same_id(ledger["file_checksum"], rows & is_comparable)
     candidates = ledger.filter(is_same_video)
     is_chosen = rows[is_same_video]
     is_comparable = is_comparable[is_same_video]
+
+    # Among these, find the files in which no current row stays, and return all rows with the checksum of such a file.
     file_ids = join_columns(candidates, "dataset", "path", "file_checksum")
     in_removed_file = is_chosen & is_comparable & ~mask_same_id(file_ids, ~is_chosen & is_comparable)
     is_same_video[is_same_video.copy()] = mask_same_id(candidates["file_checksum"], in_removed_file) & ~mask_equal(
@@ -62,9 +67,13 @@ def list_content_keys(
         in_removed_source: A mask of the rows of the sources of which nothing stays.
         in_removed_file: A mask of the rows for which the whole file is to be removed, and not just a time span of it.
     """
+    # Select all rows of the affected videos, under any name, except the failed clips that lose nothing.
     is_same_video = mask_same_id(ledger["file_checksum"], is_affected & ledger["file_checksum"].is_valid().to_numpy())
     is_same_video &= is_affected | ~mask_equal(ledger["outcome"], "failed")
     rows = ledger.filter(is_same_video)
+
+    # Only the datasets in which the video loses something contribute its names, because the other keys say which part
+    # was removed only under these names.
     dataset_loses_part = mask_same_id(join_columns(rows, "root", "file_checksum"), is_affected[is_same_video])
     video_stays = mask_same_id(rows["file_checksum"], ~in_removed_source[is_same_video]) | ~mask_same_id(
         rows["file_checksum"], in_removed_file[is_same_video]
@@ -85,6 +94,9 @@ def recover_content_keys(root: Path, ledger: pa.Table) -> Iterator[str]:
     Args:
         ledger: The rows that stay in the dataset ``root``.
     """
+    # ``sources.parquet`` has a row for each source, with a hash of its name in ``source``. If a takedown has removed
+    # clips of it, ``taken_down`` holds the checksums of its files, separated by spaces. What follows a ``+`` in a
+    # checksum belongs to a separate audio file.
     if not len(affected_sources := read_sources(root).filter(pc.field("taken_down").is_valid())):
         return
     source_hashes = hash_sources(ledger)
@@ -99,6 +111,8 @@ def find_aliased_rows(rows: pa.Table, taken_down: KeptOut) -> pa.Table:
     """Return the rows whose video has had a part taken down under another name. Nothing says which of them show that
     part.
     """
+    # A ``partial`` key marks a video of which a part was removed. ``is_alias`` is true if the keys do not know that
+    # video under the row's name.
     checksums = rows["file_checksum"].unique().drop_null()
     rows = rows.filter(pc.is_in(rows["file_checksum"], checksums.filter(taken_down.among("partial", checksums))))
     alias_flags = map(

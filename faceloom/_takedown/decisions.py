@@ -11,6 +11,15 @@ Other terms:
 - A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
 - A *replaced* row no longer counts. It is *recut* if it was replaced only to apply a reviewer's cut.
 - A *still* is a single image of a person for training.
+- A *closed* source has lost a face in a takedown, and gives no new samples.
+
+A decision has an ``action``, such as ``drop``, ``keep``, ``caption`` or ``cut`` (make a clip of this place), and says
+in ``of`` what it applies to: a ``clip``, ``shot``, ``person``, ``still`` or ``stretch``. Dropping or keeping a stretch
+only says whether it was rightly rejected, and changes no sample. ``others`` holds the second side of a merge or split
+of people, or the clip that a cut replaces.
+
+A place's ``sample`` is the id of the sample or still that the reviewer saw. Its ``face`` is a box, or None for
+everybody in the frame. A place without a time is found by its ``sample`` alone.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -110,6 +119,8 @@ def find_remaining_decisions(
     removed_ids = rows["clip_id"].combine_chunks()
     remaining_rows = []
     for _, fragment in iter_ledger_fragments(root, _LEDGER_COLUMNS, sorted(parts | {lane.part for lane in lanes})):
+        # The removed stretches keep only their lane and time, and get :data:`TAKEN_DOWN_RULE`. If a clip's own row is
+        # removed, the first of its remaining samples becomes its successor.
         blanked_fragment, successors = prepare_track_removal(fragment, removed_ids, lost_lanes.spans)
         lost_lanes.record_fragment(blanked_fragment, successors)
         is_remaining = pc.and_not(
@@ -119,6 +130,9 @@ def find_remaining_decisions(
     outdated_ids = set(rows["clip_id"].filter(rows["replaced"]).to_pylist())
     outdated_ids -= list_recut_ids(read_replaced(root).read_samples())
     remaining_footage = _RemainingFootage(remaining_rows, affected_sources, outdated_ids)
+
+    # The rewriter replays the decisions on the people as they were before any review. Its ``left`` holds the remaining
+    # lanes.
     people_rewriter = PeopleDecisionRewriter(
         revert_review(read_people(root)), lost_lanes, old_decisions, remaining_footage.has, names
     )
@@ -141,6 +155,8 @@ def find_remaining_decisions(
                 if decision.of == "person"
                 else remaining_footage.rewrite_decision(decision)
             )
+
+        # A split of people may take over the id of a removed split. Its own id then counts as removed.
         if rewritten is None or rewritten.id != decision.id or decision.undoes in removed_decision_ids:
             removed_decision_ids[decision.id] = None
         if rewritten is not None and decision.undoes not in removed_decision_ids:
@@ -245,6 +261,7 @@ class _RemainingFootage:
         if _get_source(place) not in self._affected_sources:
             yield place
         elif place.file:
+            # The video has been overwritten since the decision, so only the sample's id identifies the place.
             yield from [place] * (place.sample in self._remaining_ids)
         elif decision.action == "cut" and place.face is None and decision.id not in self._applied_cut_ids:
             return  # The cut has no face and no remaining sample, so nothing says whom it was meant to show.
@@ -259,6 +276,7 @@ class _RemainingFootage:
         elif self.has(place) or (
             decision.of == "stretch" and place.face is None and len(self._stretch_index.find_overlapping(place))
         ):
+            # The place stays. For a decision about a stretch without a face, any remaining stretch there is enough.
             if place.sample is None or place.sample in self._remaining_ids:
                 yield place
             elif place.face is not None or decision.action != "caption":

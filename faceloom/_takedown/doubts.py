@@ -60,7 +60,8 @@ def find_doubtful_tracks(
     A track that is doubtful for both reasons gets :data:`MAY_BE_PERSON_REASON`.
 
     Args:
-        recognised: The dataset's lanes that show the person, or may do so.
+        recognised: The dataset's lanes that show the person (``theirs``), that may do so (``doubtful``), and the table
+            of all its lanes (``people``).
         remaining_samples: The ledger rows of the samples that stay, with the column ``part``.
         earlier_keys: The receipt keys of earlier takedowns of the same people, which remember the tracks that had them
             in the crop.
@@ -69,6 +70,9 @@ def find_doubtful_tracks(
         pc.is_in(recognised.people["track"], get_track_ids(remaining_samples), skip_nulls=True)
     )
     remaining_tracks = set(remaining_lanes["track"].to_pylist())
+
+    # An earlier takedown has removed the person's lanes, so the overlap cannot be computed again. Its ``beside`` keys
+    # name the tracks that it found.
     in_crop_lanes = [*to_stored_lanes(remaining_lanes.filter(earlier_keys.among("beside", remaining_lanes["track"])))]
     in_crop_lanes += _iter_lanes_with_person_in_crop(root, recognised.theirs, remaining_lanes, remaining_samples)
     doubt_by_track = {

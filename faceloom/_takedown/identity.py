@@ -9,6 +9,10 @@ face detection). For cuts with another census, see :mod:`faceloom._takedown.othe
 
 The *ledger* is the table of per-clip results, and here holds the rows of all datasets. A *key* is a hash in the
 *receipt* of a takedown, by which removed footage is recognised later.
+
+``lane_name`` is made of the lane's source, start time and face box, and ``lane_start`` of its number within the shot
+and its start time in whole seconds. Both are null if a row's lane is unknown. ``mask_same_id(ids, mask)`` expands a
+mask to all rows that share an id with a row in it.
 """
 
 from collections.abc import Iterator
@@ -34,6 +38,9 @@ def find_track_id_collisions(ledger: pa.Table, rows: _Mask) -> _Mask:
     candidates = _select_traits(ledger, mask)
     is_chosen = rows[mask]
     differs = np.zeros(len(candidates), bool)
+
+    # A row differs in a trait if it has a value, some chosen row with its track id has one too, and no such row has the
+    # same.
     for trait in _TRAITS:
         has_trait = candidates[trait].is_valid().to_numpy()
         differs |= (
@@ -48,6 +55,8 @@ def find_track_id_collisions(ledger: pa.Table, rows: _Mask) -> _Mask:
 def find_same_tracks(ledger: pa.Table, rows: _Mask) -> _Mask:
     """Expand the mask ``rows`` to all rows of the same tracks, in every dataset, whatever their ids are there."""
     has_same_id = mask_same_id(get_track_ids(ledger), rows) & ~find_track_id_collisions(ledger, rows)
+
+    # Add the rows with the same lane name, and then narrow these down to those that also have the same file checksum.
     is_same_lane = mask_same_id(ledger["lane_name"], has_same_id & ledger["lane_name"].is_valid().to_numpy())
     is_same_lane[is_same_lane.copy()] = mask_same_id(
         _make_lane_file_names(ledger.filter(is_same_lane)), has_same_id[is_same_lane]

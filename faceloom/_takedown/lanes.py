@@ -6,6 +6,10 @@ row lists its *stretches*, which are time spans of one lane with one outcome.
 
 If a clip's own row is removed while other samples of it stay, the first of these becomes its *successor*, and the clip
 is known by the successor's id from then on.
+
+A removed stretch stays in the list with only its lane and time, and with the rule :data:`TAKEN_DOWN_RULE`. A row of a
+table of lanes is matched with a removed lane or stretch by :func:`is_span_covered`: they must have the same clip and
+lane number, and the row's midpoint must lie within the removed time span.
 """
 
 from collections import defaultdict
@@ -107,7 +111,9 @@ class LostLanes:
     def filter_people(self, people: pa.Table) -> pa.Table:
         """Return the rows of ``people.parquet`` that stay, without the removed people in their ``may_be`` lists.
 
-        If a clip gets a successor's id, its lanes get new ids too, so that they still find their embeddings.
+        That file assigns each lane to a ``person``, and lists in ``may_be`` the other people whom it may show. A lane's
+        id is derived from its clip's. So if a clip gets a successor's id, its lanes get new ids too, by which they
+        still find their embeddings.
         """
         people = self._filter_rows(people)
         has_successor = pc.is_in(people["clip_id"], pa.array(self._successors.values(), pa.string())).combine_chunks()

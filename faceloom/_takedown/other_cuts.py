@@ -100,7 +100,8 @@ class CrossCutMatcher:
 
         Args:
             kind: The kind of the marks to make and to match, such as :data:`PERSON_MARK`.
-            people: The lanes of each dataset, with their ``name``.
+            people: The lanes of each dataset, as rows of ``people.parquet``. The added column ``name`` is a key that a
+                lane has in every cut with the same census.
             is_chosen: A mask over the lanes of all datasets, in order.
 
         Returns:
@@ -221,6 +222,8 @@ def _grade_lanes(lanes: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
         # No lane was left out of this dataset, so a face that is not at its marked position must have moved.
         max_grade_by_column["seat"] = LIKELY_MATCH
     for column, max_grade in max_grade_by_column.items():
+        # A pair is a lane (``first``) and a mark (``second``) with the same value in the column, which overlap in time
+        # and, unless ``anywhere`` is set, in position. Pairs whose checksums are both known and differ are dropped.
         pairs = pair_lanes(lanes, marks, column, anywhere=column == "seat")
         checksums_agree = pc.equal(lanes["file"].take(pairs.first), marks["file"].take(pairs.second)).fill_null(True)
         pairs = pairs.select(np.asarray(checksums_agree, bool) & is_unmatched[pairs.second])
@@ -244,6 +247,9 @@ def _grade_pairs(lanes: pa.Table, marks: pa.Table, pairs: LaneOverlaps) -> _Grad
     mark_indices = pairs.second
     lane_s = compute_lane_durations_s(lanes)[lane_indices]
     mark_s = compute_lane_durations_s(marks)[mark_indices]
+
+    # For each pair, sum the seconds of its lane that any mark covers, and the seconds of its mark that are covered by
+    # lanes of the same person as its lane. No moment counts twice.
     marked_s = pairs.sum_seconds(lane_indices)
     same_person_s = pairs.sum_seconds(mark_indices, factorize(lanes["person"])[lane_indices])
     is_crossing = lanes["crossing"].to_numpy()[lane_indices] | marks["crossing"].to_numpy()[mark_indices]

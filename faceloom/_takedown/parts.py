@@ -68,12 +68,17 @@ class PartWriter:
         part = job[0]
         removed_ids = pa.array(job[1], pa.string())
         record = self.record
-        if part >= record.manifest.blocks:  # An unfinished run is adding this part.
+        if part >= record.manifest.blocks:
+            # An unfinished run is adding this part. The record has no hash for its fragment, and is marked as
+            # incomplete so that `read_fragment` expects none.
             record = record.model_copy(update={"complete": False})
         table, successors = prepare_track_removal(read_fragment(self.root, record, part), removed_ids, self.lanes)
         prepared = PreparedPart(
             table.select([name for name in ("clip_id", "stretches") if name in table.column_names]), successors
         )
+
+        # Collect the layers that have this part. "kept" and "encoded" become each layer's ``done``: the ``outcome`` of
+        # the rows that have a sample in its tar.
         stored_layers = [StoredLayer(self.root, BASE_LAYER, record, "kept", table, np.full(len(table), part))]
         for added_layer in (added_layer for added_layer, parts in self.layers if part in parts):
             table = read_fragment(self.root, added_layer, part)
@@ -84,7 +89,12 @@ class PartWriter:
         for layer in stored_layers:
             is_removed = pc.is_in(layer.rows["clip_id"], removed_ids).to_numpy()
             remaining_indices = np.flatnonzero(~is_removed)
+
+            # The fragment's metadata identifies what made the layer, and the new fragment keeps that.
             run_id = (layer.rows.schema.metadata or {}).get(b"run", b"").decode()
+
+            # Rewrite the tar only if it loses a sample. The base fragment is written even if it loses no row, because
+            # its stretches may have been blanked.
             if (pc.equal(layer.rows["outcome"], layer.done).to_numpy() & is_removed).any():
                 prepared.files[layer.name], prepared.ledger[layer.name] = layer.write_part(
                     self.out, part, remaining_indices, run_id

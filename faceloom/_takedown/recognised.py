@@ -9,6 +9,11 @@ time and position, which work in other builds (see :mod:`faceloom._takedown.othe
 
 The *ledger* is the table of per-clip results. It lists each clip's *stretches*, the time spans of one lane with one
 outcome. A *repack* is a dataset made of another's samples.
+
+A key of the kind ``lane`` names a lane of the removed person, and one of the kind ``doubtful`` a lane that may show
+them. Against the marks, each lane gets a *grade*: 0 if it meets none, then partial, likely (it mostly shows the marked
+face) and sure (it shows nobody else). The column ``sure`` says that a lane clearly shows the person whom it is assigned
+to.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -126,6 +131,7 @@ def recognise_people(
     was_doubtful = earlier_keys.among("doubtful", people["name"])
     is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
     if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
+        # The receipts have lanes but no marks, so they come from a released version.
         is_stand_in = _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
         is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
     is_doubtful |= _mask_linked_by_may_be(roots, people, is_named)
@@ -150,7 +156,8 @@ def _mask_linked_by_may_be(roots: Sequence[Path], people: pa.Table, is_named: _M
     """Return a mask of the lanes that list a requested person in ``may_be``.
 
     If any dataset clusters people strictly, the mask also has the lanes of everybody who is in the ``may_be`` of all
-    lanes of a requested person.
+    lanes of a requested person. With the setting ``people.strict``, only a sure match joins the faces of two sources, so
+    one person may have many ids.
 
     Args:
         people: The lanes of all datasets.
@@ -282,6 +289,9 @@ def _read_people_views(root: Path) -> list[pa.Table]:
     """
     record = DatasetRecord.load(root)
     stored_people = read_people(root)
+
+    # The table stores the checksum of the dataset for which it was made, and that checksum changes when clips are added
+    # or removed. ``in_work`` returns another record if an unfinished run is adding clips.
     is_current = get_base_checksum(stored_people) == record.checksum and record.in_work(root) is record
     views = [apply_people_decisions(stored_people, read_decisions(root))]
     if has_face_embeddings(record) and not record.repacked and not is_current:

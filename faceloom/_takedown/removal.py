@@ -16,6 +16,13 @@ Terms:
 - A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *still* is a single image
   of a person for training.
 - A *repack* is a dataset made of another's samples.
+- A *replaced* row no longer counts, because its clip was processed again or left the manifest (it is *unlisted*). A
+  *restored* row was replaced, but counts again.
+- The *survey* says which blocks are ``committed`` (have a fragment), which were ``rewritten`` by earlier takedowns, and
+  which files can be trusted without reading them. A ``thorough`` one trusts none.
+
+Removing rows changes the record's checksum, by which layers, some tables and training runs identify their dataset. The
+record therefore keeps its earlier checksums in ``continues``, so that what was made from unchanged parts stays valid.
 """
 
 import os
@@ -332,6 +339,9 @@ class _DatasetRemoval:
         :func:`remove_clips` describes the arguments.
         """
         record = self._record
+
+        # ``may_lag`` also accepts a layer that was made from an earlier version of the dataset. A layer's ``base`` is
+        # the checksum of that version.
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
         changes_by_layer = self._write_parts(layers)
         update = {
@@ -380,6 +390,9 @@ class _DatasetRemoval:
     def _make_fields_for_readers(self, withheld: Sequence[StoredLane]) -> dict[str, object]:
         """Return the fields of the new record by which a reader that started before the takedown, such as a training
         run, continues.
+
+        ``grown_from`` maps the checksum that such a reader knows to the number of blocks that it may keep reading. The
+        new entry of ``removals`` tells it how the parts were rewritten, and which further samples to skip.
 
         Args:
             withheld: The lanes whose samples stay, but must be skipped by such a reader.
@@ -437,6 +450,8 @@ class _DatasetRemoval:
 
     def _update_summary(self, manifest: ManifestSummary) -> ManifestSummary:
         """Return a summary of the manifest that has, for each committed block, the number of clips that stay."""
+        # The row of a further sample, which names its clip in ``of_clip``, is no clip of the manifest. In a repack,
+        # every row counts.
         manifest_rows = self._rows
         if not self._record.repacked:
             manifest_rows = manifest_rows.filter(pc.is_null(manifest_rows["of_clip"]))
@@ -447,6 +462,9 @@ class _DatasetRemoval:
             num_remaining[block] = (
                 manifest.block_rows(block) - int(num_removed[block]) + self._num_successors.get(block, 0)
             )
+
+        # Pass all blocks as those of earlier manifests, for which the summary stores a size each. The 0 says that there
+        # are no other clips.
         return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(num_remaining))
 
     def _list_remaining_licences(self, record: DatasetRecord) -> tuple[str, ...]:
@@ -497,6 +515,8 @@ class _DatasetRemoval:
 
         # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.
         for name in sorted(file_names(self._root) | {DECISIONS_NAME}):
+            # Each kind of file that Faceloom knows says in `takedown` how it loses clips. If that is not a function,
+            # there is nothing to do here. Any other name is treated as a folder of the user's tables.
             erase = erase_rows if (kind := find_file_kind(name)) is None else kind.takedown
             if callable(erase):
                 erase(erasure, name)

@@ -47,6 +47,10 @@ def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
     - ``path_now``: the present path of the source, which may have moved.
     - ``replaced``: whether the row no longer counts, because its clip was processed again or left the input list.
     - ``lane_name`` and ``lane_start``: traits by which the row's track is recognised in other datasets.
+
+    Args:
+        survey: The state of the dataset's files. Its ``committed`` blocks have a fragment. The ``unchanged`` ones among
+            them are trusted, because the time at which their fragment changed shows that nobody has restored it.
     """
     root = survey.root
     remedy = f"see what is damaged: faceloom verify {quote_path(survey.root)}"
@@ -77,7 +81,8 @@ def _add_lane_columns(root: Path, ledger: pa.Table) -> pa.Table:
     """Return ``ledger`` with the columns ``lane_name`` and ``lane_start``, which are null if a row's track has no known
     lane.
 
-    ``lane_start`` joins the lane's number and its start time, rounded to the nearest second.
+    ``lane_start`` joins the lane's number and its start time, rounded to the nearest second. ``lane_name`` is made
+    of its source, start time and face box. Both come from ``people.parquet``, which has a row for each lane.
     """
     people = read_people(root, ["dataset", "source_key", "lane", "t0_s", "face", "track"])
     starts = join_columns(with_columns(people, t0_s=pc.round(people["t0_s"])), "lane", "t0_s")
@@ -95,7 +100,8 @@ def add_stored_checksums(
 
     Args:
         dataset_index: The value of ``root`` in the rows of the surveyed dataset. Other rows do not change.
-        parts: The blocks to fill in. Those that already have a checksum in the ledger are skipped.
+        parts: The blocks to fill in. Those that already have a checksum in the ledger are skipped, as are those
+            without an analysis.
     """
     checksums = ledger["file_checksum"]
     in_dataset = pc.equal(ledger["root"], dataset_index)

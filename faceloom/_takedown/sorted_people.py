@@ -10,6 +10,13 @@ the same person instead. A merge or split that loses one whole side is removed, 
 the clustering had found them that way.
 
 Within this module, a person is an index into ``PeopleEditor.ids``, and a lane is a row index of the table of people.
+The editor's ``person`` is the person of each lane after the decisions so far, ``found_person`` the one before any
+decision, and ``listed`` each person's name in the user's list of clips. A *mark* follows a person through later merges
+and splits: its ``person`` is whom it means now, and its ``lanes`` are those that they had when it was made.
+
+A decision's ``places`` and ``others`` are its two sides. In a merge, the person at ``places`` absorbs the one at
+``others``. A split moves the lanes at ``places`` from the person at ``others`` to a new person. ``text`` is the name
+that a ``name`` decision gives.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -98,11 +105,16 @@ class PeopleDecisionRewriter:
             return self._rewritten[decision.id]
         if decision.text and normalise_person_name(decision.text) in self._removed_names:
             return None
+
+        # A decision has no mark if the table had nobody at its places. It then just keeps the places that stay.
         if (mark := self._mark_by_decision.get(decision.id)) is None:
             return _replace_places(decision, places=tuple(filter(self._is_remaining, decision.places)))
         person_lanes = self._editor.get_person_lanes(mark.person)
         if self._lane_stays[mark.lanes].all() and all(map(self._is_remaining, decision.places)):
             return decision
+
+        # Anchor the decision in the remaining lanes that it meant and that still belong to its person, or else in any
+        # remaining lanes of that person.
         meant_lanes = self._filter_remaining(np.intersect1d(mark.lanes, person_lanes))
         return _replace_places(
             decision, places=self._choose_anchors(decision.places, meant_lanes if len(meant_lanes) else person_lanes)
@@ -156,6 +168,8 @@ class PeopleDecisionRewriter:
                     )
                 )
 
+        # ``chosen`` says whose samples may reach exports and training. Correct it if the remaining decisions give
+        # another result than all decisions did.
         is_chosen = np.array(self._editor.list_chosen_flags(), bool)[person_by_lane]
         if has_person_choice(self._unreviewed_people) and not np.array_equal(is_chosen, people["chosen"].to_numpy()):
             people = mark_chosen_people(people, people["person"].filter(is_chosen).unique())

@@ -52,6 +52,8 @@ class TakedownSurvey:
         self._fragment_times = _read_part_times(root / LEDGER_FOLDER)
         self.committed = set(self._fragment_times)
         self.thorough = thorough or not record_time or not self._is_large()
+
+        # The record's ``ledger`` has one hash for each block that existed when the last run was completed.
         num_listed_parts = len(self.record.ledger)
         self.unchanged = {
             part
@@ -73,8 +75,12 @@ class TakedownSurvey:
         if receipts and any(file.startswith(f"{ANALYSIS_FOLDER}/") for file in receipts[-1].files):
             self._cleaned_time = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
 
+        # The first of the analysis folders holds the records, and each further one a table.
         self.records = _read_part_times(root / ANALYSIS_FOLDER, ".json")
         self.tables = {folder.name: _read_part_times(folder) for folder in list_analysis_folders(root)[1:]}
+
+        # Find the latest change to each block's analysis. The table of export checksums is ignored, because it is
+        # always written after the block's fragment.
         newest_analysis_times = dict(self.records)
         for part, time in (
             part_and_time for name in self.tables.keys() - {EXPORT_TABLE} for part_and_time in self.tables[name].items()
@@ -96,11 +102,16 @@ class TakedownSurvey:
 
         The set is empty for a folder about which nothing is known.
         """
+        # ``shards repack`` and ``faceloom apply`` (which sets ``redecided_from``) copy the signatures (fingerprints of
+        # the clips) under the part numbers of the original dataset, so they need not match this dataset's fragments.
         is_copied = self.record.repacked or "redecided_from" in self.record.config
         if folder == _TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
             return self._find_parts_written_in_order(_read_part_times(self.root / folder))
         if folder == CAPTIONS_FOLDER:
             return self._parts_without_stray_captions
+
+        # Measures are columns that are added to a finished dataset, so their files are newer than the fragments as a
+        # rule. Their change times are not checked.
         return set(self.unchanged) if folder == MEASURES_FOLDER else set()
 
     @cached_property

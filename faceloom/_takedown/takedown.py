@@ -14,6 +14,11 @@ Other terms:
   footage in another file.
 - The *analysis* holds the shots, faces and landmarks that curation has stored. The *catalogue* is a cache of the
   dataset's small tables.
+- A *replaced* row no longer counts, because its clip was processed again or left the input list.
+- A *gap* is footage that could not be searched for the person. A *still* is a single image of a person for training.
+- A dataset's *survey* says which of its files can be trusted without reading them. The *selection* holds the ledger
+  rows of all datasets, with the reason for removing each in ``why``, which is empty for a row that stays.
+- A *mark* is a key with the time and position of a removed lane, by which the *matcher* finds that face in other cuts.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -158,6 +163,8 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
 
     # Choose what the request names, and then the same tracks in other cuts, their copies, and the replaced rows.
     selection = TakedownSelection(ledger, taken_before)
+
+    # ``in_work`` returns the record of an unfinished run that is adding clips, if there is one.
     finished_flags = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
     # Also continue earlier takedowns of the same people. A user who decides on a doubtful track adds it to a request
     # whose person may have been removed by now.
@@ -172,6 +179,8 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     people, known_persons = recognise_people(
         roots, request.persons, selection.find_listed_tracks(request.persons), earlier_keys, taken_down_tracks, matcher
     )
+
+    # A row keeps the first reason that it gets, so the order of these steps matters.
     missing = selection.add_named(
         request, known_persons | {name for name, person_receipts in receipts_by_person.items() if person_receipts}
     )
@@ -194,11 +203,15 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     keys = selection.collect_keys(request).union(
         selection.collect_content_keys(surveys), taken_before.keys, *(recognised.keys for recognised in people)
     )
+
+    # Add the marks. A ``beside`` key remembers a track whose crop may include the person, which cannot be worked out
+    # again once their lanes are gone.
     keys |= matcher.keys | {
         key_of("beside", doubt.track.name) for doubt in chain(*doubts_by_dataset) if doubt.why == IN_CROP_REASON
     }
 
     # Describe what each dataset loses.
+    # The cache has room for this takedown's keys, and for these together with one dataset's earlier keys.
     get_affected_rows = lru_cache(2)(selection.get_affected_source_rows)
     findings_by_dataset = []
     for dataset_index, (root, survey, remaining_rows) in enumerate(
@@ -212,6 +225,9 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
         dataset_removed_rows = removed_rows.filter(in_dataset)
         lanes = tuple(people[dataset_index].lanes_to_remove)
         doubts = doubts_by_dataset[dataset_index]
+
+        # Disable the keys of track ids that mean another track, which stays, in this dataset. ``drops`` are new review
+        # decisions that keep the doubtful tracks out of exports and training.
         dataset_keys = spare_colliding_tracks(keys, remaining_rows)
         drops = [doubt.drop for doubt in doubts if doubt.drop]
         taken_down = KeptOut(dataset_keys | dataset_earlier_keys)
@@ -298,6 +314,8 @@ def _add_recovered_content_keys(
 ) -> KeptOut:
     """Return the keys of earlier takedowns, plus the content keys that the receipts of released versions lack.
 
+    Content keys identify a video by its checksum. A receipt of a released version has None in ``complete``.
+
     Nothing is added if a licence was taken down: ``sources.parquet`` does not say why a source was removed, and such
     footage may come back with another licence.
 
@@ -342,6 +360,7 @@ def _choose_tracks_and_people(
     for dataset_index, (root, recognised) in enumerate(zip(roots, people, strict=True)):
         selection.add_lanes(dataset_index, find_lane_row_ids(root, recognised.theirs), recognised.lanes_to_remove)
         if request.tracks and root not in derived:
+            # A reviewer's cut may have renamed a requested sample. Choose the present samples of its lane too.
             selection.add_tracks(find_recut_sample_ids(root, request.tracks, of_lane=True), dataset_index)
     if request.same_person:
         relations = [read_relations(survey.root, survey.record) for survey in surveys if survey.root not in derived]
@@ -378,6 +397,8 @@ def _choose_tracks_in_other_cuts(
     chosen_tracks = [selection.list_tracks(dataset_index, why) for dataset_index in range(len(roots))]
     if not any(map(len, chosen_tracks)) and not matcher.needs_search(TRACK_MARK):
         return list(people)
+
+    # ``recognised.people`` holds all lanes of a dataset, but is empty if there was no person to search for.
     tables = [
         recognised.people or add_lane_names(read_people(root)) for root, recognised in zip(roots, people, strict=True)
     ]
@@ -387,6 +408,8 @@ def _choose_tracks_in_other_cuts(
             for table, dataset_tracks in zip(tables, chosen_tracks, strict=True)
         ]
     )
+
+    # A lane's grade is 0 if it meets no mark, and :data:`SURE_MATCH` if it shows a marked face and nobody else.
     grades = split_by_tables(tables, matcher.mark_and_match(TRACK_MARK, tables, is_chosen))
     updated_people = []
     for dataset_index, (recognised, table, dataset_grades) in enumerate(zip(people, tables, grades, strict=True)):
@@ -453,6 +476,8 @@ def _find_analysis_to_remove(
         dataset_earlier_keys: The keys of all receipts that the dataset already has.
         get_affected_rows: A cached :meth:`TakedownSelection.get_affected_source_rows`.
     """
+    # ``records`` has the blocks with an analysis, and ``uncleaned`` those whose analysis may still hold a source that
+    # an earlier takedown has affected.
     if not survey.records:
         return {}
     affected_clips = group_clips_by_block(get_affected_rows(keys).filter(in_dataset))
@@ -548,7 +573,13 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             receipt = receipt.model_copy(update={"when": later_time.strftime(_TIME_FORMAT)})
 
         remove_strays(dataset_findings.root, dataset_findings.survey)
+
+        # There are three cases that need a receipt. The dataset loses rows or lanes, or has tracks to withhold. Or it
+        # loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the footage out
+        # of later runs.
         if dataset_findings.changes:
+            # A lane that may be the person's loses the embedding of a second face in it. Readers that have already
+            # started skip all doubtful tracks, including those that only have the person in their crop.
             doubtful_lanes = [doubt.lane for doubt in dataset_findings.doubts if doubt.why == MAY_BE_PERSON_REASON]
             withheld_lanes = [doubt.lane for doubt in dataset_findings.doubts]
             receipt = remove_clips(
@@ -608,6 +639,8 @@ def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
             ]
         )
         if any(name.startswith("measure_") for name in table_names):
+            # Measures are columns that were added to the finished dataset. The function does the work in this process,
+            # instead of on a cluster.
             catalogue_measures(root, lambda store, volumes, _: map(store, volumes))
     except (UserError, OSError) as error:
         logger.warning("the catalogue of %s was not updated, which only costs time: %s", root, error)

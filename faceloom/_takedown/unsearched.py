@@ -53,8 +53,9 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
     damaged or before their faces were compared, and unread photos.
 
     Args:
-        remaining_rows: The ledger rows that stay.
-        people: All lanes of the dataset.
+        remaining_rows: The ledger rows that stay. Their column ``replaced`` marks those that no longer count, because
+            the clip was processed again or left the input list.
+        people: All lanes of the dataset whose faces were compared, as rows of ``people.parquet``.
         finished: Whether the dataset's latest run is complete.
     """
     if not finished:
@@ -93,6 +94,8 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
         warning = "the person was not searched for in clips of {} that were rejected before any face was compared"
         yield _make_gap(warning, unseen_rows, "source")
 
+    # In ``sources.parquet``, a row with ``unread_photos`` names footage whose photos were not read because the build
+    # had no ``--stills``. Its ``size`` is their number.
     for row in read_sources(root).filter(pc.field("unread_photos").is_valid()).to_pylist():
         photos = f"{pluralize(row['size'], 'photo')} in {row['unread_photos']}"
         yield SearchGap(
@@ -123,6 +126,8 @@ def find_alias_gaps(remaining_rows: pa.Table, new_keys: KeptOut, dataset_keys: K
         new_keys: The keys of this takedown.
         dataset_keys: All keys that this dataset has or gets. If they know the video under its name here, it is no gap.
     """
+    # A ``partial`` key holds the checksum of a video that loses only a part. The other keys say which part that is only
+    # under the names that the video had there.
     if new_keys.knows("partial") and len(
         rows := find_aliased_rows(
             find_aliased_rows(remaining_rows.filter(mask_kept(remaining_rows)), new_keys), dataset_keys

@@ -76,6 +76,7 @@ def plan_withholding(
     now = datetime.now(UTC).isoformat(timespec="seconds")
 
     def add_drop_if_needed(doubt_status: _DoubtStatus) -> DoubtfulTrack:
+        # Do not drop an earlier takedown's track again if the user has restored only some of its samples.
         is_partly_answered = doubt_status.asked is not None and not doubt_status.is_answered and not is_new
         if doubt_status.is_out or is_partly_answered or not doubt_status.places:
             return doubt_status.doubt
@@ -99,6 +100,9 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
     decisions = read_decisions(root)
     replaced = read_replaced(root)
     index = FaceSpanIndex(samples)
+
+    # Apply the decisions that were not undone to the samples, to learn which are withheld now. None stands for the
+    # table of people, without which a decision about a person applies only to its own places.
     withheld_rows = (
         DecisionResolver(samples, None, restored=replaced.restored).resolve(list_active_decisions(decisions)).withheld
     )
@@ -108,6 +112,9 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
         if decision.rule == TAKEDOWN_DOUBT_RULE
         for place in decision.places
     )
+
+    # Drops that were undone count here too, because they show that the user was asked. A later drop overwrites an
+    # earlier one.
     drop_time_by_row = {
         row: drop_time for drop_time, place in earlier_drops for row in index.find_overlapping(place).tolist()
     }
@@ -121,6 +128,10 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
         # somebody else by now.
         for row in (row for row in rows if not is_replaced[row]):
             (sample,) = samples.slice(row, 1).to_pylist()
+
+            # Name a sample by its id if it has no time, as in a repacked dataset, or if it was replaced and then
+            # restored, because it then shares only its source's name with the present footage. Otherwise name the whole
+            # lane, or the sample's own time span if the lane's does not match it.
             if sample["t0_s"] is None or sample["clip_id"] in replaced.restored:
                 places[FaceSpan(dataset=sample["dataset"], source=sample["source_key"], sample=sample["clip_id"])] = (
                     None

@@ -14,6 +14,8 @@ def find_oversized_tars(root: Path) -> list[str]:
     """
     base = DatasetRecord.load(root)
     sizes = file_sizes(root / SHARD_FOLDER)
+
+    # ``may_lag`` also accepts a layer that was made from an earlier version of the dataset.
     layers = (LayerRecord.load(root, name, base, may_lag=True) for name in layer_names(root))
     listed_tars = (*base.shards, *(tar for layer in layers for tar in layer.shards))
     return [tar.file for tar in listed_tars if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes]

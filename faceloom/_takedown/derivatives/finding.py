@@ -9,6 +9,10 @@ A *takedown* removes footage or a person from a dataset and from its *derivative
 
 A second cut also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
 if the origin can no longer be found. A *block* is a group of clips that were committed together.
+
+An entry stores the derivative's absolute ``path``, and unless either is remote, also its path ``relative`` to the
+dataset. If it points to a complete dataset, ``dataset_id`` is that one's lasting id (``record._id``), which reveals
+when another dataset has taken its place. An entry's ``name`` is that of its file.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -79,6 +83,9 @@ class LocatedDerivative:
         """Return the dataset that this export really belongs to, if ``origin`` is only a copy of that. Otherwise return
         None.
         """
+        # Only an export's entry has an ``owner``. It is the path from the export to its dataset, or the dataset's
+        # absolute path if either is remote. A copy of the dataset has the same entry, which still leads to the real
+        # one.
         if (owner_path := self.entry.owner) is None:
             return None
         with suppress(UserError, OSError):
@@ -113,6 +120,7 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
             locate_derivative(root, record, entry, () if entry.dataset_id in (None, record._id) else named)
         )
 
+    # ``through`` is None for the dataset's own derivatives, so these are always yielded.
     located_names = {derivative.entry.name for derivative in derivatives if not derivative.problem}
     for derivative in (derivative for derivative in derivatives if derivative.entry.through not in located_names):
         is_orphan = derivative.entry.through and not (derivative.is_dataset or derivative.problem)
@@ -194,6 +202,7 @@ def find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:
     """Yield the path of the held-out (validation) half that was split off when the repack ``root`` was made, if it is
     still there.
     """
+    # A repack that holds out some people writes them to a sibling folder, and records the same settings in both.
     repack_settings = record.config.get("repacked_from", {})
     if repack_settings.get("hold_out_people") is not None:
         held_out_path = resolve(root).with_name(resolve(root).name + HELD_OUT_SUFFIX)
@@ -257,6 +266,8 @@ def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: Dataset
     """
     if resolve(path) == resolve(root):  # A second cut has taken the place of its origin.
         return False
+
+    # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
     if entry.kind == "export":
         return read_record(path)._is_from_dataset(record) or entry.through is not None
     if entry.kind == "evaluation":

@@ -6,6 +6,17 @@ samples). Starting from the folders that the user has named, these entries are f
 
 A backup of a dataset has the same id and entries as the dataset itself, so several datasets may claim one export. The
 export must follow only one of them, or it could lose clips that an older backup lacks.
+
+A located derivative has these attributes:
+
+- ``origin`` is the dataset that has its entry.
+- ``problem`` says why a takedown cannot clean it, and is otherwise empty. ``is_gone`` says that it was not found.
+- ``is_ahead`` marks an export with blocks of clips that this dataset lacks. Cleaning it would remove all these clips.
+- ``is_upstream`` marks an earlier build that the dataset has reused, and whatever was made from that build. The latter
+  has the name of the build's entry in ``entry.through``.
+
+An *evaluation* is a derivative that holds copies of samples. A repack's *held-out half* is the validation dataset that
+was split off when it was made.
 """
 
 from collections.abc import Sequence
@@ -38,14 +49,15 @@ class TakedownReach:
     Args:
         named: The datasets, exports and runs that the user has named. A repack includes its held-out half, and a
             build's dataset includes the export beside it.
-        everywhere: Also reach the datasets, exports and runs that were made from these datasets. Evaluations, and
-            derivatives with a ``problem``, are still not reached.
+        everywhere: Also reach the datasets, exports and runs that were made from these datasets. Evaluations,
+            upstream datasets, and derivatives with a ``problem`` are still not reached.
 
     Raises:
         UserError: If a named dataset cannot be read, or if an export or run is named without its dataset.
     """
 
     def __init__(self, named: Sequence[Path], *, everywhere: bool) -> None:
+        # The kind is ``export`` or ``run``, or None for any other folder, which is taken for a dataset.
         kinds = {folder: find_folder_kind(folder) for folder in named}
         self.datasets = [folder for folder in named if kinds[folder] is None]
         """The datasets to search, starting with the named ones."""
@@ -148,6 +160,9 @@ class TakedownReach:
             if resolve(root) in visited_paths:
                 continue
             visited_paths.add(resolve(root))
+
+            # The export beside a searched dataset counts as named. An export that is ahead is cleaned only if it is
+            # named.
             own_exports = list(find_own_export(root, self._load_record(root)))
             self._named_paths.update(resolve(derivative.path) for derivative in own_exports if root in self.datasets)
             for derivative in (*own_exports, *find_derivatives(root, self._load_record(root), named_datasets)):
@@ -169,6 +184,9 @@ class TakedownReach:
                             derivative,
                         )
                     )
+
+                # Always follow a derived dataset's entries, so that its derivatives can be reported. It is searched
+                # only with ``everywhere``, and only if the dataset that it was made from is searched too.
                 pending_datasets.append(derivative.path)
                 if (
                     self._everywhere

@@ -52,6 +52,8 @@ class TrainingRunSamples:
 
     def had_removed(self, record: DatasetRecord, receipts: Sequence[Receipt]) -> bool:
         """Return whether the run is known to have used a sample that the takedown of one of ``receipts`` has removed."""
+        # Each takedown changes the dataset's checksum. Its receipt and its entry in ``record.removals``, which lists
+        # the removed samples, both have the checksum from before it in ``base``.
         base_checksums = {receipt.base for receipt in receipts}
         removed_hashes = list_removed_hashes(removal for removal in record.removals if removal.base in base_checksums)
         return self.samples is not None and bool(np.isin(removed_hashes, self.samples).any())
@@ -64,7 +66,10 @@ def find_run_samples(run: Path, root: Path, record: DatasetRecord) -> TrainingRu
     Errors from :func:`read_uses` are passed on if the run's records cannot be read.
     """
     state_ids = list_state_ids(record)
-    # Also count data of which nothing is known, because it may have been repacked from this dataset.
+    # A use is the run's training or validation data from one dataset. It concerns this dataset if its ``states``, which
+    # identify its dataset and those that this was repacked from, include a state that this dataset has had, or if the
+    # first of the folders in which its dataset may be is ``root``. Also count data of which nothing is known, because
+    # it may have been repacked from this dataset.
     uses = [
         use
         for use in read_uses(run, [root])
@@ -88,6 +93,8 @@ def list_removed_sample_files(folder: Path, record: DatasetRecord, removed_rows:
         record: The dataset's record, which lists the earlier removals.
         removed_rows: The ledger rows that are removed now.
     """
+    # ``is_removed`` would also be true of the doubtful samples, which stay in the dataset but may show the removed
+    # person, so leave those out.
     earlier_removals = TakedownGaps([removal.model_copy(update={"doubtful": ()}) for removal in record.removals])
     removed_ids = set(removed_rows["clip_id"].to_pylist())
 

@@ -10,6 +10,15 @@ A receipt is marked as complete if none of the following is left:
 - Folders with *unexplained* files, which no row accounts for.
 - *Gaps*: footage that could not be searched for the person, and that the user has not checked by hand.
 - *Doubtful* tracks: samples of one face in one shot that stay, but may show the person.
+
+The *reach* says which ``datasets`` are searched, lists all their derivatives in ``made``, and tells with ``covers``
+whether one is cleaned. A derivative's attribute ``origin`` is the dataset that has recorded it, which is not the same
+as the kind "origin". Its ``problem`` says why it cannot be cleaned, and is otherwise empty. It ``is_upstream`` if it is
+an earlier build that was reused, or was made from one.
+
+A dataset's findings have ``changes`` if it loses rows or faces, or has doubtful tracks to withhold. ``findings.done``
+holds the receipts of earlier runs of the same request, and a request's ``digest`` is the hash by which these are
+recognised. An empty request is false, and stands for everything that was ever taken down from the named datasets.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -72,6 +81,8 @@ class TakedownPlan:
         self.outputs = self._list_outputs()
         """The files to clean after the datasets: the outputs of each dataset's build, and its other reached exports."""
         self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
+
+        # With ``checked``, the keys of all present gaps count as checked, and are recorded as such in the receipts.
         self._checked_keys = {
             dataset_findings.root: {key for gap in dataset_findings._gaps for key in gap.keys if checked}
             for dataset_findings in self.findings.found
@@ -163,6 +174,8 @@ class TakedownPlan:
             for outputs in self.outputs:
                 leases.enter_context(outputs.lease_export())
             self._reach.record_new_locations()
+
+            # Add the missing links between each dataset, its repacks and the training runs on them.
             for root in self._found_by_dataset:
                 adopt_derivatives(root)
             try:
@@ -197,6 +210,8 @@ class TakedownPlan:
         """
         outputs = [BuildOutputs.from_dataset(root) for root in self._reach.datasets]
         exports = (export for export in filter(self._reach.covers, self._reach.made) if export.entry.kind == "export")
+
+        # Several copies of a dataset may have recorded one export. It follows the one with the lowest rank.
         for export in sorted(exports, key=self._reach.rank):
             listed_exports = (resolve(output.export) for output in outputs if output.export is not None)
             if resolve(export.path) not in listed_exports:
@@ -276,6 +291,8 @@ class TakedownPlan:
         receipts.
         """
         receipts = self._list_receipts(dataset_findings.root) if dataset_findings._gaps else []
+
+        # An earlier check counts only if no continued receipt has the same gap unchecked.
         unchecked_keys = {key for receipt in receipts for key in set(receipt.unsearched).difference(receipt.checked)}
         checked_keys = {key for receipt in receipts for key in receipt.checked} - unchecked_keys | self._checked_keys[
             dataset_findings.root
@@ -295,10 +312,13 @@ class TakedownPlan:
 
     def _may_hold_footage(self, derivative: LocatedDerivative) -> bool:
         """Return whether a derivative that the takedown does not reach may still hold the removed footage."""
+        # There are no findings if the derivative's dataset is not searched now. The derivative is then judged by
+        # whether that dataset still needs the takedown.
         dataset_findings = self._found_by_dataset.get(derivative.origin)
         if derivative.entry.kind == "run":
             if dataset_findings is None:
                 return not self._is_clean(derivative.origin)
+            # Only validation videos count. A run's weights are reported in `runs`, but are not treated as footage.
             return derivative in self.runs and bool(derivative.problem or self._list_removed_videos(derivative))
         if derivative.problem:
             return True
@@ -316,6 +336,9 @@ class TakedownPlan:
         # takedown.
         if not self._is_clean(derivative.origin) if dataset_findings is None else dataset_findings.changes:
             return True
+
+        # The export records the checksum that its dataset had, and the number of the dataset's receipts that it has
+        # applied.
         record = read_record(derivative.path)
         is_current = record.dataset == self._load_record(derivative.origin).checksum
         return not is_current and record.takedowns < len(read_receipts(derivative.origin))
@@ -330,6 +353,9 @@ class TakedownPlan:
             receipts = self._list_receipts(root)
             if any(receipt.left.keys() - {"derivatives"} for receipt in receipts):
                 return False
+
+            # A receipt of the same request is enough if the request finds nothing new to remove. Otherwise the dataset
+            # must have all the keys.
             has_same_request = bool(self._request) and any(
                 receipt.request == self._request.digest for receipt in receipts
             )
