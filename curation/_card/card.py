@@ -10,7 +10,10 @@ datasets have equal cards. Its last line is a hash of the rest, which reveals wh
 - A *track* is one person's samples in one shot, and a *stretch* is a time span of one person with one outcome.
 - A *rule* is a filter with a threshold. A *source* in the card is the name of an input dataset.
 - *Left-out* samples are in the tars but are not used for training, for example because a reviewer dropped them.
-- A *repacked* dataset is a copy with selected samples of another one.
+- A *repacked* dataset is a copy with selected samples of another one. Its ledger has no stretches.
+- A *replaced* row no longer counts, because its clip was processed again or left the input list.
+- The *base layer* is the tars that curation writes. The *catalogue* caches the ledger in *volumes* of many blocks.
+- A *spot check* is a manual review of a random draw of samples.
 """
 
 import hashlib
@@ -93,6 +96,9 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     record = record or DatasetRecord.load_complete(root)
     try:
         fields = _read_stored_fields(root, record)
+
+        # For a large dataset, this may run as a Ray task that reserves the memory. ``root`` is passed as the last
+        # argument.
         description = offload_if_large(partial(_render_description, record, people), root, record, _BYTES_PER_SAMPLE)
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(root)}") from None
@@ -141,6 +147,9 @@ def _write_unless_edited(
     try:
         old_content = read_bytes(path) if path.exists() else b""
         new_content = append_hash(text.encode())
+
+        # The hash line has a fixed length. The file is unedited if cutting that line off and computing it again gives
+        # the same bytes.
         if old_content and old_content != append_hash(old_content[: -len(append_hash(b""))]):
             logger.warning("%s has your own text and was not updated; %s", path, remedy)
             return False
@@ -253,6 +262,8 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
 
+    # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
+    # training leaves out.
     left_out = read_left_out(root, parts, read_barred(root, parts, replaced_rows), replaced_rows)
     yield from _describe_training_data(root, record, left_out)
     yield from describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))
@@ -321,6 +332,9 @@ def _count_outcomes(
     source_counts: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     rule_counts: Counter[tuple[str, str]] = Counter()
     seen_clip_ids: set[str] = set()
+
+    # The added column ``saved`` marks a clip's own row if a further window of the clip is kept, and ``further`` marks
+    # the row of any further window.
     for table in ledger:
         table = table.append_column(
             "saved", pa.repeat(False, len(table)) if record.repacked else _find_clips_with_kept_windows(table)
@@ -357,6 +371,9 @@ def _sum_rejected(ledger: pa.Table) -> list[dict[str, Any]]:
         return []
     stretches = pc.list_flatten(ledger["stretches"])
     columns = {name: pc.struct_field(stretches, name) for name in ("rule", "threshold", "t0_s", "t1_s")}
+
+    # The rule ``no_face`` is shown as ``face_lost`` if the stretch has a face box. Stretches without a rule or a
+    # threshold are dropped.
     table = pa.table(
         columns | {"rule": to_display_rules(columns["rule"], pc.struct_field(stretches, "face"))}
     ).drop_null()
@@ -431,6 +448,7 @@ def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Tabl
         yield from lines
         yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack --scope training`.\n"
     elif record._has_labels:
+        # The dataset descends from a repack for training, which stores captions and people in the tars.
         yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"
 
 

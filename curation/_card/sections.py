@@ -46,6 +46,8 @@ def declare_licence(licences: Iterable[str]) -> str:
 def describe_sources(sources: Mapping[tuple[str, str], Counter[str]], counted: Sequence[str]) -> Iterator[str]:
     """Yield the section on sources and licences, with the sources that have the most samples first.
 
+    A source is an input dataset. At most :data:`MAX_LISTED_SOURCES` are listed, but the row of totals covers all.
+
     Args:
         sources: Counts by source name and licence, both already escaped for Markdown. They must include ``samples``.
         counted: The names of the counts to show as columns.
@@ -124,4 +126,6 @@ def escape_cell(value: object) -> str:
     An empty value becomes ``unknown``.
     """
     line = "".join(character if character.isprintable() else " " for character in str(value or "unknown"))
+
+    # Put a backslash before each special character. An underscore within a word is not markup, and stays as it is.
     return re.sub(r"[\\`*\[\]<>|&~$:]|\b_|_\b", r"\\\g<0>", line)

@@ -4,8 +4,11 @@ Terms:
 
 - A *block* is a group of consecutive clips whose results are written together. Its number is called its *part*.
 - The *manifest* lists the input clips. The *ledger* is the table of per-clip results, with one *fragment* per block.
-- A block's *remains* are what can still be read about it from undamaged files.
-- A row is *replaced* if its clip was later curated again, in a newer *revision*.
+- A block's *remains* are what can still be read about it from undamaged files. Their ``rows`` are its fragment,
+  or None if that is lost. ``sampled`` holds the known ids of its samples, and ``samples`` all their ids, or None if not
+  all are known. ``ids`` holds the known ids of its rows. ``sources`` and ``checksums`` map some clip ids to the key and
+  the checksum of their source video.
+- A row is *replaced* if its clip was later curated again, in a newer *revision*. A *restored* row counts again.
 - A *takedown* is the removal of a person or a video from the dataset.
 """
 
@@ -65,6 +68,9 @@ class DamagedBlock:
         """
         if (rows := self.remains.rows) is None or TRIED_CUTS_COLUMN not in rows.column_names:
             return
+
+        # The column holds a JSON object whose keys are the ids of the review decisions. A cut may name time spans
+        # (``places``) in several sources, so it is split into one cut for each place in the clip's own source.
         tried_cuts_by_clip = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_CUTS_COLUMN].to_pylist(), strict=True))
         decisions = {decision.id: decision for decision in read_decisions(root)}
         for clip in self.clips:
@@ -93,6 +99,8 @@ class DamagedBlock:
             rebuilt_rows: The ledger rows of the rebuilt block.
             recorded_sources: The dataset's ``sources.parquet``, which has the sizes of the source files.
         """
+        # Look up the recorded size of each row's file, and find the changed files among the rows that were samples
+        # before, or among all rows if these are not known.
         sizes = (
             recorded_sources["size"]
             .take(pc.index_in(pa.array(hash_sources(rebuilt_rows)), recorded_sources["source"]))
@@ -120,6 +128,8 @@ class DamagedBlock:
 
     def _has_file_changed(self, row: dict[str, Any], recorded_size: int | None) -> bool:
         """Return whether a rebuilt row was made from another video file than before, by its checksum or else by its size."""
+        # A checksum is ``size:crc32c``, followed by ``+`` and that of a separate audio file, if there is one. The row
+        # of a clip's further sample names the clip in ``of_clip``.
         if not (new_checksum := (row["file_checksum"] or "").partition("+")[0]):
             return False
         if old_checksum := self.remains.checksums.get(row["of_clip"] or row["clip_id"]):
@@ -141,6 +151,8 @@ def load_damaged_blocks(
     moved_sources = MovedSources(root)
     taken_down = kept_out(root)
     intact_ids = IdIndex(list_other_ids(root, parts))
+
+    # ``in_work`` returns the record of an unfinished run that is adding clips, if there is one.
     replaced_ids = list_replaced_ids(record.in_work(root).revisions)
     replaced = frozenset(replaced_ids.filter(intact_ids.find(replaced_ids).is_null()).to_pylist()) - {*record.restored}
 
@@ -150,6 +162,8 @@ def load_damaged_blocks(
         remains = read_remains(root, record, part)
         rows = [] if remains.rows is None else moved_sources.update_paths(manifest_rows(remains.rows)).to_pylist()
         clips = [Clip(**{field.name: row[field.name] for field in fields(Clip) if field.name in row}) for row in rows]
+
+        # If the block's samples are not all known, assume that all replaced rows were among them.
         num_samples = record.shards[part].samples - len(
             replaced if remains.samples is None else replaced & remains.samples
         )
@@ -163,6 +177,10 @@ def load_damaged_blocks(
     ):
         if (manifest := next(remaining_manifests, None)) is None:
             break
+
+        # Give the manifest's clips the ids that they have in the dataset. With ``piece_s``, long clips were split into
+        # pieces that are clips of their own, and revised clips have new ids in either case. The two None arguments mean
+        # no limit on the number of clips, and no earlier split to reuse.
         if config.video.piece_s:
             manifest = split_long_clips(
                 manifest,
@@ -176,6 +194,8 @@ def load_damaged_blocks(
             ).manifest
         else:
             manifest = apply_revisions(manifest, record.revisions)
+
+        # Select the manifest's clips that are in no intact block. ``ids[0]`` is the batch's only column.
         is_lost = [
             np.asarray(intact_ids.find(ids[0]).is_null()) for _, ids in manifest._iter_row_batches(None, ["clip_id"])
         ]
@@ -211,6 +231,8 @@ def _assign_clips(blocks: Iterable[DamagedBlock], lost_clips: dict[str, Clip], i
         for clip in _select_missing(block.clips):
             if listed_clip := named_clips.get(clip.clip_id):
                 block_clips[clip.clip_id] = replace(clip, path=listed_clip.path, audio_path=listed_clip.audio_path)
+
+        # A surviving fragment already names all clips of its block, so clips are added only to a block without one.
         block.clips = list((block_clips if block.remains.rows is not None else named_clips | block_clips).values())
         blocks_without_ledger += [block] if block.remains.rows is None else []
 

@@ -65,6 +65,9 @@ def repair_blocks(
         UserError: If sources are lacking, which the message names, or if the settings differ from the dataset's.
     """
     record = DatasetRecord.load(root)
+
+    # Apply the defaults with which the dataset was begun, and attach its measures (plug-ins that score samples). The
+    # fingerprints identify the weights, settings and code that made the samples.
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
     if _compute_fingerprints(config) != record.fingerprints:
         raise UserError(f"{root} is damaged, and was made with other settings; run the command that made it")
@@ -72,6 +75,8 @@ def repair_blocks(
     blocks = load_damaged_blocks(root, parts, config, manifests)
     _raise_if_sources_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
 
+    # Curate the clips with a plan in which all intact blocks count as done, without a limit on the clips (None) and
+    # with no models left to fetch. If no block has a clip left, empty blocks are swapped in without starting Ray.
     if any(block.clips for block in blocks.values()):
         bring_to_node(weights(config))
         write_manifest(
@@ -86,6 +91,9 @@ def repair_blocks(
             _rebuild_and_swap(root, record, blocks, lambda: None)
 
     lines = [f"repaired {format_block_list(parts)} from the footage"]
+
+    # The record (``dataset.json``) lists the hashes of the blocks. A layer that has no fragment for a rebuilt block
+    # must be completed by the command that made it.
     if DatasetRecord.load(root) != record:
         lines.append("note: the result has other bytes than before, so the dataset has a new checksum")
         lines += [
@@ -123,14 +131,22 @@ class _RepairRunner(Runner):
         report: Callable[[Progress], None],
         blocks: Mapping[int, DamagedBlock],
     ) -> None:
+        # Apply the reviewers' manual cuts with which the clips were first curated. The runner takes these as part of an
+        # earlier build's analysis, which is otherwise empty here.
         cuts = dict(chain.from_iterable(block.list_cuts(plan.out) for block in blocks.values()))
         super().__init__(plan, sizes, report, ReusableAnalysis.from_cuts(cuts) if cuts else None)
         self._root = plan.out
         self._damaged = blocks
+
+        # Redirect the output only now, because the base class has just set up the lease for ``plan.out``, which must be
+        # the dataset itself.
         self._plan = replace(plan, out=plan.out / NEXT_FOLDER)
 
     def _run(self) -> None:
-        """Rebuild the damaged blocks, and swap them into the dataset."""
+        """Rebuild the damaged blocks, and swap them into the dataset.
+
+        The base class calls this while it holds the lease. Its ``_process_blocks`` curates what :meth:`_blocks` returns.
+        """
         _rebuild_and_swap(self._root, self._plan.record, self._damaged, self._process_blocks)
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
@@ -172,6 +188,9 @@ def _prepare_empty_blocks(root: Path, record: DatasetRecord, parts: Sequence[int
     discard_prepared(root)
     prepared = root / NEXT_FOLDER
     config = recorded_config(record.config)
+
+    # A block consists of a tar with its index, its telemetry, its signatures (fingerprints of the clips) and its ledger
+    # fragment. The fragment also gets the numeric and text columns of the dataset's added measures.
     for part in parts:
         write_layer(prepared, part, BASE_LAYER, [])
         write_telemetry(prepared, part, [])

@@ -20,6 +20,9 @@ from faceloom.training.encoding.plan import EncodePlan
 def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -> Table:
     """Build the table that ``--plan`` prints.
 
+    The *codec* turns frames into latents. The *layout* says whether the reference frame replaces the first frame, and
+    the fingerprint is a hash of everything that determines the latents.
+
     Args:
         resources: The Ray resources of the cluster.
         workers: The number of encoding workers.
@@ -67,6 +70,7 @@ def next_command(plan: EncodePlan, source: str | None = None, address: str | Non
             Otherwise a packaged configuration is chosen.
         address: The address of the Ray cluster, if any.
     """
+    # ``deciding`` holds the settings that determine the latents, without those that only affect the speed.
     return suggest_training(plan.dataset, plan.record.layer, plan.config.deciding, source, address)
 
 
@@ -78,6 +82,9 @@ def outcome_lines(plan: EncodePlan, outcomes: pa.Table) -> Iterator[str]:
 def _describe_kept_settings(plan: EncodePlan, requested_config: EncodeConfig) -> Iterator[str]:
     """Yield a note if the layout or the landmark mode differs from the requested one, because the layer was begun with
     another.
+
+    Args:
+        plan: Its ``config`` has the settings that really apply, including those that the layer keeps from its first run.
     """
     for key, layer_value, requested_value in (
         ("layout", plan.config.layout, requested_config.layout),

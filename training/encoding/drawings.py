@@ -6,6 +6,10 @@ SMIRK) turns the stored landmarks into the points to draw.
 
 The *layout* says which 49 frames are drawn: those of the sample (``contiguous49``), or the reference followed by frames
 1 to 48 (``ref1+48``).
+
+The *mode* says where the face is drawn. ``self`` and ``first`` draw it where it is in each frame, so the head moves
+across the frame. ``relative`` and ``animate`` retarget its motion onto the reference, whose head position and size are
+kept. The reference is frame 0 in ``first`` and ``animate``, and otherwise the frame that curation chose.
 """
 
 from collections.abc import Mapping
@@ -85,11 +89,17 @@ def _place_points(
         raise ValueError(f"landmarks recorded for {meta['landmark_backend']}, the dataset's config says {backend.name}")
     record = record_of(fields)
     reference_frame = _get_reference_frame(meta, config)
+
+    # ``_has_head_translation`` is true in the modes ``self`` and ``first``. ``own`` returns the landmarks as they were
+    # recorded, and ``onto`` those of the reference face with the driving expression and head rotation.
     if driver is None and config._has_head_translation:
         return _move_into_crop(backend.own(record), meta)
     points_px = _move_into_crop(
         backend.onto(driver or record, record.frames(slice(reference_frame, reference_frame + 1))), meta
     )
+
+    # Retargeting drops the driving head's translation and size, so add these again. ``valid_x0x1`` are the columns of
+    # the crop that hold content, without the black bars.
     if driver is not None and config._has_head_translation:
         left, right = meta["valid_x0x1"]
         add_head_translation(points_px, driver, np.arange(len(driver)), backend, Box(left, 0, right, HEIGHT))

@@ -76,6 +76,7 @@ class SampleEncoder:
         Returns:
             The outcome, and the serialised fields of the new layer by name. The fields are None if the sample failed.
         """
+        # ``stage`` names the step that is recorded if the sample fails.
         stage = "read"
         try:
             fields = read_source(self._root, sample)
@@ -87,6 +88,8 @@ class SampleEncoder:
             # Take the reference from the decoded video, like the video's own latents, because `reference.jpg` was
             # compressed once more.
             reference = frames[_get_reference_frame(fields["meta.json"], self._render)]
+
+            # In this layout, the reference takes the place of frame 0, as it does in the drawings.
             if self._layout == "ref1+48":
                 frames = np.concatenate([reference[None], frames[1:]])
             latents = {
@@ -96,6 +99,7 @@ class SampleEncoder:
             }
             return Encoded(sample.clip_id), {name: encode_field(name, value) for name, value in latents.items()}
         except Exception as error:
+            # `failed` raises the error again if the machine is to blame, so that another worker tries the sample.
             return failed(self._root, sample, stage, error), None
 
 

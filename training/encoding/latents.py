@@ -39,6 +39,9 @@ def bfloat16_bits(values: np.ndarray) -> np.ndarray:
     if not np.isfinite(values).all():
         raise ValueError("the latents hold a value that is not finite")
     bits = np.ascontiguousarray(values, np.float32).view(np.uint32)
+
+    # A bfloat16 is the upper half of a float32. Adding just under half of its last place rounds to the nearest, and
+    # adding its lowest bit as well rounds a tie up only if that bit is odd.
     tie_breaker = (bits >> 16) & 1
     return ((bits + np.uint32(0x7FFF) + tie_breaker) >> 16).astype(np.uint16)
 

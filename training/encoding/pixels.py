@@ -120,6 +120,9 @@ def _decode_quarters(latents: np.ndarray) -> np.ndarray:
             (DOWN, DETAIL_GAIN),
         )
     )
+
+    # A quarter's luma is the cell's, plus the detail in the upper or left half and minus it in the other. The colours
+    # are then converted from YCoCg to RGB.
     quarters = np.empty((len(luma), 2 * luma.shape[1], 2 * luma.shape[2], 3), np.float32)
     for y, vertical in enumerate((down, -down)):
         for x, horizontal in enumerate((across, -across)):

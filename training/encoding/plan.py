@@ -4,6 +4,10 @@ The command computes latents from the dataset's *base layer*, which curation wro
 group of fields with its own tars. It works through *parts*, which are blocks of consecutive clips. A layer's *record*
 is the JSON file with its settings and their fingerprint, which must be unchanged to resume an interrupted run. The
 *codec* turns frames into latents.
+
+The *layout* says which frames are encoded: the sample's own 49 (``contiguous49``), or the reference followed by frames
+1 to 48. The landmark *mode* says whether the face is drawn where it is or retargeted onto the reference, and which
+frame is the reference. A setting is in ``model_fields_set`` if it was set explicitly.
 """
 
 from collections.abc import Mapping
@@ -84,6 +88,9 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
     base = finished_base(dataset)
     refuse_unreserved_gpu(config.codec.device, config.run.gpus, device_key="codec.device", gpus_key="run.gpus")
     backend: BackendName = base.config.get("landmarks", {}).get("backend", "mediapipe")
+
+    # Continue with the settings of the run that began the layer, if there was one. For a new layer, prefer float32 on
+    # GPUs below compute capability 8.0, where bfloat16 takes many times the memory.
     earlier_record = begun(dataset, layer, base)
     if earlier_record is not None:
         config = as_begun(config, earlier_record.config)
@@ -106,6 +113,9 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
             raise
         missing_models.append(str(error))
         landmarks_fingerprint = _UNKNOWN_FINGERPRINT
+
+    # ``deciding`` holds the settings that determine the latents. For the VAE, its ``run`` has the number of threads, on
+    # which the last bits depend. ``revisions.LATENTS`` is the version of the code that draws and encodes.
     record = LayerRecord(
         layer=layer,
         complete=False,
@@ -122,6 +132,9 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
     )
     if missing_models:
         record = record.model_copy(update={"fingerprint": _presume_fingerprint(record, earlier_record)})
+
+    # ``resumed`` finds the parts that are done, and raises an error with this remedy if they were made with other
+    # settings.
     remedy = f"encode into a layer with another name, with --layer {LATENTS_LAYER}-NAME"
     record, done_parts = resumed(dataset, base, earlier_record, record, remedy)
 
@@ -179,6 +192,8 @@ def _presume_fingerprint(record: LayerRecord, earlier_record: LayerRecord | None
     ignored_keys: tuple[str, ...] = ("codec.vae_model:",)  # the same weights may lie elsewhere
     if record.config["codec_fingerprint"] == _UNKNOWN_FINGERPRINT:
         ignored_keys += ("codec_fingerprint:",)
+
+    # ``differences`` describes each changed setting in a line that starts with its dotted key and a colon.
     is_same = all(change.startswith(ignored_keys) for change in differences(earlier_record.config, record.config))
     return earlier_record.fingerprint if is_same else _UNKNOWN_FINGERPRINT
 

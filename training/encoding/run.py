@@ -1,4 +1,9 @@
-"""Run ``faceloom encode`` on Ray: a pool of workers encodes the samples, and their latents are added to the dataset."""
+"""Run ``faceloom encode`` on Ray: a pool of workers encodes the samples, and their latents are added to the dataset.
+
+The latents form a *layer*, a group of sample fields with its own tars. It is written in *blocks* of consecutive clips.
+:class:`LayerRunner` locks the dataset and writes the blocks, so this module only supplies the workers. The *engine* is
+the scheduler that hands them the samples.
+"""
 
 import math
 from functools import partial
@@ -20,6 +25,7 @@ class EncodeRunner(LayerRunner[EncodePlan]):
     """The runner that carries out an :class:`EncodePlan`."""
 
     _command = "encode"
+    """The name of the command, for the dataset's lock, the log and the metrics."""
     _remedies = _REMEDIES
 
     def _engine(self) -> Engine[BaseSample, Encoded]:
@@ -29,6 +35,12 @@ class EncodeRunner(LayerRunner[EncodePlan]):
 
         dataset_path = str(plan.dataset.absolute())
         config_ref = ray.put(plan.config)  # All workers share this one copy in Ray's object store.
+
+        # The positional arguments are the pool's name, the samples of each remaining block, a function that starts a
+        # worker, the worker's method to call, its deadline and resources, and a function that sizes the pool for a
+        # cluster. ``wait_s`` is how long the pool may have work but no worker. ``item_mib`` is the size of one sample's
+        # latents, and ``held_mib`` the memory for those that are not written yet. The deputy is a copy of this runner,
+        # with which each node of a cluster can run its own engine.
         return self._make_single_pool_engine(
             "encoder",
             plan.blocks_left(),

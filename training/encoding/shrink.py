@@ -25,6 +25,10 @@ def shrunk(latents: Tensor, shrink: int) -> Tensor:
         raise ValueError(f"a grid of {latents.shape[-2]}×{latents.shape[-1]} cells cannot be shrunk by {shrink}")
     if shrink == 1:
         return latents
+
+    # The first 12 channels hold luma and two chromas for four frames each. ``ACROSS`` and ``DOWN`` hold half the
+    # difference in luma between a cell's left and right, and its top and bottom, for two pairs of frames. Each channel
+    # is stored multiplied by its gain.
     fine = latents.float()
     luma = fine[..., LUMA, :, :, :] / LUMA_GAIN
     pair_luma = (luma[..., 0::2, :, :, :] + luma[..., 1::2, :, :, :]) / 2  # of two frames each, like the detail
