@@ -2,6 +2,9 @@
 
 A *row* is one video or image with its caption, and a *listing* is a group of rows that the trainer reads in the same
 way. A *target* is a trainer with one of its models.
+
+A *fault* has three texts: the problem, what the trainer does as a result (``AT_START`` says that it stops at its
+start), and the remedy.
 """
 
 from collections.abc import Iterator
@@ -75,6 +78,9 @@ def list_folders(
             continue
         folder = Path(move.follow(str(entry.path)))
         reading_target = replace(target, loader=entry.loader)
+
+        # The trainer reads only images here. `beside` yields a row with cells for each video in the folder. If there is
+        # none, the folder is meant for images, and these are checked instead.
         if entry.no_videos:
             has_videos = any(row.cells for row in beside(folder, reading_target))
             yield (
@@ -83,6 +89,7 @@ def list_folders(
         elif not folder.is_dir():
             yield make_fault_listing(path, target, make_missing_folder_fault(folder))
         else:
+            # The rows' paths already include the folder, so the listing's root is the current directory.
             rows = find_videos(folder, reading_target)
             yield Listing._from_lengths(
                 rows, reading_target, requested_lengths or entry.lengths, target.fps, Path(), entry.bucket

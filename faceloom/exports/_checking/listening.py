@@ -1,5 +1,7 @@
 """Measure the levels of a file's first audio track for ``--check``, and find whether it is silent or clipped, or
 cancels out when a trainer averages its channels.
+
+A ``Fault`` has three texts: the problem, what the trainer does as a result, and the remedy.
 """
 
 from dataclasses import dataclass
@@ -18,7 +20,9 @@ from faceloom.exports.rows import Fault
 
 _FULL_SCALE = 32767 / 32768
 _MIN_CLIPPED_SAMPLES = 3
-"""Audio counts as clipped if this many samples stay at full scale. Normalised audio only touches it."""
+"""Audio counts as clipped if this many samples at full scale directly follow another such sample. Normalised audio
+only touches full scale.
+"""
 _MIN_MIXED_ENERGY_FRACTION = 0.01
 """The channels count as cancelling each other if their mean has less than this fraction of their energy."""
 _NO_VOICE_EFFECT = "learns lips that move without a voice"
@@ -87,6 +91,9 @@ def measure_audio_levels(path: Path) -> AudioLevelStats:
             if not tracks:
                 raise UserError(f"{path} has no audio")
             frames = (frame for packet in packets_of(container, tracks[0]) for frame in tracks[0].decode(packet))
+
+            # A resampler takes only one input format, and that may change within a track. It only converts the samples
+            # to float here.
             for _, same_format_frames in groupby(
                 frames, lambda frame: (frame.format.name, frame.layout.name, frame.sample_rate)
             ):

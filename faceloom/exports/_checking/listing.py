@@ -2,6 +2,9 @@
 
 A *row* is one entry of the trainer's list of clips, or one file in its data folder. A *target* is a trainer with one of
 its models, and *stills* are single training images.
+
+A *fault* has three texts: the problem, what the trainer does as a result, and the remedy. A clip is *set aside* if it
+was left out of an export after it had been cut. Its files are then kept in the export's subfolder ``ASIDE``.
 """
 
 from collections.abc import Callable, Iterator
@@ -64,6 +67,8 @@ def add_optional_columns(path: Path, target: Target, form: str = "") -> Target:
         path: The list.
         form: The list's format, such as ``.jsonl``. By default, its extension decides.
     """
+    # `optional` maps a column to the kind of data in it. `_controls` maps the other way, from a kind of control video
+    # to its column.
     optional_columns = {**target.optional, **{column: part for part, column in target._controls.items()}}
     present_columns = {
         column for row in (listed(path, target, form) if optional_columns else ()) for column in row.cells or ()
@@ -83,6 +88,8 @@ def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator
     """
     is_export = (folder / "export.json").is_file()
     is_empty = True
+
+    # `beside` yields the folder's videos with their captions. A row's name is its path within the folder.
     for row in beside(folder, target):
         if not (is_export and Path(row.name).parts[0] == ASIDE):
             is_empty = False

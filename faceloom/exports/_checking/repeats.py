@@ -2,6 +2,9 @@
 stutter.
 
 This serves both ``--check``, for videos that anybody made, and the export, for the clips that it writes.
+
+A ``ChangeFinder`` collects the changes between consecutive grey thumbnails, from which the number of distinct frames
+per second is estimated. Repeats count only where there is motion, so a still image has none.
 """
 
 from collections import deque
@@ -49,8 +52,8 @@ class RepeatedFrameMonitor:
         finder.add(len(finder) / self._fps, thumbnail.to_ndarray())
 
     def is_far_below(self, max_fraction: float) -> bool:
-        """Return whether so few frames repeat that compression will not raise them to this fraction. It is False if no
-        frame was analysed.
+        """Return whether less than a third of ``max_fraction`` of the frames repeat, which leaves a margin for the
+        repeats that compression may add. It is False if no frame was analysed.
         """
         return (
             len(self._finder) > 0
@@ -66,6 +69,9 @@ def measure_repeat_fraction(path: Path, num_frames: int, fps: float) -> float:
     """
     probed = probe(str(path))
     finder = ChangeFinder((probed.width, probed.height))
+
+    # Asking for the first and the last frame makes the reader pass every frame between them to the finder. The deque
+    # only exhausts the iterator.
     first_and_last = np.array([0, min(num_frames, len(probed.pts_s)) - 1])
     deque(FrameReader(probed)._iter_watched_frames(first_and_last, finder.shape, finder.add), maxlen=0)
     fraction = repeated_frame_fraction(estimate_unique_fps(finder.changes()), fps)
@@ -80,7 +86,8 @@ def estimate_repeat_fraction(shown: np.ndarray, meta: Mapping[str, Any], fps: in
 
     Args:
         shown: The index of the source frame for each of the clip's frames, ``[T]``.
-        meta: The metadata of the clip's sample.
+        meta: The metadata of the clip's sample. Its ``pictures_per_s``, if present, is the number of distinct frames
+            per second in the source.
         fps: The clip's frame rate.
     """
     reused_fraction = np.count_nonzero(np.diff(shown) == 0) / max(1, len(shown) - 1)

@@ -1,5 +1,8 @@
 """Find the faults of the speech in a training clip for ``--check``: there is none, it is on one channel only, or it is
 far too quiet.
+
+A ``Fault`` has three texts: the problem, what the trainer does as a result, and the remedy. ``target.hears`` says that
+the trainer's model is trained on audio.
 """
 
 from collections.abc import Callable, Iterator
@@ -51,8 +54,14 @@ def find_voice_faults(path: Path, name: str, seconds: float, caption: object, *,
     with suppress(av.FFmpegError, ValueError), open_footage(str(path)) as container:
         track, *other_tracks = list_audio_tracks(container)
         start_s = float((track.start_time or 0) * (track.time_base or 0))
+
+        # Read at most two channels, at the detector's sample rate. False says that the file is not treated as several
+        # joined recordings.
         blocks = iter_padded_blocks(container, track, start_s, round(seconds * SOUND_RATE), False, SOUND_RATE, 2)
         activity = ChannelActivity.from_audio(blocks, load_speech_finder(_OPTION))
+
+        # `spoken` marks the audio frames with speech, and `channel` names the channel that alone has the voice.
+        # `speech_s` is 0 if there is too little speech to measure `level_db`, its RMS in dB of full scale.
         if not activity.spoken.any() and NO_SPEECH_SENTENCE not in str(caption):
             remedy = "keep only the track with the voice" if other_tracks else "add the voice, or remove the clip"
             yield Fault(f"{name} has no speech", "learns a face without its voice", remedy)

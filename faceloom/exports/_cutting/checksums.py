@@ -10,6 +10,10 @@ without this cache. The part's analysis record does not list the table, because 
 file is trusted only if it has the checksum that was stored with its key.
 
 A clip appears only as a hash of its id, and is used only while the export's outcomes list it.
+
+A *build* is the command that curates a dataset and then exports it. A *cache key* is a hash of everything that a clip's
+files depend on. A clip that was left out after it had been cut is *set aside*: its files move to the export's subfolder
+``ASIDE``, and can still be reused.
 """
 
 from collections.abc import Mapping, Sequence
@@ -75,6 +79,8 @@ class ExportChecksums:
         """Store the checksums of one part's newly cut clips. Do nothing if the part has no stored analysis.
 
         Args:
+            cuts: The results of cutting. ``_written`` holds a clip's cache key and the checksum of each kind of file.
+                Clips without it get no rows.
             listed: The clips in the part's existing fragment. Those that are not in ``cuts`` keep their stored
                 checksums.
         """
@@ -121,6 +127,9 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
                 for row in read_fragment(part).to_pylist()
                 if row["outcome"] == "exported" or is_set_aside(row)
             }
+
+            # A packed clip is read from its tar. Any other is read from its own files, in the export or among the clips
+            # that are set aside.
             packed_paths = find_packed_paths(part // contents.PARTS_PER_VOLUME)
             files = [
                 {

@@ -2,6 +2,9 @@
 
 A *part* is the files of one block of consecutive clips in the dataset. Writing its *fragment*, the table with the
 export's outcome for each of those clips, commits it.
+
+A ``Cut`` is the result of cutting one clip, and its ``_written`` holds the checksums of its files, if they are
+recorded. A later build uses them to copy the files instead of cutting again. The ``record`` holds the export's options.
 """
 
 from collections.abc import Sequence
@@ -47,12 +50,20 @@ class ExportPartCommitter:
         """
         record = self.record
         target = self.record.target
+
+        # Within this block, failed transfers are retried.
         with attempts(self.storage):
             if self.dataset is not None:
                 ExportChecksums.load(self.dataset).write(
                     part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist()
                 )
+
+            # Delete what an earlier attempt may have uploaded for clips that now have failed or are left out, and
+            # voices that clips no longer have.
             remove_stale_attempt_files(self.out, target, cuts)
+
+            # The flags add columns to the fragment: each clip's size, its length, the origins of its reference image
+            # and voice, the words that its prompt quotes, and whether the person is silent.
             write_fragment(
                 self.out,
                 part,
@@ -63,5 +74,8 @@ class ExportPartCommitter:
                 spoken=target.speech is not None,
                 silence=record.silent_share is not None,
             )
+
+            # A clip that was once left out may have old files in a separate folder. They can go once its new row is
+            # stored.
             remove_superseded_files(self.out, target, cuts)
         return PartCommitResult(sum(cut._written.copied for cut in cuts if cut._written))

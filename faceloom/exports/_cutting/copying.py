@@ -57,6 +57,8 @@ def copy_or_write(
         write: Creates all the files at ``paths``.
     """
     key = make_cache_key(inputs)
+
+    # Find the rows with this key by binary search.
     start, stop = (bisect(earlier["key"], key, key=lambda cell: cell.as_py()) for bisect in (bisect_left, bisect_right))
     rows = {row["part"]: row for row in earlier.slice(start, stop - start).to_pylist()}
     data_by_part = {part: _read_verified(row["path"], row["sha256"], part) for part, row in rows.items()}

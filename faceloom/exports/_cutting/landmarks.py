@@ -54,7 +54,9 @@ class ClipFaceTracker:
     frame to frame, backwards and forwards.
 
     Args:
-        take: The frames and the crop of the clip.
+        take: The frames and the crop of the clip. ``shown`` is the source frame of each output frame, and
+            ``probed.pts_s`` the times of all source frames. ``landmarks`` and ``landmarks_s`` are the sample's
+            landmarks and their times. ``kept._cut`` is set if a reviewer has cut the clip by hand.
         in_full: Also compute the blendshapes and the head pose.
     """
 
@@ -93,9 +95,14 @@ class ClipFaceTracker:
         nearest_face = self._faces.get(
             min(self._faces, key=lambda other_index: abs(other_index - index), default=index)
         )
+
+        # Within the sample, its stored box says where the face must be. Outside, the nearest measured face does.
         expected_box = self._sample_boxes.get(
             index, nearest_face.box if nearest_face else self._sample_boxes[self._sample_start]
         )
+
+        # First reuse the nearest face's detection, which saves running the detector. If that fails, or gives a box that
+        # does not match the expected one in position and size, search around the expected box.
         face = nearest_face and self._landmarker._track_without_detector(picture, nearest_face)
         if face is None or not face.box.continues(expected_box):
             face = self._landmarker.follow(picture, expected_box)
@@ -124,6 +131,7 @@ class ClipFaceTracker:
         if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept._cut:
             raise UnfitError(f"its face is not found for over {_MAX_GAP_S} s, so it would lack landmarks")
 
+        # Only the head pose is needed, so `only=[]` asks for no metric landmarks.
         pose = np.tile(np.eye(4, dtype=np.float32), (num_frames, 1, 1))
         if self._in_full:
             pose[has_face] = metric_landmarks(points[has_face], *size, self._canonical, only=[]).pose
@@ -136,6 +144,7 @@ def write_landmark_file(path: Path, part: Part, record: LandmarkRecord, fps: int
     Args:
         thickness: The line thickness of a ``control`` drawing. With 0, it depends on the frame's height.
     """
+    # MediaPipe normalises x and z by the frame's width, and y by its height.
     points_px = record.points * np.array([record.width, record.height, record.width], np.float32)
     if part == "landmarks":
         archive = io.BytesIO()

@@ -3,6 +3,11 @@
 A *precut* is a clip that a build's face worker cut while it had the frames in memory. A *part* is the files of one
 block of consecutive clips in the dataset. One task plans a part, moves its precuts into place and commits it, without
 opening any source video.
+
+A ``KeptClip`` is a sample of the dataset that is to be exported, and a ``Cut`` is its outcome. In both, ``unfit`` is
+the reason why the clip is left out. A clip without a precut is committed as left out with the state ``WAITING``, so
+that a worker cuts it later. The methods and private attributes that ``_PrecutTaker`` does not define are those of
+``ClipCutter``. Its ``_measured`` lists the kinds of file that are made from landmarks.
 """
 
 from collections import Counter
@@ -89,6 +94,9 @@ class _PrecutTaker(ClipCutter):
     def __init__(self, placer: PrecutPlacer) -> None:
         committer = placer.committer
         num_threads = cv2.getNumThreads()
+
+        # The two dots stand in for the dataset and the output folder, which are set below. None says that there are no
+        # earlier exports to copy from.
         super().__init__(
             ".",
             ".",
@@ -125,9 +133,15 @@ class _PrecutTaker(ClipCutter):
             sample_meta = self._load_field(kept_clip, "meta.json")
         except (DamageError, OSError):
             return None  # A worker will hit the same error, and record it as the clip's outcome.
+
+        # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
+        # it was curated (`_judged`).
         path = self._precut_path(sample_meta, kept_clip._judged.checksum if kept_clip._judged else None)
         if (precut := StoredPrecut.find(path)) is None:
             return None
+
+        # Use the longer span around the sample if the sample is too short for the clip. `_judge_voices` handles another
+        # person's voice in that span. An export with precuts has no voice references.
         meta = long_enough(sample_meta, self._target.fps, self._lengths[-1])
         prompted_clip = self._with_prompt(
             _judge_voices(kept_clip, meta), get_sound_start_s(meta), precut.frames, has_voice=False
@@ -136,6 +150,9 @@ class _PrecutTaker(ClipCutter):
             return None
         self._write_caption(prompted_clip, {})
         self.taken.append(path)
+
+        # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins
+        # of references, and the caption from which the prompt was built.
         return Cut(
             prompted_clip, None, None, get_stored_crop(meta).size, checksums, precut.frames, {}, kept_clip.caption
         )

@@ -7,6 +7,10 @@ that it depends on, and a clip without an intact precut is cut from its source.
 Next to each video is a *note*, a small file with its checksum. So the video needs no header, and can simply be renamed,
 or copied within S3. A *part* is one kind of file that a clip has. A *draft* is a sample of the dataset that still lacks
 its optical flow and face tokens.
+
+A target's ``parts`` are those that its trainer needs, and ``MEASURED`` are the ones that are made from face landmarks.
+``target.together`` marks the generic formats, whose caption file also describes the clip. ``shapes.matches_curation``
+says that the export wants exactly the crops that curation has chosen and checked.
 """
 
 import io
@@ -134,6 +138,8 @@ class StoredPrecut:
             locate: Returns the destination of a part.
         """
         files: dict[Part, tuple[str, str | None]] = {**self.others, "video": (self.sha256, self.etag)}
+
+        # `place_video` works for any file, so each one is placed as a precut of its own.
         for num_placed, (part, sha256_and_etag) in enumerate(files.items()):
             if not StoredPrecut(self.path.with_suffix(f".{part}"), self.key, self.frames, *sha256_and_etag).place_video(
                 locate(part)
@@ -148,6 +154,7 @@ class StoredPrecut:
         Raises:
             OSError: If the destination cannot be written.
         """
+        # Try the cheapest way first: a copy within S3, then a local rename, and finally writing the bytes.
         if self.etag and is_s3(self.path) and is_s3(destination) and copy_unchanged(self.path, destination, self.etag):
             return True
         if (video := _read_verified(self.path, self.sha256)) is None:

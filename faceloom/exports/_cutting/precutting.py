@@ -2,6 +2,10 @@
 
 Such a clip is called a *precut*, and waits in the dataset until the export takes it. A *draft* is a sample of the
 dataset that still lacks its optical flow and face tokens.
+
+The *face worker* is the process that analyses a clip and cuts its samples. ``shapes.config`` is the dataset's
+configuration. The methods and private attributes that ``_DraftCutter`` does not define are those of ``ClipCutter``. Its
+``_measured`` lists the kinds of file that are made from landmarks.
 """
 
 from contextlib import closing
@@ -55,6 +59,7 @@ class Precutter:
             probed: The probe of the part of the source that ``reader`` reads.
             reader: The worker's reader, which may have the frames in memory.
         """
+        # `_earlier` is non-empty if the draft reuses the video of an earlier build's sample.
         # If an earlier build had the sample's video, its export usually has the clip too.
         if draft._earlier or not self._can_store:
             return draft
@@ -74,6 +79,7 @@ class Precutter:
             checksum: The ``file_checksum`` of the draft's source.
         """
         if draft._precut is not None and self._can_store:
+            # This cutter only computes the path, so its output folder does not matter.
             path = _DraftCutter(self, ".").locate(draft, checksum)
             try:
                 with attempts(self.shapes.config.storage):
@@ -91,7 +97,12 @@ class _DraftCutter(ClipCutter):
 
     def __init__(self, precutter: Precutter, out: str) -> None:
         config = precutter.shapes.config
+
+        # `judge_exports` says whether exports leave out clips with too many repeated frames. The limit must equal the
+        # export's, because it is part of a precut's name.
         max_repeated_fraction = config.video.max_repeated_share if config.quality.judge_exports else None
+
+        # The empty table offers no earlier files to copy, but makes the cutter compute the cache key and the checksums.
         super().__init__(
             precutter.root,
             out,
@@ -102,6 +113,8 @@ class _DraftCutter(ClipCutter):
             REUSABLE_FILES_SCHEMA.empty_table(),
             max_repeated_fraction,
         )
+
+        # This says whether a damaged source is read past its damage.
         self._salvage = config.video.salvage
 
     def cut_draft(
@@ -116,6 +129,9 @@ class _DraftCutter(ClipCutter):
             reader: The worker's reader. It is used only if it is certain to give the same pixels as the export's own.
         """
         self._sources = sources
+
+        # The draft is not stored yet, so it has no block number and no entries in a tar. The caption is written by the
+        # export.
         kept_clip = KeptClip(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
         spec = self._choose_frames_and_crop(
@@ -140,6 +156,7 @@ def _decodes_same_pixels(worker_probe: Probe, export_probe: Probe) -> bool:
 
     This is not certain for interlaced video, because deinterlacing fills in each field from the neighbouring frames.
     """
+    # `interlaced` is the file's own flag, and `_combing` is set if interlacing was detected in the pixels.
     is_interlaced = any(probed._combing is not None or probed.interlaced for probed in (worker_probe, export_probe))
     return (
         not is_interlaced

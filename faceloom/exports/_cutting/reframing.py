@@ -7,6 +7,8 @@ This is needed when an export asks for other sizes or another framing than curat
 - A *character* is a person whose face is large enough to count.
 - A *silhouette* is a body next to the person, and a *passer* is somebody who walks past. The crop avoids both.
 - A *panel* is one rectangle of a split screen.
+- An *overlay* is something that was laid over the footage, such as a logo. A *sign* is something that may be one.
+- A *rule* is a threshold on a statistic of the crop, and ``first_failure`` returns the first that is broken.
 """
 
 from collections.abc import Mapping
@@ -132,6 +134,9 @@ class Reframer:
         """
         config = self._config
         size = (probed.width, probed.height)
+
+        # If only the fallback size differs from curation's settings, a stored crop of one of the main sizes is still
+        # valid.
         if self._stored_sizes and (stored_crop := get_stored_crop(meta)).size in self._stored_sizes:
             return stored_crop, None
         if reviewer_crop := meta.get(CUT_COLUMN, {}).get("crop"):
@@ -146,9 +151,15 @@ class Reframer:
         character_config = config.character.model_copy(update={"second_face_area": 0.0})
         frames = reader.frames(np.searchsorted(probed.pts_s, census_times_s))
         census = scan_census_frames(frames, census_times_s, self._face_finder, self._silhouettes, character_config)
+
+        # `content` is the area that the crop may show, as x, y, width and height: the person's panel, or else the
+        # picture inside its black bars. A transparent source is taken whole.
         content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else census.content)
         is_in_clip = (census_times_s[0] <= times_s) & (times_s <= census_times_s[-1])
         cast = _build_cast(census_times_s, census.faces, sample_boxes, times_s)
+
+        # Frame the face where the sample and the census saw it during the clip. If neither did, use all of the sample's
+        # boxes.
         boxes_in_clip = [box for box, is_inside in zip(sample_boxes, is_in_clip, strict=True) if is_inside]
         boxes = boxes_to_array(boxes_in_clip + [face.box for face in cast.main if face is not None] or sample_boxes)
 
@@ -160,7 +171,13 @@ class Reframer:
             [Box(*box) for box in meta.get(f"{kind}_xyxy", ())] for kind in ("others", "overlays", "signs", "passers")
         )
         people = other_heads.pop("person") + neighbours
+
+        # With a search, all scales and positions are tried for the crop that shows least of other people and of
+        # possible overlays.
         is_searched = config.crop.search and self._export_config.framing == "auto"
+
+        # With `allow_large`, a face on a poster rejects nothing. It is passed as a head that the crop avoids if it can,
+        # but may show.
         large_posters: list[Box] = []
         if config.bystanders.allow_large:
             large_posters = other_heads["poster"]
@@ -178,14 +195,20 @@ class Reframer:
 
         # Choose the crop, and apply the rules to it. Text is searched for last, and only if the other rules pass.
         subject = surroundings.make_subject(boxes, float(np.median(face_height_px(points, *size))), content)
+
+        # The empty string is the seed of the crop's random choices. `blame_enlargement` may replace a failing crop with
+        # one that fails only the limit on upscaling, so that the reason names a limit that the user can raise.
         framed = blame_enlargement(
             frame_subject("", subject, surroundings, self._export_config, config), self._export_config, config
         )
         crop = framed.crop
         statistics = framed.statistics
+
+        # This is the largest fraction of another character's head that the crop shows.
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:
+            # Search about `TEXT_LOOKS_PER_S` frames per second, each with the landmarks that are nearest in time.
             step = max(1, min(round(fps / TEXT_LOOKS_PER_S), len(shown)))
             text_frames = shown[step // 2 :: step]
             nearest_landmarks = np.abs(times_s - probed.pts_s[text_frames][:, None]).argmin(axis=1)
@@ -201,7 +224,9 @@ class Reframer:
     ) -> dict[str, list[Box]]:
         """Return the boxes of the heads that the crop must not show, keyed by kind: ``person``, ``poster`` or ``mirror``.
 
-        As in curation, a real person is tolerated if their face is small or appears only briefly.
+        As in curation, a real person is tolerated if their face is small or appears only briefly, that is, if it is
+        large enough to count in at most ``max_contested_run`` census frames. Faces on posters and in mirrors, which
+        :func:`bystanders` finds, are always returned.
         """
         character = self._config.character
         bystander_tracks = bystanders(cast, size, self._canonical, self._config.bystanders)
@@ -223,6 +248,9 @@ def _find_neighbouring_bodies(census: CensusFrames, cast: Cast, content: Region)
     """Return the boxes of the lasting silhouettes next to the main face, or None if silhouettes were not searched for."""
     if census.beside is None:
         return None
+
+    # `beside` holds the silhouettes next to each face, keyed by the face's `id`. `cast.main` has the person's face in
+    # each census frame, or None.
     silhouettes_by_frame = {index: census.beside[id(face)] for index, face in enumerate(cast.main) if face}
     return merge_silhouettes_between(
         keep_lasting_silhouettes(silhouettes_by_frame, content), census.times_s, census.times_s[0], census.times_s[-1]

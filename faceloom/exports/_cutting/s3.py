@@ -78,6 +78,8 @@ def _call_s3(verb: str, path: Path, method: str, **arguments: object) -> dict[st
     """
     filesystem = _split_remote_path(path)[0]
     address = _split_bucket_and_key(path)
+
+    # A bulk deletion addresses the bucket, and lists its keys in the request.
     if "Delete" in arguments:
         del address["Key"]
     return dict(

@@ -3,6 +3,9 @@ chosen for it.
 
 A *sample* is an item that curation kept in the dataset. Its exported clip is cut again from the source video, at the
 trainer's frame rate and size. A *part* is the files of one block of consecutive clips in the dataset.
+
+A clip is *set aside* if it was left out of the export after it had been cut, and its files were kept. A *reference* is
+an image or a voice of the clip's person, and its *origin* says where it was taken from.
 """
 
 from collections.abc import Iterator, Mapping

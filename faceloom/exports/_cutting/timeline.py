@@ -2,6 +2,11 @@
 
 Throughout this module, ``meta`` is the sample's ``meta.json``, and ``probed`` has the sizes and frame times of the
 source.
+
+In ``meta``, ``pts_s`` are the source times of the sample's frames, of which the first ``n_valid`` are not padding, and
+``source_wh`` is the size that the source had. ``audio_moved_ms`` is the delay that brought the audio into sync with the
+lips. In ``probed``, ``parts`` are the runs of frames with one size, and ``_combing`` is the plan for repairing
+interlacing and telecine, with one letter per frame.
 """
 
 from collections.abc import Iterator
@@ -74,6 +79,8 @@ def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
             ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
             return np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0)
 
+    # Earlier versions shifted each stream with a `Clock` of its own, and did not write `source_joined`. Read the times
+    # both ways, and move each of the sample's times by the difference at the nearest packet.
     legacy_times_s = read_packet_times_s(Clock())
     shifts_s = read_packet_times_s(None) - legacy_times_s
     return {**meta, "pts_s": [time + shifts_s[np.abs(legacy_times_s - time).argmin()] for time in meta["pts_s"]]}
@@ -119,6 +126,8 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     if not has_same_size or np.abs(probed.pts_s[first_and_last] - times[[0, -1]]).max() > _TIME_TOLERANCE_S:
         raise SourceChangedError(f"{probed.path} is not the file that was curated: it has other frames; {RESTORE}")
 
+    # A sample that is a whole clip may have source frames after its last analysed one. `last_pts_s` says how far these
+    # go.
     if "last_pts_s" in meta:
         first_and_last[1] = int(np.searchsorted(probed.pts_s, meta["last_pts_s"] + _TIME_TOLERANCE_S)) - 1
     indices = first_and_last[0] + sample_indices(probed.pts_s[first_and_last[0] : first_and_last[1] + 1], fps)
@@ -139,6 +148,8 @@ def read_interpolated_frames(probed: Probe, shown: NDArray[np.int64], fps: int) 
     if probed._combing and "r" in probed._combing.letters:  # The film is telecined.
         return ExactRgbReader(FrameReader(probed)).read(shown)
     source_indices = np.arange(shown[0], shown[-1] + 1)  # A frame outside this range may belong to another shot.
+
+    # Express each output time as a fractional index into these source frames.
     positions = np.interp(
         probed.pts_s[shown[0]] + np.arange(len(shown)) / fps, probed.pts_s[source_indices], source_indices - shown[0]
     )
@@ -153,6 +164,8 @@ def window_of(meta: dict[str, Any]) -> CropWindow:
         UnfitError: If the sample is padded with black bars, which a model would learn to draw.
     """
     x, y, w, h = meta["crop_xywh"]
+
+    # `valid_x0x1` is the range of the sample's columns that show footage.
     if list(meta["valid_x0x1"]) != [0, WIDTH]:
         raise UnfitError("has black bars")
     return CropWindow(x, y, w, h, meta["crop_mode"], (x, x + w))

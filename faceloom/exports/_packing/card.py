@@ -2,6 +2,10 @@
 Face ``datasets``.
 
 These files are called *cards*. A *shard* is one tar, and a *spot check* is a reviewer's rating of randomly drawn samples.
+
+``shard_list`` is the content of the export's ``shards.json``. Its ``fields`` are the members of each sample, and its
+``origins`` hold rows of a source dataset, a licence and a number of samples. Each shard's ``shapes`` pair a frame
+count, height and width with the number of such clips.
 """
 
 from collections import Counter, defaultdict
@@ -69,6 +73,8 @@ def write_cards(dataset: Path, out: Path, shard_list: ClipShardList) -> None:
         UserError: If the dataset cannot be read, or a file cannot be written.
     """
     features = [_declare_member(name) for name in shard_list.fields]
+
+    # The description changes whenever a tar does, which makes `datasets` renew its cache.
     description = f"Faceloom clips {hash_inputs([shard.sha256 for shard in shard_list.shards])}"
     top_metadata, shard_folder_metadata = (
         declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", "")
@@ -96,6 +102,8 @@ def refresh_cards(dataset: Path, out: Path | None) -> bool:
     """
     if out is None or find_clip_shards(out) is None:
         return False
+
+    # The lease keeps other writers out. Read the list again under it, because it may have changed.
     with Lease(lease_path(out), "export"):
         if (shard_list := find_clip_shards(out)) is None or not shard_list.complete:
             return False
@@ -111,6 +119,8 @@ def _iter_summary_lines(dataset: Path, shard_list: ClipShardList) -> Iterator[st
     num_samples = sum(shard.samples for shard in shard_list.shards)
     num_bytes = sum(shard.bytes for shard in shard_list.shards)
     yield from format_table(("samples", "GB", "hours"), [(num_samples, f"{num_bytes / 1e9:,.2f}", f"{hours:,.2f}")])
+
+    # The spot checks were made on the dataset and not on this export, which `inherit_checks` adds to their text.
     record = DatasetRecord.load(dataset)
     yield from describe_spot_checks(
         inherit_checks(summarise_spot_checks(dataset, record, lambda: SampleTable(dataset, record).read_left_out()))

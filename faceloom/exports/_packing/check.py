@@ -1,6 +1,9 @@
 """Implement ``--check`` for an export that is packed into shards (tars).
 
 Every tar and its index must be exactly as they were written, and the folder must contain no other tar.
+
+A ``Row`` is one item of the report, so an intact shard yields one for each of its samples. A ``Fault`` has three texts:
+the problem, what a trainer does as a result, and the remedy.
 """
 
 import hashlib

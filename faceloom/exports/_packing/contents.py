@@ -3,6 +3,9 @@
 A *shard* is one tar. A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group
 of consecutive parts. Each volume has one table, with one row (a *slot*) per clip. A clip's *loose files* are the ones
 that it has before it is packed.
+
+A clip is *set aside* if it was left out of the export after it had been cut. It then leaves its tar, but its files are
+kept.
 """
 
 from collections.abc import Iterable

@@ -59,6 +59,8 @@ class ClipShardPacker:
 
     Args:
         out: The export's folder.
+        record: The export's options. Its ``licences`` says whether samples carry their licence, which those of exports
+            that an earlier release began do not.
         parts: The number of parts in the dataset.
         admit: Whether clips that never had a shard get one. Pass True only when all clips have been cut, so that an
             interruption cannot change how they are packed. A run without it is still needed before cutting, because a
@@ -69,6 +71,8 @@ class ClipShardPacker:
         self._dataset = dataset.absolute()
         self._out = out.absolute()
         self._admit = admit
+
+        # The record is sent to every task, so remove its hashes of the dataset's tars, which grow with the dataset.
         self._record = record.model_copy(update={"shards": ()})
         target = record.target
         self._shard_list = find_clip_shards(out) or ClipShardList(
@@ -99,6 +103,7 @@ class ClipShardPacker:
     @property
     def has_work(self) -> bool:
         """Whether :meth:`pack` would write anything."""
+        # An incomplete `shards.json` also needs a run, provided that the run would mark it as complete.
         return bool(self._outdated) or (not self._shard_list.complete and (self._admit or bool(self._listed_shards)))
 
     def pack(self) -> int:
@@ -128,6 +133,9 @@ class ClipShardPacker:
         plans = self._map_in_tasks(
             plan, self._list_volumes(), "volume", len(outdated_volumes), len(outdated_volumes) * _VOLUME_BYTES
         )
+
+        # `origins` holds each volume's number of clips per source dataset and licence. A volume's hash is stored only
+        # if all its exported clips have a shard, so that it otherwise stays outdated.
         origins = dict(self._shard_list.origins)
         for volume, (volume_shard_sizes, is_fully_assigned, licence_counts) in zip(
             outdated_volumes, plans, strict=True
@@ -151,6 +159,8 @@ class ClipShardPacker:
                 packed_hashes.pop(str(parse_volume_number(name)), None)
         if shard_sizes:  # Store the new checksums before the tables forget which shards have changed.
             self._store(shards=tuple(listed_shards[name] for name in sorted(listed_shards)))
+        # Record in the tables that the tars agree with them. `lost_clips` has an entry, which may be empty, for every
+        # volume with a rewritten shard.
         list(
             self._map_in_tasks(
                 partial(commit_volume, out),
@@ -194,6 +204,9 @@ class ClipShardPacker:
             *self._shard_names,
             *(int(match[1]) for match in map(_TABLE_NAME_PATTERN.fullmatch, table_names) if match),
         }
+
+        # A volume is outdated if its inputs have another hash than when it was packed, if it has a doubtful shard, or
+        # if its table is lost. One that was never packed is considered only with `admit`.
         return [
             volume
             for volume in sorted(
@@ -207,6 +220,9 @@ class ClipShardPacker:
     def _list_volumes(self) -> Iterator[ShardVolume]:
         """Yield the input of the planning task for each outdated volume."""
         out = self._out
+
+        # A sample gets a new id when a reviewer cuts another clip from the same piece of its source. The export keeps
+        # the old id, so the task needs the new one (the twin) to look up the person and the licence.
         renamed_samples = find_renamed_samples(self._dataset, read_replaced(self._dataset))
         locate_outcomes = mirror_fragments(out).__getitem__ if is_remote(out) else partial(fragment_path, out)
         for volume in self._outdated:

@@ -68,6 +68,8 @@ def read_loose_files(root: Path, target: Target, clip_id: str) -> SampleFiles | 
         with zipfile.ZipFile(io.BytesIO(read_bytes(root / target.file("landmarks", clip_id)))) as archive:
             sample |= {name: archive.read(name) for name in LANDMARK_ARRAY_SPECS}
         meta = {key: value for key, value in json.loads(sample["meta.json"]).items() if value is not None}
+
+        # The prompt becomes a member of its own, whose text comes from the slot.
         meta.pop("caption", None)
         with _open_video_stream(sample["video.mp4"]) as video:
             flags = {"has_audio": bool(video.container.streams.audio), "has_transcript": "transcript" in meta}
@@ -79,8 +81,8 @@ def read_loose_files(root: Path, target: Target, clip_id: str) -> SampleFiles | 
 def write_loose_files(root: Path, target: Target, slot: ShardSlot, sample: SampleFiles) -> None:
     """Write a sample's members as loose files under ``root``, with the person and the licence that its slot records.
 
-    If the slot's state is ``BEREFT`` (the dataset has lost the origin of a reference), the reference image and its
-    origin are left out.
+    If the slot's state is ``BEREFT`` (the dataset has lost the footage that a reference was taken from), the reference
+    image is left out, and so are the keys of ``meta.json`` that say where it came from.
     """
     sample = _apply_slot_labels(sample, slot)
     archive_path = root / target.file("landmarks", slot.clip_id)

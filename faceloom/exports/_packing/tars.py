@@ -6,6 +6,10 @@ tars.
 A *slot* is a row of the table that says what a shard should hold. *Loose files* are those that a clip has before it is
 packed. A *block* is a group of consecutive clips in the dataset, and a *volume* is a group of blocks whose slots share
 one table.
+
+A slot's ``texts`` are None unless its clip belongs in the tar. It is ``settled`` once the tar is known to agree with
+it, and the clip's loose files are gone. A clip is *set aside* if it was left out of the export after it had been cut.
+Its files are kept in the subfolder ``ASIDE``, so that it can be restored.
 """
 
 import hashlib
@@ -100,6 +104,8 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
             if slot.state in SET_ASIDE_STATES and (sample := read_packed(slot)):
                 write_loose_files(out / ASIDE, target, slot, sample)
 
+        # Peek at the first sample, because a shard without any is deleted. Exhausting the iterator has then deleted its
+        # index.
         if (first_sample := next(samples := iter_samples(), None)) is None:
             remove_files([tar])
         else:
@@ -158,6 +164,7 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
     for shard, slots in slots_by_shard.items():
         with open_shard(out, shard) as (tar, entries):
             for slot in slots:
+                # `entries` is a defaultdict, so it is copied to make a missing clip raise KeyError.
                 with suppress(DamageError, KeyError):
                     write_loose_files(folder, target, slot, _read_fields(tar, dict(entries)[slot.clip_id]))
 
@@ -199,5 +206,6 @@ def _list_entries(tar: Path, index: Path) -> Iterator[Entry]:
             for member in members:
                 key, _, field = member.name.partition(".")
                 if data := members.extractfile(member):
+                    # The sample's position, and the dtype and shape of arrays, are not needed to read the bytes.
                     crc32c = google_crc32c.value(data.read())
                     yield Entry(0, key, field, member.offset_data, member.size, None, None, crc32c)

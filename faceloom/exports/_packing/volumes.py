@@ -5,7 +5,10 @@ records the result.
 - A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group of consecutive parts.
 - The *outcomes* of a part are the export's table of what became of each clip.
 - A *slot* is a row of the volume's table of contents, with a clip's shard and texts. It is *settled* once the tar is
-  known to agree with it.
+  known to agree with it. Its ``texts`` (prompt, person, licence and address) are None unless the clip belongs in the
+  tar. A slot that is created without a state is *gone*, which means that its clip is no longer in the export.
+- A clip is *set aside* if it was left out after it had been cut, and *waiting* if it has yet to be cut. Such a clip is
+  in no tar, but keeps its slot if it has one, so that it can return to the same shard.
 - A clip's *shape* is its frame count, height and width.
 """
 
@@ -95,6 +98,8 @@ def plan_volume(
         ):
             new_slots += [wanted_slot] * bool(wanted_slot.texts)
             continue
+
+        # A clip that is set aside or waiting keeps its old shape, which is compared when it returns.
         updated_slot = (
             wanted_slot
             if wanted_slot.texts
@@ -126,6 +131,8 @@ def plan_volume(
         write_slots(out, volume.number, slots)
 
     shard_bytes = _sum_bytes_by_shard(slots)
+
+    # Rewrite the shards with an unsettled slot, and those that should hold clips but do not exist.
     outdated_shards = {slot.shard for slot in slots if not slot.settled}
     outdated_shards |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
     licence_counts = Counter((slot.dataset, slot.licence) for slot in slots if slot.texts)
@@ -167,6 +174,7 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
             clip_id = row["clip_id"]
             state = read_state(row)
             if state is ClipExportState.EXPORTED:
+                # If the dataset has given the sample a new id, its person and licence are found under that.
                 sample_labels = labels.get(volume.twins.get(clip_id, row)["clip_id"], {})
                 slot = ShardSlot(
                     clip_id,
@@ -179,6 +187,8 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
                     person=sample_labels.get("person") or "",
                     person_name=sample_labels.get("person_name") or "",
                 )
+
+                # This is False for an export that an earlier release began.
                 if record.licences:
                     licence = sample_labels.get("licence") or "unknown"
                     address = find_address(sample_labels.get("labels"))
@@ -194,6 +204,8 @@ def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, A
     if not (blocks := list(ClipTable(dataset, sorted(parts)).iter_samples(columns))):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
+
+    # People are recorded per track (one face in one shot), so add each sample's person through its track.
     rows = people.join_people_columns(
         rows, read_matching_lanes(dataset, "track", get_track_ids(rows), ["track", *people.COLUMNS])
     )
@@ -233,6 +245,8 @@ def _assign_shards(
         existing_bytes = shard_bytes[format_name(number)]
         total_bytes = existing_bytes + clip_bytes * len(slots)
         num_shards = max(1, round(total_bytes / SHARD_BYTES))
+
+        # A clip's shard follows from its byte offset, as a fraction of the total.
         for index, slot in enumerate(slots):
             yield replace(
                 slot,

@@ -8,6 +8,10 @@ does not grow with the number of samples that the person has.
 
 A *part* is the files of one block of consecutive clips in the dataset, the *ledger* is the dataset's table of
 per-sample results, and a *measure* is a plug-in that scores samples.
+
+A *source* is one file, while a *video* also includes the other files with the same footage. Each sample has a number
+for its person, video, shot and source, in ``SampleGroupIds``. A sample is *left out* if it was dropped in review, was
+replaced, shows a person who was not chosen, or is a worse copy of another. It then provides no reference.
 """
 
 from collections.abc import Iterator
@@ -78,16 +82,23 @@ class ReferenceChooser:
     ) -> None:
         tables = list(iter_kept_samples(dataset, parts, _COLUMNS))
         self._part_starts = np.cumsum([0, *map(len, tables)])
+
+        # The finder turns ledger rows into sources that can be opened. `moves` gives the present paths of sources that
+        # have been moved.
         self._finder = judged.SourceFinder(dataset, config)
         self._samples = samples = self._finder.moves.update_paths(pa.concat_tables(tables)).combine_chunks()
 
         group_ids = compute_group_ids(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
+
+        # An export that was begun with revision 1 of the export rules goes on ignoring licences.
         if target._revision > 1:
             # A clip states only its own licence, so a person counts as a different person under each licence.
             group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
         self._group_ids = group_ids
         self._is_usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
 
+        # The pool stays empty if the model needs no reference image, or lays the pose video over it, which needs an
+        # image from the clip's own shot.
         allows_other_shots = "reference" in target.parts and not target.pose_on_reference
         self._image_pool = _CandidatePool.from_groups(
             group_ids, self._is_usable & allows_other_shots, _score_face_quality(samples)
@@ -105,6 +116,9 @@ class ReferenceChooser:
         self._voice_pool = _CandidatePool.from_groups(
             group_ids, self._is_usable & (speech_s >= _MIN_SPEAKING_S), speech_s
         )
+
+        # With `window.longer_s`, the longer span in a sample's metadata was found around the sample, so the sample's
+        # measurements do not cover it.
         self._whole_windows = not config.window.longer_s
 
     def list_barred_samples(self, part: int) -> frozenset[str]:
@@ -130,6 +144,8 @@ class ReferenceChooser:
         person = group_ids.person[row]
         video = group_ids.video[row]
         shot = group_ids.shot[row]
+
+        # An image from the clip's own shot is no candidate, because the cutter falls back to that by itself.
         images = [
             drawn_row
             for drawn_row in self._image_pool.draw(sample_id, person, video, shot)
@@ -208,6 +224,8 @@ class _CandidatePool:
             position = other_video_spans[-1].stop
             num_remaining = num_remaining - len(other_video_spans[-1])
 
+        # The clip's id chooses which of these videos comes first, which spreads the references over them. An empty
+        # range excludes nothing.
         first_video = hash_to_index(sample, "video", len(other_video_spans)) if other_video_spans else 0
         for other_span in other_video_spans[first_video:] + other_video_spans[:first_video]:
             yield from (
@@ -250,6 +268,7 @@ def _scramble_video_ids(videos: Int64Array | np.int64) -> Int64Array:
     """Map video numbers to other numbers in a scrambled order, because files with consecutive names often show the same
     occasion.
     """
+    # This is Knuth's multiplicative hash. The factor is odd, so distinct numbers stay distinct.
     return np.asarray(videos * 2654435761 % 2**32)
 
 
@@ -273,6 +292,9 @@ def _read_clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: Cur
     Audio is clean if it passes the audio rules, has no other voice at any moment, and has no music.
     """
     unfit_ids = {*judge_audio(ledger, config), *find_music(dataset, part, MAX_REFERENCE_MUSIC_SCORE)}
+
+    # The speaker columns are in the ledger if they were measured during curation, and otherwise in the measure's own
+    # table.
     is_in_ledger = _SPEAKING_COLUMN in ledger.column_names
     return {
         row["clip_id"]: row[_SPEAKING_COLUMN] or 0

@@ -2,6 +2,9 @@
 musubi-tuner's list for MiniMax-H3.
 
 The parameter ``check_voice`` is a function that finds the faults of the speech in an audio file.
+
+A ``Fault`` has three texts: the problem, what the trainer does as a result (``AT_START`` says that it stops at its
+start), and the remedy.
 """
 
 import re
@@ -109,6 +112,7 @@ def find_reference_list_faults(
                 "add it, or do not name it",
             )
 
+    # An error's message may end with its own remedy after a semicolon, which the fault replaces.
     for number, reference in enumerate(references, 1):
         name = f"reference {number}"
         try:
@@ -133,8 +137,10 @@ def _find_file_faults(
     if kind == "audio":
         yield from find_voice_reference_faults(path, name, video, check_voice)
     elif kind == "image":
+        # This only checks that the image can be read.
         image_size(path)
     else:
+        # `skim` gives the frame times without decoding. The duration includes that of the last frame.
         times_s = skim(str(path))[2]
         seconds = round(float(times_s[-1] - times_s[0]) * len(times_s) / max(len(times_s) - 1, 1), 2)
         if not _VIDEO_RANGE_S[0] <= seconds <= _VIDEO_RANGE_S[1]:

@@ -52,6 +52,8 @@ def compute_group_ids(samples: pa.Table, people: pa.Table, copies: pa.Table) -> 
         copies: The dataset's table of copies, in which tracks with the same ``footage`` are copies of each other.
     """
     tracks = get_track_ids(samples)
+
+    # Find each sample's row in the table of people. `sure` says that a lane clearly shows its person and no other.
     lane_index = pc.index_in(tracks, people["track"].combine_chunks())
     fallback_person = pc.coalesce(samples["track"], samples["clip_id"])
     person = pc.if_else(
@@ -99,6 +101,9 @@ def _number_shots(people: pa.Table) -> Int64Array:
     ends_s = people["t1_s"].to_numpy()
     shots = np.zeros(len(people), np.int64)
     latest_lane = -1  # The lane of the current shot that ends last.
+
+    # Go through each source's lanes by their start. `clip_id` identifies a lane's piece. Within a piece, a lane must
+    # overlap the current shot, hence the negative gap. A shot is numbered after its first lane.
     for lane in np.lexsort((starts_s, sources)):
         max_gap_s = -_MIN_OVERLAP_S if clips[lane] == clips[latest_lane] else _MAX_PIECE_GAP_S
         is_same_shot = (

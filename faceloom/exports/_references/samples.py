@@ -2,6 +2,10 @@
 
 A *part* is the files of one block of consecutive clips in the dataset, and the *ledger* is its table of per-sample
 results.
+
+A sample is *taken down* if its footage was removed from the dataset for good. A restored backup may still hold its row,
+so the rows are filtered by ``kept_out``, the record of all takedowns. The *caps* are options that limit how many clips
+an export gets.
 """
 
 from collections.abc import Collection, Iterator, Sequence

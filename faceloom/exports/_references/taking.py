@@ -2,6 +2,11 @@
 
 A *candidate* is another sample of the dataset that shows the same person. The reference is read from that sample's
 source video.
+
+In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
+padding, and ``found`` marks the frames with a measured face. ``longer`` is a longer span of the shot around the sample,
+and ``audio_moved_ms`` is the delay that brought the audio into sync with the lips. The entry on open eyes exists only
+if the dataset was curated with ``face.open_eyes``.
 """
 
 import errno
@@ -148,7 +153,7 @@ class ReferenceExtractor:
         return None
 
     def _defer_shut_eyes(self, candidates: Iterable[ReferenceCandidate]) -> Iterator[ReferenceCandidate]:
-        """Yield the candidates in order, but with those whose metadata says that the eyes are closed at the end."""
+        """Yield the candidates in order, but last those whose metadata says that no frame has both eyes open."""
         deferred_candidates = []
         for candidate in candidates:
             with suppress(*_CANDIDATE_ERRORS):  # `_try_candidates` will hit the same error, and handle it.
@@ -180,6 +185,8 @@ class ReferenceExtractor:
         Raises:
             UnfitError: If the candidate has no acceptable crop of this size.
         """
+        # Read the source as curation did, with the same frame times, frame size and deinterlacing. `shown_frames`
+        # raises an error if the file has changed.
         meta = align_meta_times(read_sample_field("meta.json"), probed)
         probed = match_curated_format(probed, meta)
         num_valid = meta["n_valid"]
@@ -187,6 +194,8 @@ class ReferenceExtractor:
         times_s = np.array(meta["pts_s"][:num_valid])
         points = dequantise(read_sample_field("landmarks.u16.npy")[:num_valid])
 
+        # Crop the candidate as its own clip would be cropped: anew, with its sample's 720×480 crop, or with the export
+        # crop that curation stored.
         if self._reframer is not None:
             crop, unfit_reason = self._reframer.choose_crop(probed, shown, fps, points, times_s, meta)
             if unfit_reason:
@@ -200,6 +209,8 @@ class ReferenceExtractor:
         frame = _choose_good_frame(
             clip_id, is_usable, read_sample_field("pose.npy"), read_sample_field("blendshapes.npy")
         )
+
+        # The candidate may have got another of the export's sizes than the clip that needs the image.
         if crop.size != size and self._shapes is not None:
             face_px = points[frame, :, :2] * meta["source_wh"]
             crop = _fit_crop_to_size(crop, size, face_px, self._shapes.config.crop.max_upscale)
@@ -241,6 +252,7 @@ class ReferenceExtractor:
         if clip.path == needing_clip.path and start_s < clip_span_s[1] and clip_span_s[0] < end_s:
             raise UnfitError("is the clip's own audio")
 
+        # The voice is in a separate audio file, which must still have the size that it had when it was curated.
         if voice_source.from_file:
             probed = attach_curated_audio(sources, clip, probed, meta["audio_file_bytes"], StepClock())
         sound = read_voice_audio(probed, voice_source, float(start_s), float(end_s - start_s), rate)
@@ -267,6 +279,8 @@ def _choose_good_frame(
 
     A good frame has open eyes, a head that faces the camera, and a mouth that is not wide open.
     """
+    # `pose` is `[T, 4, 4]`, and `pose[:, 2, 2]` is the cosine of the angle between the face's direction and the
+    # camera's axis.
     flaws = (
         blendshapes[:, list(BLINK_BLENDSHAPES)].max(axis=1)
         + blendshapes[:, JAW_OPEN_BLENDSHAPE] / 2

@@ -14,7 +14,10 @@ from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.sizes import Size
 
 EXPORT_REVISION = 2
-"""The revision that new exports get. ``ExportRecord.revision`` describes how the revisions differ."""
+"""The revision that new exports get. It versions the export rules, and an export keeps the one it began with.
+
+From revision 2 on, the trainer configurations keep all checkpoints. ``ExportRecord.revision`` lists all differences.
+"""
 
 
 @dataclass(frozen=True)
@@ -75,7 +78,10 @@ class ExportContents:
 
     @property
     def save_steps(self) -> int:
-        """The number of steps between checkpoints. A long run saves less often, so that it does not fill the disk."""
+        """The number of steps between checkpoints: 100 for each 4000 steps of the run or part of them, but at most 1000.
+
+        A long run saves less often, so that it does not fill the disk.
+        """
         return min(1000, math.ceil(self.steps / 4000) * 100)
 
     @property

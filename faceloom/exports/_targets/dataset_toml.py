@@ -54,8 +54,12 @@ def write_dataset_toml(out: Path, text: str, clips_unchanged: bool) -> list[Path
         for template in (new_template, previous_template)
         if template
     )
+
+    # The file is unedited if it matches the new template or the previous one, with the export's path filled in.
     is_edited = file_content is not None and not any(re.fullmatch(pattern, file_content) for pattern in patterns)
 
+    # An edited file stays if there is nothing new to write. Without a hidden copy, it must also name the export's
+    # current path, because it may date from before a move. In all other cases, the file is replaced.
     if not (
         file_content and is_edited and previous_template == new_template and (stored_template or root in file_content)
     ):

@@ -4,6 +4,10 @@ README.
 A *target* is a trainer with one of its models. Depending on the trainer, it reads one list of all clips, one list per
 *bucket* (a combination of size and frame count), or no list at all. *Stills* are single training images beside the
 clips.
+
+``target.loader.lists`` is non-empty for a trainer with a single list, whose file name is ``target.listing``.
+``target._trainer.bucket_lists`` is set for a trainer with one list per bucket. ``target.recipe``, if there is one,
+generates the configuration files, and ``target._digits`` is non-zero if the clips are spread over subfolders.
 """
 
 import json
@@ -76,16 +80,23 @@ def write_all_lists(
     sample_counter = count(len(stills))
     clips = (clip for clip, _ in zip(chain(first_clips, clips), sample_counter, strict=False))
     bucket_lists = target._trainer.bucket_lists
+
+    # If the export has been moved, first correct the paths in its configurations, including those that the user has
+    # edited.
     update_moved_paths(out)
 
     def record_bucket(clip: TrainerListEntry) -> tuple[Size, int]:
         """Return the clip's bucket, and add it to ``buckets`` if the export records sizes or lengths, or has subfolders."""
+        # A clip without a recorded size has the 720×480 crop of its sample in the dataset. A length is recorded only if
+        # there are several.
         bucket = clip.size or SAMPLE_SIZE, clip.frames or lengths[-1]
         if clip.size or clip.frames or target._digits:
             buckets.add(bucket)
         return bucket
 
     with ExitStack() as stack:
+        # Consume the clips. A single list is written at once, while per-bucket lists are buffered until the
+        # configuration is known. A trainer without lists needs only the buckets and the number of clips.
         if target.loader.lists:
             encode_row = _make_row_encoder(partial(_make_row, target))
             rows = chain(
@@ -128,6 +139,8 @@ def write_all_lists(
             backups = write_dataset_toml(out, text, clips_unchanged)
     if bucket_lists:  # Remove unused lists. The last clip of a bucket may have been taken down or dropped.
         remove_files([path for path in find_files(out, bucket_lists.pattern) if path.name not in used_list_names])
+
+    # The configurations contain the export's path, so they come with a script that corrects it after a move.
     if config_files:
         write_relocate_script(out)
 

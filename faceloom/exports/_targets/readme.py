@@ -65,6 +65,8 @@ def describe_run(export: ExportContents, memory: str, options: Mapping[int, str]
 def describe_disk(export: ExportContents, checkpoint_gb: float | None, extra_note: str = "", saves: int = 0) -> str:
     """Return the README's section on the disk space for checkpoints, or an empty string for an export of revision 1.
 
+    ``export.revision`` is the version of the export rules with which the export was begun.
+
     Args:
         checkpoint_gb: The size of one checkpoint in GB, or None if it is unknown.
         extra_note: Text that follows the figures.

@@ -34,12 +34,17 @@ def resolve_export_crops(
     """
     if framing is not None and framing not in get_args(Framing):
         raise UserError(f"--framing {framing}: choose one of {', '.join(get_args(Framing))}")
+
+    # `takes_samples` says that the target uses the samples' 720×480 unless something asks for other crops.
     if size is None and framing is None and not dataset_crops.sizes and target.takes_samples:
         return None
     sizes = target.sizes_of(next(iter(target.sizes)) if size is None else size)
     if size is None and dataset_crops.sizes:
         with suppress(UserError):  # The dataset's sizes may have been chosen for another model.
             sizes = target.sizes_of(format_sizes(dataset_crops.sizes))
+
+    # `small_size` is a fallback for sources that are too small for `sizes`. The export gets one only if the dataset was
+    # built with one, and if the trainer would not upscale it again.
     small_size = target._choose_small_size(lengths, sizes) if size is None and dataset_crops.small_size else None
     return ExportConfig.model_validate(
         {
@@ -54,6 +59,10 @@ def resolve_export_crops(
 def window_seconds(config: CurationConfig) -> float:
     """Return the time from the first to the last frame of the longest clip that fits into a dataset's windows."""
     frames = config.window.frames
+
+    # A window of the default 49 frames counts as the 4 s of a full-length sample. Any other is planned to be
+    # `WINDOW_SLACK_S` longer than its clip, because the source frames at its ends may be a little closer together than
+    # the analysis rate suggests. The 1e-6 keeps a rounding error from costing a frame.
     return SAMPLE_S if frames == FRAMES else (frames - 1) / config.video.fps - WINDOW_SLACK_S + 1e-6
 
 

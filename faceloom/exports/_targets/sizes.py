@@ -94,6 +94,7 @@ def _round_to_valid_size(size: Size, multiple: int) -> Size:
 
     A tie is rounded down, because the smaller size needs no upscaling.
     """
+    # Shrink both sides in proportion until the longer one is within the limit, and then round each side.
     scale = min(1.0, LONGEST / max(*size, 1))
     width, height = (max(SHORTEST, (round(side * scale) + (multiple - 1) // 2) // multiple * multiple) for side in size)
     return width, height

@@ -58,6 +58,9 @@ def choose_buckets(stills: Collection[Size], multiple: int) -> list[Size]:
         bucket_log_ratios = np.log(buckets[:, 0] / buckets[:, 1])
         borders = (bucket_log_ratios[1:] + bucket_log_ratios[:-1]) / 2
         bucket_areas = buckets.prod(axis=1)
+
+        # Find each still's bucket, also with its ratio moved either way by the tolerance, `[3, N]`. A still near a
+        # border may land on either side of it.
         nearest_buckets = np.searchsorted(
             borders, [log_ratios - _LOG_RATIO_TOLERANCE, log_ratios, log_ratios + _LOG_RATIO_TOLERANCE]
         )

@@ -6,6 +6,7 @@ A target defines the frame rate, sizes and lengths of the videos, and the files 
 - The *list* is the file in which the trainer finds one row per clip.
 - A *sample* is an item of the Faceloom dataset from which a clip is cut. Its own crop is 720×480.
 - A *still* is a single training image.
+- The *generic targets*, ``folder`` and ``webdataset``, are for no particular trainer. They have ``together`` set.
 - A *bucket* is a size, or a size and a length, by which a trainer groups its data.
 """
 
@@ -72,8 +73,8 @@ VIDEO_CAPTION_COLUMNS: Mapping[str, Part] = {"video": "video", "caption": "capti
 BLACK = "black.mp4"
 """The name of the black video that replaces every clip's pose video in an export without skeletons."""
 ASIDE = "dropped"
-"""The subfolder of an export for clips that were set aside. Trainers do not see it, because they read lists or the
-video folder.
+"""The subfolder of an export for clips that were *set aside*: left out after they were cut, but kept so that they can
+be restored. Trainers do not see it, because they read lists or the video folder.
 """
 _BORROWED_PARTS: frozenset[Part] = frozenset({"reference", "voice", "driver"})
 """The parts that may come from footage other than the clip's own."""
@@ -200,7 +201,7 @@ class Target:
     _thickness: int = 0
     """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
     _revision: int = EXPORT_REVISION
-    """The revision with which the export was begun; see ``ExportRecord.revision``."""
+    """The version of the export rules with which the export was begun; see ``ExportRecord.revision``."""
 
     @property
     def _trainer(self) -> TrainerAdapter:
@@ -245,6 +246,7 @@ class Target:
 
     def _list_clip_files(self, clip_id: str) -> list[str]:
         """Return the paths, relative to the export, of all files that a clip may have."""
+        # A caption has a file only if the trainer's format has one beside the video (`loader.beside` is its extension).
         has_no_file = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
         return [self.file(part, clip_id) for part in sorted(self.parts) if not has_no_file.get(part)]
 
@@ -292,11 +294,15 @@ class Target:
         """Return the fallback size for source videos that are too small for ``sizes``, or None if the trainer would
         upscale it again.
         """
+        # The presets already have a square size. A trainer that scales all media of one aspect ratio to one size would
+        # enlarge a second square, so it gets a slightly narrower one.
         small_size = SMALL_NON_SQUARE_SIZE if self._trainer.buckets_by_shape else SMALL_SIZE
         try:
             self._trainer.validate_buckets(lengths, (*sizes, small_size))
         except UserError:
             return None
+
+        # These trainers accept only one size, or only the sizes of one preset.
         return None if self.loader.one_shape or self.loader.own_buckets else small_size
 
     def _choose_lengths(self) -> Lengths:
@@ -322,6 +328,9 @@ class Target:
             count for count in frame_counts if count > frames
         ][:1]
         reason = f"the model takes {self.lengths}"
+
+        # If the model itself accepts this length, one of the export's limits is the reason. A target without `usual`
+        # but with a `remainder` is a Wan model.
         if self.takes(frames):
             reason = f"a clip lasts at most {_MAX_CLIP_S:g} s"
             if self.usual is None and self.remainder is not None:
@@ -413,6 +422,8 @@ class Target:
             extensions[part] = f".{part}.mp4"
         is_beside_video = self.together or part in ("video", "caption")
         subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
+
+        # Clips that will be packed have all their files in one folder, with the part in each name.
         if self._packed:
             extension = ".jpg" if part == "reference" else extensions.get(part, ".mp4")
             return f"{self.folder}/{subfolder}{clip_id}.{part}{extension}"
@@ -429,7 +440,10 @@ class Target:
         return {column: cell(column, part) for column, part in self.columns.items()} | dict(self.loader.constants)
 
     def written(self, frames: int) -> int:
-        """Return how many frames an exported video needs so that the trainer uses ``frames`` of them."""
+        """Return how many frames an exported video needs so that the trainer uses ``frames`` of them.
+
+        That is 5/4 as many, rounded up, if the trainer uses only the middle of a video.
+        """
         return -(-frames * 5 // 4) if self.trains_middle else frames
 
     def takes(self, frames: int) -> bool:
@@ -460,7 +474,11 @@ class Target:
 
     @property
     def usual_frames(self) -> int:
-        """The number of frames on which the model is usually trained."""
+        """The number of frames on which the model is usually trained.
+
+        Without :attr:`usual`, it is the longest exportable length for a Wan model, and what fits into a full-length
+        sample for a generic target.
+        """
         return self.usual or self._round_down(self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S))
 
     def _round_down(self, frames: int) -> int:
@@ -476,6 +494,8 @@ class Target:
         ``seconds``.
         """
         available_frames = int(seconds * self.fps) + 1
+
+        # A target without `usual` but with a `remainder` is a Wan model, whose exports have a limit of their own.
         max_frames = MOST_FRAMES if self.usual is None and self.remainder is not None else available_frames
         return [
             frames

@@ -2,6 +2,11 @@
 
 This module generates that file and the README's instructions for an export, and reads existing configurations for
 ``--check``. A *target* is this trainer with one of its models, and *stills* are single training images.
+
+A ``Loader`` describes how the trainer reads data. Its texts, like the second argument of a ``Fault``, complete the
+sentence "the trainer ..." for one kind of fault: ``short`` is for too few frames, ``repeats`` for too low a frame rate,
+and ``mute`` for missing audio. ``mute`` is empty unless the model is trained on audio. ``spreads`` says that the
+sampled frames are spread over the whole video, and ``strides`` that every n-th frame is taken instead.
 """
 
 import math
@@ -93,7 +98,12 @@ class _TrainingRecipe:
         network, train, model = ("\n        ".join(lines) for lines in (self.network, self.train, self.model))
         # Without this setting, the trainer stretches short clips to num_frames.
         auto_frame_count_line = "\n          auto_frame_count: true" * (len(export.lengths) > 1)
+
+        # An export that was begun with revision 1 of the export rules keeps its original settings, which lack this
+        # line.
         keep_saves_line = f"\n        max_step_saves_to_keep: {export.num_checkpoints}" * (export.revision > 1)
+
+        # The resolution is the square root of the largest clip's area, rounded up.
         clips_dataset = f"""
         - folder_path: {quote(export.videos)}
           caption_ext: txt
@@ -192,6 +202,9 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     loader = replace(target.loader, beside="." + dataset.get("caption_ext", "txt").removeprefix("."))
     folder = Path(dataset.get("dataset_path") or dataset["folder_path"])
     lengths: Lengths = (frames,)
+
+    # With `auto_frame_count`, each video is trained at its own length. Otherwise `num_frames` decides, and a dataset of
+    # one frame is read as images only.
     if dataset.get("auto_frame_count"):
         lengths = list_valid_lengths(target)
         loader = replace(loader, spreads=False, repeats="shows frames twice")
@@ -204,6 +217,9 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
 
     if loader.spreads and not dataset.get("shrink_video_to_frames", True):
         loader = replace(loader, spreads=False, repeats="", strides=True)
+
+    # The dataset's `fps` is checked only if the model is trained on audio, or if the frames are not spread over the
+    # whole video.
     if fps != target.fps and (loader.mute or not loader.spreads):
         yield Fault(f"fps is {fps}", "learns the wrong speed", f"write fps: {target.fps}")
     if loader.mute and not dataset.get("do_audio"):
@@ -241,6 +257,8 @@ _SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "arguments": "{out}/train.yaml",
     "caches": tuple(f"{folder}/{kind}" for folder in ("videos", IMAGES) for kind in ("_latent_cache", "_t_e_cache")),
 }
+# `caches` are the export's folders in which the trainer caches latents and text embeddings, and `recipe` generates its
+# configuration. Wan's checkpoints count twice, because one run trains both of its experts.
 TARGETS = {
     "ai-toolkit": replace(
         models.WAN,

@@ -4,6 +4,12 @@ refers to that file.
 A *bucket* is a width, a height and a frame count to which the trainer fits videos. This module generates both files and
 the README's instructions for an export, and reads existing configurations for ``--check``. A *target* is this trainer
 with one of its models, and *stills* are single training images.
+
+A ``Loader`` describes how the trainer reads data. Its texts, like the second argument of a ``Fault``, complete the
+sentence "the trainer ..." for one kind of fault, such as an unreadable file (``broken``), too low a frame rate
+(``repeats``) or missing audio (``mute``). A target accepts lengths of ``step * n + remainder`` frames from ``fewest``
+on. ``export.revision`` is the version of the export rules with which an export was begun, and one of revision 1 keeps
+its original settings.
 """
 
 import math
@@ -98,6 +104,8 @@ def _find_resolution(sizes: Collection[Size]) -> int | None:
         width = math.sqrt(side**2 * ratio)
         return round(width / 16) * 16, round(side**2 / width / 16) * 16
 
+    # Try the sides within 16 px of the mean area's, nearest first. Like the trainer, round aspect ratios to three
+    # decimals, and sides to multiples of 16.
     mean_side = round(math.sqrt(sum(map(area, sizes)) / len(sizes)))
     candidate_sides = sorted(range(mean_side - 16, mean_side + 17), key=lambda side: abs(side - mean_side))
     return next(
@@ -276,6 +284,8 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVid
             remedy = "for several lengths, write resolutions, ar_buckets and frame_buckets instead"
             yield Fault("size_buckets have a shape more than once", "never uses the last, or the shorter", remedy)
 
+        # Buckets of one frame are for images. If there are no others, the fault is reported only if the folder turns
+        # out to hold videos.
         if all(frames == 1 for *_, frames in buckets):
             remedy = f"add a bucket of {target.usual_frames} frames"
             fault = Fault("has no bucket of more than one frame", "leaves out every video", remedy)
@@ -290,6 +300,8 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVid
                 f"take {target.lengths}",
             )
         loader = target.loader
+
+        # With this setting off, a missing caption has the same effect as an empty one.
         if not directory.get("skip_empty_caption", True):
             loader = replace(loader, no_caption=loader.empty_caption)
         lengths = tuple(sorted({frames for *_, frames in buckets}))

@@ -1,4 +1,10 @@
-"""The generic export format ``--for folder``, for any other trainer. All files of a clip are side by side in one folder."""
+"""The generic export format ``--for folder``, for any other trainer. All files of a clip are side by side in one folder.
+
+The ``columns`` are the kinds of file that a clip has: ``reference`` is an image of the person, and ``points`` are the
+keypoints of the body's skeleton. Those in ``nullable`` may be missing. ``track`` is the sample rate and channel count
+of the video's audio. The sides must be multiples of 2, and ``remainder=None`` allows any number of frames. ``ANY`` is
+the behaviour that ``--check`` assumes of an unknown trainer.
+"""
 
 from faceloom.exports._targets.loader import ANY
 from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target

@@ -5,6 +5,14 @@ module generates the arguments, the configuration and the README's instructions 
 
 A *target* is a trainer with one of its models, a *bucket* is a size and frame count to which the trainer fits videos,
 and *stills* are single training images. In the instructions, ``PRINTED`` is a placeholder for the export's arguments.
+
+A clip may come with a *voice reference* (the person's speech from another clip), a *control video* (its face landmarks,
+drawn) and a *mask* (black on the face). ``export.voices``, ``export.control`` and ``export.masks`` say which it has,
+and ``export.voice`` is the path of one voice reference. An export that was begun with ``revision`` 1 of the export
+rules keeps its original settings.
+
+The texts of the ``Loader`` complete the sentence "the trainer ..." in the reports of ``--check``, each for one kind of
+fault, such as an unreadable row (``broken``) or missing audio (``mute``).
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -168,7 +176,7 @@ def _render_training_config(export: ExportContents, strategy: str, output_name: 
     validation = "interval: null  # add samples to turn it on"
     if export.voice:
         # Do not use a clip's prompt here. An edited file is never rewritten, so the words would survive a takedown of
-        # that clip.
+        # that clip, which must remove it for good.
         validation = f"""\
 # Only these samples place a voice as the training does. Add your trigger word, and any voice.
   interval: 250

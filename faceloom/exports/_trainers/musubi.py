@@ -6,6 +6,12 @@ module generates that file, the lists and the README's instructions for an expor
 
 A *target* is this trainer with one of its models, a *bucket* is a combination of size and frame count, and *stills* are
 single training images. In the instructions, ``PRINTED`` is a placeholder for the export's arguments.
+
+A target's ``parts`` are the kinds of data that each clip has, such as ``control`` (a video of its face landmarks).
+``names_references`` says that each row lists *references*: an image of the person, and their voice from another clip if
+``clip.voiced``. The texts of a ``Loader``, like the second argument of a ``Fault``, complete the sentence "the trainer
+..." for one kind of fault. ``loader.repeats`` is the text for too low a frame rate, and is set only for MiniMax-H3. A
+``Listing`` is a group of rows that ``--check`` examines in the same way.
 """
 
 import itertools
@@ -182,6 +188,8 @@ def _render_config_files(export: ExportContents) -> Mapping[str, str]:
     cache = export.out / "cache"
     has_several_lengths = len(export.lengths) > 1
 
+    # Look for a size that can be the resolution of a single dataset. It covers another size if its area, divided by
+    # that size's shorter side and rounded down to a multiple, gives the longer side.
     for resolution in export.sizes if export.has_clips else ():
         covers_all_sizes = all(
             area(resolution) // min(size) // multiple * multiple == max(size) for size in export.sizes
@@ -233,6 +241,7 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
         yield report_fault(f"is not a settings file with [[datasets]] ({error})", AT_START, "correct it")
         return
 
+    # An export that has only stills is meant to have no videos.
     has_videos = any("video_directory" in dataset or "video_jsonl_file" in dataset for dataset in datasets)
     if not has_videos and not target._list_stills(path.parent):
         yield report_fault("names no videos", "trains on images only", "add video_directory to a dataset")
@@ -302,6 +311,9 @@ def _read_video_dataset(
         rows, reading_target = _read_folder_rows(source, dataset.get("control_directory"), target, move)
     else:
         rows, reading_target = _read_list_rows(source, target, move)
+
+    # `reading_target` has the columns that the rows really have, so this finds control videos that are expected but
+    # missing.
     if "control" in target.parts - reading_target.parts:
         remedy = "add control_directory" if folder else "add control_path to its rows"
         yield make_fault_listing(path, target, Fault(f"names no control videos for {source.name}", "stops", remedy))
@@ -310,6 +322,9 @@ def _read_video_dataset(
     source_lengths = tuple(
         math.ceil((frames - 1) * source_fps / target.fps) + 1 for frames in requested_lengths or sorted(lengths)
     )
+
+    # `root` is the folder from which the rows' paths are resolved. Of this trainer's targets, `takes_samples` is False
+    # only for MiniMax-H3.
     root = Path()
     if list_file and not folder and not target.takes_samples:
         # The trainer's versions that support MiniMax-H3 also resolve paths from the list's folder.
@@ -427,6 +442,9 @@ class _WanMemoryModel:
         sample needs.
         """
         buckets = export.buckets or [(size, export.frames) for size in export.sizes if export.has_clips]
+
+        # A token covers 16×16 px of one latent frame, and the VAE compresses time by 4. The largest possible still sets
+        # a lower limit.
         num_tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE_PX**2]) / 256
 
         # A clip of 832×480×81 has 32 760 tokens. Gradient checkpointing keeps the input of each block, in 16 bits.
@@ -572,6 +590,8 @@ def _compose_control_guide(export: ExportContents) -> str:
     They use the first version of Wan 2.1 Fun-Control, because musubi-tuner supports no other.
     """
     width, height = export.sizes[0]
+
+    # The inference script rounds the size down, so add 8 px to the longer side.
     size_arguments = f"{height + 8} {width}" if height > width else f"{height} {width + 8}"
     encoder_arguments = f"{_VAE_ARGUMENT} --clip models_clip_open-clip-xlm-roberta-large-vit-huge-14.pth"
     model_arguments = "--task i2v-14B-FC --dit Wan2.1-Fun-14B-Control/diffusion_pytorch_model.safetensors"

@@ -3,6 +3,11 @@ cache.
 
 A *target* is this trainer with one of its models. A *triplet* is a target video, a driving video and a reference image,
 from which Wan-Animate-2 learns. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+
+A ``Loader`` describes how the trainer reads data. Its texts complete the sentence "the trainer ..." in the reports of
+``--check``, each for one kind of fault, such as an unreadable file (``broken``) or too low a frame rate (``repeats``).
+``target.paired`` is true for the target with triplets. A target's ``size_arguments`` are used unless the clips have the
+default size of 720×480. They replace the text ``sample_arguments``, or else are appended.
 """
 
 import math
@@ -61,6 +66,7 @@ def _format_size_arguments(export: ExportContents) -> str:
     """Return the arguments for the clips' sizes: a fixed size if there is only one, and otherwise ``--max_pixels``.
 
     Given the area of Wan's landscape size, NeMo's size buckets include all three sizes of that preset.
+    ``export.family`` holds the preset's sizes, with the landscape one first.
     """
     (width, height), *other_sizes = export.sizes
     return f"--max_pixels {area(export.family[0])}" if other_sizes else f"--width {width} --height {height}"
@@ -94,6 +100,9 @@ def _describe_run(export: ExportContents, memory_note: str) -> str:
     """Return the README's sections on GPU memory, length, resuming and disk space, for full fine-tuning on 8 GPUs."""
     length_text = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
     memory_note = f"This recipe trains the whole model, on 8 GPUs. {memory_note}"
+
+    # A step takes 8 samples, one on each GPU. A checkpoint has 14 billion weights of 4 bytes, and two optimiser buffers
+    # of the same size.
     num_checkpoints = math.ceil(export.epochs * export.samples / 8 / (export.save_steps // 2))
     disk_section = describe_disk(
         export, 14 * 4 * 3, "Each has 14 billion weights and AdamW's state, in 32 bits.", num_checkpoints

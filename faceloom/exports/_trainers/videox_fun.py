@@ -2,6 +2,15 @@
 
 Its dataset classes read a list of clips, and its batch sampler has its own size buckets. A *target* is this trainer
 with one of its models. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+
+A ``Loader`` describes how the trainer reads data. Its texts complete the sentence "the trainer ..." in the reports of
+``--check``, each for one kind of fault, such as an unreadable row (``broken``) or a wrong ``type`` column
+(``untyped``). ``constants`` are further columns that every row gets.
+
+A target's ``columns`` map each column of the list to the kind of data in it. ``trains_middle`` says that the trainer
+uses only the middle four fifths of a video, and ``pose_on_reference`` that the reference image must come from the
+clip's own shot, because the pose is laid over it. ``remainder=0`` asks for 4n frames instead of 4n + 1. An export that
+was begun with ``revision`` 1 of the export rules keeps its original settings.
 """
 
 import math
@@ -41,6 +50,7 @@ class _VideoXFunAdapter(TrainerAdapter):
         """Yield the notes for an Animate or speech-to-video export with several sizes, and for an export with control
         videos.
         """
+        # Only the Animate and speech-to-video targets have this function for their sizes.
         if target.size_arguments is _format_size_arguments and len(set(sizes)) > 1:
             yield "delete --random_hw_adapt from the trainer's script, or it scales the clips down at random"
         yield from models.advise_on_fun_control(target, out)
@@ -94,6 +104,8 @@ def _format_size_arguments(export: ExportContents) -> str:
     (width, height), *other_sizes = export.sizes
     if not other_sizes:
         return f"--fix_sample_size {height} {width}"
+
+    # `family` holds the sizes of the clips' preset, of which the last is the square one.
     square_side = export.family[-1][0]
     return f"--video_sample_size={square_side} --token_sample_size={square_side}"
 

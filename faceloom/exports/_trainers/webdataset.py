@@ -1,4 +1,11 @@
-"""The generic export format ``--for webdataset``, for users' own training code. ``_packing/`` puts the clips into tars."""
+"""The generic export format ``--for webdataset``, for users' own training code. ``_packing/`` puts the clips into tars.
+
+The ``columns`` are the kinds of file that a clip has, where ``reference`` is an image of the person. They lie
+``together`` in ``folder`` until they are packed. ``track`` is the sample rate and channel count of the video's audio.
+``takes_samples=False`` makes the 480p preset the default, instead of the dataset's own 720×480. The sides must be
+multiples of 2, and ``remainder=None`` allows any number of frames. ``ANY`` is the behaviour that ``--check`` assumes of
+an unknown trainer.
+"""
 
 from faceloom.exports._targets.loader import ANY
 from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target
