@@ -6,6 +6,10 @@ former values, so that its samples stay consistent. Its *analysis* is the stored
 
 A bug fix gets neither a row nor a setting of its own. If an already begun build or a repair needs the former behaviour,
 the code checks the setting ``history.fixes``.
+
+``curate`` is the command that runs only a build's middle step, which turns listed clips into samples. ``what-if``
+predicts the effect of other settings. A *packaged config* is a YAML file that ships with Faceloom, such as
+``skyreels_a1``. The meaning of each setting is in ``docs/reference/settings.md``.
 """
 
 from dataclasses import dataclass
@@ -26,7 +30,7 @@ class Former:
 
     Attributes:
         key: The setting's dotted name.
-        value: The former value.
+        value: The former value. The default, False, is that of a switch whose behaviour did not exist yet.
     """
 
     key: str

@@ -87,12 +87,16 @@ def load(
         UserError: If the configuration is invalid. The message names the source and the key, and for an unknown key the
             nearest valid one.
     """
+    # ``tree`` collects all settings. ``user_settings`` holds only those that count as set by the user, which is all of
+    # ``base`` if there is no ``source``. They determine ``model_fields_set``.
     tree: dict[str, Any] = {} if base is None else values(base)
     user_settings = copy.deepcopy(tree)
     label = "the defaults" if base is None else "the dataset's configuration"
     if source is not None:
         path = resolve(source)
         label = str(path)
+
+        # The values of a user's file are still held as they were spelt. Give each the type that its setting needs.
         tree, user_settings = (resolve_raw_settings(raw_tree, model) for raw_tree in _read_settings(path, model.part))
 
     for default_tree in reversed(defaults):
@@ -100,6 +104,8 @@ def load(
     for override in overrides:
         _apply_override(tree, override)
         _apply_override(user_settings, override)
+
+    # The values of overrides need their types too.
     tree = resolve_raw_settings(tree, model) if overrides else tree
 
     try:
@@ -342,6 +348,8 @@ def _merge_trees(defaults: dict[str, Any], overrides: dict[str, Any]) -> dict[st
     merged = dict(defaults)
     for key, value in overrides.items():
         default = defaults.get(key)
+
+        # A section that is left empty in YAML is None, and keeps its defaults.
         if isinstance(default, dict) and isinstance(value, dict | None):
             value = _merge_trees(default, value or {})
         merged[key] = value

@@ -2,7 +2,8 @@
 
 Each node runs one Slurm task, which starts Ray there. The first task also runs the command. ``RAY_ADDRESS`` must name a
 free port on the first node, and ``RAY_AUTH_TOKEN`` must hold the cluster's token; ``slurm/build.sbatch`` sets both.
-SIGURG and SIGTERM stop the command.
+SIGURG and SIGTERM stop the command. That script has Slurm send SIGURG shortly before the time limit, because Ray's own
+processes ignore it.
 
 The exit code is that of the command, 143 if this launcher was told to stop it, or 2 if the cluster could not be
 started. The first task also writes the code to the file that ``FACELOOM_EXIT_FILE`` names, because ``srun`` does not
@@ -91,6 +92,8 @@ class _SlurmTask:
         from faceloom.runtime._nodes.job_address import find_own_address
         from faceloom.runtime._nodes.job_node import JobNode
 
+        # ``JobNode`` runs Ray for the duration of the block. With several nodes, it needs an address that the others
+        # can reach.
         with JobNode(port=self._head[1], ip=find_own_address() if self._nodes > 1 else None) as node:
             # Wait for all nodes, because `build` chooses its settings for the nodes that it finds.
             self._wait_until(lambda: node.cluster_size() >= self._nodes, "not all nodes have joined; see their errors")
@@ -101,16 +104,21 @@ class _SlurmTask:
             if self._stopped:
                 self._child.terminate()
             code = self._child.wait()
+
             if self._stopped:  # Ignore the exit code, because the command may be any program.
                 return _STOPPED_EXIT_CODE
             if code not in (0, 2):  # Code 2 comes with a message that says what to fix.
                 node.keep_logs()
+
+            # A negative code is the signal that killed the command. Report it as a shell would.
             return code if code >= 0 else 128 - code
 
     def _run_worker_node(self) -> int:
         """Join the cluster once the head node answers, and stay until the head node has shut down."""
         from faceloom.runtime._nodes.job_node import JobNode, is_connection_refused
 
+        # ``is_connection_refused`` returns False if the head accepts a connection, True if it refuses, and None if the
+        # host is unreachable. Only a refusal shows later that the head has shut down.
         self._wait_until(
             lambda: is_connection_refused(self._head) is False,
             f"no Ray answers at {self._address}; see the first node's errors, and check for a firewall between the nodes",

@@ -3,6 +3,10 @@
 The input is tables of *stretches*. A stretch is a time span of one *lane* (one face tracked through one shot) with one
 outcome. Its ``seconds`` count each instant of a source video once, however many people are visible, whereas its
 ``person_seconds`` count each person's time separately.
+
+A stretch lasts from ``t0_s`` to ``t1_s``, within the *clip* (a time span of a source video) that ``clip_id`` names. Its
+``outcome`` is ``kept`` if it became a training sample, and otherwise one such as ``rejected``, ``unused`` or
+``failed``, with the reason in ``rule``. ``estimated`` marks a sample whose position in its clip is a guess.
 """
 
 from collections.abc import Iterable
@@ -104,11 +108,16 @@ def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
     costs: dict[tuple[str, str], OutcomeTime] = {}
     num_sources = num_unmeasured = num_estimated = num_photos = 0
     for batch_with_photos in batches:
+        # Each photo is a clip, so the photos are the clips that vanish when their stretches are dropped.
         if len(batch := drop_photo_stretches(batch_with_photos)) < len(batch_with_photos):
             num_photos += len(batch_with_photos["clip_id"].unique()) - len(batch["clip_id"].unique())
+
+        # Sources are numbered from 0 within each table.
         source_ids = source_numbers(batch)
         lengths_s = pc.subtract(batch["t1_s"], batch["t0_s"])
         num_sources += int(source_ids.max(initial=-1)) + 1
+
+        # A clip of unknown length is represented by one stretch of zero length.
         num_unmeasured += pc.sum(pc.and_(pc.equal(lengths_s, 0), pc.not_equal(batch["outcome"], "kept"))).as_py() or 0
         num_estimated += pc.sum(batch["estimated"]).as_py() or 0
 
@@ -121,6 +130,9 @@ def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
         table = table.take(order).append_column("row", order)
         aggregations = [("seconds", "sum"), ("person_seconds", "sum"), ("full", "sum"), ("clip_id", "count_distinct")]
         aggregations += [("source", "count_distinct"), ("row", "first")]
+
+        # Add each group to the running totals. Distinct counts can be added, because no source is in two tables.
+        # ``use_threads=False`` keeps the order of the rows, on which "first" depends.
         for row in table.group_by(["outcome", "rule"], use_threads=False).aggregate(aggregations).to_pylist():
             key = (row["outcome"], row["rule"])
             (longest,) = batch.slice(row["row_first"], 1).to_pylist()

@@ -2,6 +2,11 @@
 
 A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
 ``people.parquet`` assigns lanes to people, and the *ledger* is the table of per-clip results.
+
+A *track* is a lane that has training samples. A stretch that became a sample names that sample's ledger row in
+``sample``, which is otherwise null. ``dataset`` and ``source_key`` identify the source video, ``lane`` is the lane's
+number within its shot, and ``face`` is its box in fractions of the frame. A *repacked* dataset is a copy of some
+samples of another.
 """
 
 from pathlib import Path
@@ -28,6 +33,8 @@ def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> 
     """
     if not has_people(dataset):
         return stretches
+
+    # Read only the lanes of these source videos. ``COLUMNS`` are ``person`` and ``person_name``.
     lanes = read_matching_lanes(
         dataset, "source_key", pc.unique(stretches["source_key"]), [*_LANE_LOCATION_COLUMNS, "track", *COLUMNS]
     )
@@ -35,6 +42,8 @@ def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> 
     # their tracks.
     track_ids = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
     lane_by_track = pc.index_in(track_ids, lanes["track"].combine_chunks(), skip_nulls=True)
+
+    # Match the remaining stretches by their position in the footage.
     lane_indices = pc.coalesce(lane_by_track, _find_lanes(stretches, lanes))
     for name in COLUMNS:
         stretches = stretches.append_column(name, lanes[name].take(lane_indices))
@@ -46,6 +55,7 @@ def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
 
     That is the first lane with the same source, lane number and face box whose time span contains the stretch's midpoint.
     """
+    # Pair each stretch with all lanes that have its key, and then test the times.
     pairs = _build_join_keys(stretches, "stretch").join(
         _build_join_keys(lanes, "lane"), "key", join_type="inner", use_threads=False
     )
@@ -55,6 +65,8 @@ def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
     is_inside = (lanes["t0_s"].to_numpy()[lane_indices] <= middle_s) & (
         middle_s <= lanes["t1_s"].to_numpy()[lane_indices]
     )
+
+    # Take the lowest matching index for each stretch. ``len(lanes)`` stands for none.
     first_lane = np.full(len(stretches), len(lanes), np.int32)
     np.minimum.at(first_lane, stretch_indices[is_inside], lane_indices[is_inside])
     return pa.array(first_lane, mask=first_lane == len(lanes))

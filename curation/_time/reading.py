@@ -4,6 +4,9 @@ The *ledger* is the table of per-clip results, and a *stretch* is a time span of
 records the stretches in the ledger. For a clip without them, the time span of its first sample has to be read from the
 sample itself, in the tar *shard* of its *part* (one numbered set of the dataset's files). A *window* is the range of
 frames that became a sample.
+
+A clip's own row also stands for its first sample, but its times are those of the whole clip. Each *further* sample has
+a row with its own times, whose ``of_clip`` names the clip. A span that is not read from a shard is estimated.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -72,6 +75,7 @@ def iter_rows_and_stretches(
                 lookups_left -= len(clip_ids)
             yield batch
 
+    # A source's rows are held back until its last batch has been read, so its spans have been looked up by then.
     for rows in source_index.regroup_by_source(iter_batches_and_read_spans()):
         yield rows, build_stretch_table(rows, window_frames, known_spans)
 
@@ -118,9 +122,14 @@ def read_part_sample_spans(
         for clip_id in clip_ids:
             meta = read_meta(clip_id)
             further_sample = further_sample_by_clip.get(clip_id)
+
+            # ``pts_s`` holds the container's timestamp of each frame of the sample.
             start_s = meta["pts_s"][0] - (
                 read_meta(further_sample["clip_id"])["pts_s"][0] - further_sample["t0_s"] if further_sample else 0
             )
+
+            # ``n_valid`` is the number of frames before padding. A sample shows at most ``FRAMES`` frames, so one that
+            # has that many is taken to stand for a full-length window, which may be longer.
             spans[clip_id] = (
                 start_s,
                 start_s + (window_frames if meta["n_valid"] == FRAMES else meta["n_valid"]) / meta["fps"],

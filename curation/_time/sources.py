@@ -43,16 +43,21 @@ class SourceSurvey:
 
     def add(self, batch: pa.Table) -> None:
         """Record the sources of the next batch, which must have the columns :data:`SOURCE_KEY_COLUMNS`."""
+        # ``dictionary`` holds the batch's distinct sources, and ``indices`` the position of each row's source in it.
         names = source_names(batch)
         self._names.add(names.dictionary)
         self._row_counts.append(np.bincount(names.indices.to_numpy()).astype(np.int32))
 
     def finish(self) -> "SourceBatchIndex":
         """End the first pass, and return the index that the second pass needs."""
+        # Each name that was added gets its source's number, which is the same in all batches. Split these numbers by
+        # batch again. The last split point is the total, which leaves an empty piece to drop.
         all_source_ids = self._names.finish()
         source_ids_by_batch = np.split(
             all_source_ids, np.cumsum([len(row_counts) for row_counts in self._row_counts], dtype=int)
         )[:-1]
+
+        # Find each source's first batch, last batch and number of rows. A source without rows so far is new.
         first_batch, due_batch, num_rows = (
             np.zeros(int(all_source_ids.max(initial=-1)) + 1, np.int32) for _ in range(3)
         )
@@ -117,6 +122,8 @@ def _group_rows(rows: pa.Table, keys: _Int32Array) -> Iterator[tuple[int, pa.Tab
         order = np.argsort(keys, kind="stable")
         rows = rows.take(order)
         keys = keys[order]
+
+    # A group starts wherever the key changes. The prepended -1 makes the first row such a start.
     for start, stop in pairwise([*np.flatnonzero(np.diff(keys, prepend=-1)).tolist(), len(keys)]):
         yield int(keys[start]), rows.slice(start, stop - start)
 

@@ -27,6 +27,8 @@ def apportion_seconds(
         has_priority: Marks the spans with the highest priority, ``[N]``.
         is_last_resort: Marks those of the other spans that get only the time that no further span covers, ``[N]``.
     """
+    # ``ticks`` are the sorted, distinct ends of all spans. Span ``i`` covers the intervals ``start[i]:stop[i]`` between
+    # them.
     ticks, tick_indices = np.unique(
         np.concatenate([_to_shared_axis(group, t0_s), _to_shared_axis(group, t1_s)]), return_inverse=True
     )
@@ -43,15 +45,20 @@ def apportion_seconds(
         if is_last_resort is None
         else (has_priority, ~has_priority & ~is_last_resort, is_last_resort)
     ):
+        # Count the tier's spans over each interval, as a running sum of +1 at each start and -1 at each stop.
         coverage_changes = np.bincount(start[is_in_tier], minlength=len(ticks)) - np.bincount(
             stop[is_in_tier], minlength=len(ticks)
         )
         num_covering = np.cumsum(coverage_changes)[:-1]
+
+        # Accumulate one span's share of each interval, so that a span's total is the difference of two entries.
         cumulative_us = np.append(
             0.0, np.cumsum(np.where(is_unclaimed & (num_covering > 0), lengths / np.maximum(num_covering, 1), 0))
         )
         shares_us[is_in_tier] = cumulative_us[stop[is_in_tier]] - cumulative_us[start[is_in_tier]]
         is_unclaimed &= num_covering == 0
+
+    # Rounding removes the floating-point noise of the running sums.
     return np.asarray(shares_us.round(1) / 1e6)
 
 
@@ -75,11 +82,15 @@ def subtract_spans(
     group = np.concatenate([span_indices, owners, span_indices])
     clipped_times = [np.clip(times, t0_s[owners], t1_s[owners]) for times in (from_s, to_s)]
     starts, ends = (_to_shared_axis(group, np.concatenate([t0_s, times, t1_s])) for times in clipped_times)
+
+    # In the order of their starts, a gap precedes each interval that starts after all earlier ones have ended.
     order = np.argsort(starts, kind="stable")
     group = group[order]
     starts = starts[order]
     covered_until = np.maximum.accumulate(ends[order])
     gap_indices = np.flatnonzero((starts[1:] > covered_until[:-1]) & (group[1:] == group[:-1]))
+
+    # The remainder removes the group's shift on the shared axis.
     return (
         group[gap_indices],
         covered_until[gap_indices] % 2**_GROUP_BITS / 1e6,

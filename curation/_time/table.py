@@ -9,7 +9,17 @@ Terms:
 - A *repack* is a dataset that was made by copying some samples of another.
 
 A build records the stretches in the ledger's column ``stretches``. For rows without them, they are derived from the
-time spans of the clip and its samples.
+time spans of the clip and its samples. These ledger columns are used for that:
+
+- ``t0_s`` and ``t1_s`` are the clip's span in the *manifest* (the list of clips), or a further sample's own span.
+- ``duration_s`` is the time from the clip's first frame to its last.
+- ``source_fps`` is the video's frame rate, and ``analysis_fps`` is the rate at which windows count their frames.
+- ``single_run_s`` is the longest time for which the main face was followed alone within one shot, from the first frame
+  to the last. No window can be longer than that run.
+- ``face_height_px`` is the main face's height, which is missing if no face was measured.
+
+In a stretch, ``lane`` is the lane's number, or null where nobody is seen, and ``sample`` is the id of the ledger row of
+the sample that it became. Nulls become -1 in integer arrays, and NaN in float arrays.
 """
 
 from collections.abc import Mapping
@@ -75,6 +85,8 @@ def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spa
     """
     rows = conform_ledger_columns(ledger).combine_chunks()
     recorded = _read_recorded_stretches(rows)
+
+    # A further sample's row has no stretches of its own, but needs none if a stretch of its clip names it.
     is_in_recorded = pc.is_in(rows["clip_id"], recorded["sample"].combine_chunks(), skip_nulls=True)
     rows_without_stretches = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(is_in_recorded)))
     table = pa.concat_tables([recorded, *_derive_stretches(rows_without_stretches, window_frames, first_windows)])
@@ -118,12 +130,16 @@ def _read_recorded_stretches(rows: pa.Table) -> pa.Table:
     stretch_lists = rows["stretches"].combine_chunks()
     stretches = pc.list_flatten(stretch_lists)
     columns = {field.name: stretches.field(field.name) for field in STRETCHES_TYPE.value_type}
+
+    # A sample may have failed or been rejected since the stretch was recorded. If its row is gone, its time is unused.
     sample_rows = pc.index_in(columns["sample"], rows["clip_id"].combine_chunks(), skip_nulls=True)
     current_outcomes = _get_outcome_columns(rows.select(_OUTCOME_COLUMNS).take(sample_rows))
     was_kept = pc.equal(columns["outcome"], "kept")
     current_outcomes["outcome"] = pc.fill_null(current_outcomes["outcome"], "unused")
     current_outcomes["rule"] = pc.if_else(pc.is_null(sample_rows), REMOVED_REASON, current_outcomes["rule"])
     columns |= {name: pc.if_else(was_kept, column, columns[name]) for name, column in current_outcomes.items()}
+
+    # Show ``no_face`` as ``face_lost`` where the stretch has a face box, because a face was seen there briefly.
     columns["rule"] = to_display_rules(columns["rule"], columns["face"])
     return _make_stretch_table(
         rows.select(["dataset", "source_key", "clip_id"]).take(pc.list_parent_indices(stretch_lists)), columns
@@ -145,6 +161,8 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
     clip_indices = _to_ints(pc.index_in(further_samples["of_clip"], clips["clip_id"].combine_chunks()))
     starts_s = _to_floats(further_samples["t0_s"])
     ends_s = np.fmax(starts_s, _to_floats(further_samples["t1_s"]))
+
+    # The three arrays are each sample's clip, start and end. An index of -1 means that the clip's row is not here.
     used_spans = [clip_indices[clip_indices >= 0], starts_s[clip_indices >= 0], ends_s[clip_indices >= 0]]
 
     # Place the first sample of each kept clip.
@@ -178,6 +196,8 @@ def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansBy
             remainder_columns["rule"],
         ),
     }
+
+    # The remaining time is given to lane 0, or to no lane if no face was found or measured in the clip.
     is_faceless = _to_flags(pc.equal(remainders["rule"], "no_face")) | np.isnan(
         _to_floats(remainders["face_height_px"])
     )
@@ -201,6 +221,8 @@ def _compute_clip_ends(clips: pa.Table) -> Floats:
     If neither is known, or the clip's span is not in its video, the clip's start is returned.
     """
     t0_s, t1_s, fps = (_to_floats(clips[name]) for name in ("t0_s", "t1_s", "source_fps"))
+
+    # Add the time for which the last frame is shown, if the frame rate is known.
     measured_s = t0_s + _to_floats(clips["duration_s"]) + 1 / np.where(fps > 0, fps, np.inf)
     end_s = np.fmin(measured_s, t1_s)
     return np.where(np.isfinite(end_s) & ~_to_flags(pc.equal(clips["error"], "SpanError")), end_s, t0_s)
@@ -225,16 +247,24 @@ def _locate_first_windows(
         free_spans: The intervals that no further sample covers, as :func:`subtract_spans` returns them.
     """
     frame_s = 1 / _to_floats(clips["analysis_fps"])
+
+    # A window is at most as long as its clip, a full-length window, and the longest run of the face with its last
+    # frame.
     length_s = np.fmin(t1_s - t0_s, np.fmin(window_frames * frame_s, _to_floats(clips["single_run_s"]) + frame_s))
     clip_indices, start_s, end_s = free_spans
+
+    # Sort the free intervals by clip, and then by their negated length, so that each clip's first is its longest.
     by_length = np.lexsort((start_s - end_s, clip_indices))
     longest = by_length[np.unique(clip_indices[by_length], return_index=True)[1]]
     from_s = t0_s.copy()
     from_s[clip_indices[longest]] = start_s[longest]
     from_s = np.minimum(from_s, t1_s - length_s)
     to_s = from_s + length_s
+
+    # The position is certain if the window fills the clip to within a frame.
     is_estimated = t1_s - t0_s - length_s > frame_s
 
+    # A clip without a known span gets the index -1, which selects the appended NaNs.
     known_indices = _to_ints(pc.index_in(clips["clip_id"], pa.array(list(known_spans), pa.string())))
     starts_s, ends_s = np.array([*known_spans.values(), (np.nan, np.nan)])[known_indices].T
     # Ignore a known span that lies outside its clip. It has the timestamps of a container that does not start at 0.

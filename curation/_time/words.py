@@ -3,6 +3,15 @@
 A *stretch* is a time span of one *lane* (one face tracked through one shot) with one outcome. It is passed as a
 dictionary, and so is a row of the *ledger*, the table of per-clip results. A *rule* is a filter; users add their own
 through *measures*, which are scoring plug-ins.
+
+A stretch has these keys, besides its times ``t0_s`` and ``t1_s``:
+
+- ``outcome`` is ``kept``, ``rejected``, ``unused`` (no rule failed, but there is no sample), ``failed`` (an error), or
+  ``unknown`` (the thresholds were changed, and the clip must be curated again).
+- ``rule`` is the reason, and ``value`` is what the rule compared with ``threshold``. For the rules about short shots
+  and lost faces, both are durations in seconds.
+- ``lane`` is the lane's number and ``face`` is its box. Both are None where nobody is seen.
+- ``sample`` is the id of the ledger row of the sample that the stretch became, or None.
 """
 
 from collections.abc import Mapping, Sequence
@@ -82,8 +91,12 @@ def describe_rejection(row: Mapping[str, Any], config: CurationConfig | None) ->
     the row's own value and threshold.
     """
     stretches = row.get("stretches") or ()
+
+    # A clip's ``no_face`` also covers a face that was seen too briefly, which its stretches may call ``face_lost``.
     rules = {row["rule"], *["face_lost"] * (row["rule"] == "no_face")}
     rule_stretches = [stretch for stretch in stretches if stretch["rule"] in rules and stretch["value"] is not None]
+
+    # If a stretch names this row as its sample, the row was rejected later, and its own value is the reason.
     if rule_stretches and all(stretch["sample"] != row["clip_id"] for stretch in stretches):
         longest = max(rule_stretches, key=lambda stretch: stretch["t1_s"] - stretch["t0_s"])
 
@@ -109,7 +122,12 @@ def _describe_too_short(stretch: Mapping[str, Any], config: CurationConfig | Non
         )
     if rule == SHORT_SHOT_RULE and stretch.get(CUT_TIMES_KEY):
         return describe_cuts(stretch[CUT_TIMES_KEY], min_duration_s)
+
+    # A stretch with a lane but no face box, such as one derived from a ledger without stretches, gets the usual
+    # message.
     if rule == SHORT_SHOT_RULE and (has_person or stretch["lane"] is None):
+        # A stretch that outlasts the measured shot spans several shots. A value of 0 counts too, because a dissolve
+        # consists of shots of one frame.
         if value == 0 or stretch["t1_s"] - stretch["t0_s"] > value + _MAX_FRAME_DURATION_S:
             # Without a person, the value is the length of the last shot.
             last_cut_s = stretch["t1_s"] - value - (1 / config.video.fps if config else 0)

@@ -27,6 +27,8 @@ class _GuardedCloudPath(cloud.CloudPath):
     def _fs_factory(cls, urlpath: str, protocol: str, storage_options: Mapping[str, Any]) -> Any:
         """Create the fsspec file system and wrap it in a guard. This overrides a hook of ``UPath``."""
         system = super()._fs_factory(urlpath, protocol, storage_options)
+
+        # The second argument names the storage. Outages are tracked per name, so per kind of store and Azure account.
         return GuardedFileSystem(system, f"{cls.__name__}/{_find_account(storage_options)}")
 
 

@@ -84,6 +84,8 @@ def _fetch_sparse_file(path: Path, columns: Collection[str] | None, size: int, t
     content = np.zeros(size, np.uint8).data
     tail_start = size - len(tail)
     content[tail_start:] = tail
+
+    # Parse the footer from the buffer, and fetch those bytes of the columns that the tail does not already hold.
     for start, stop in _find_ranges(pq.read_metadata(pa.BufferReader(content)), columns):
         data = read_range(path, start, min(stop, tail_start) - start)
         content[start : start + len(data)] = data
@@ -117,5 +119,8 @@ def _find_ranges(metadata: pq.FileMetaData, columns: Collection[str] | None) -> 
             if columns is None or any(f"{chunk.path_in_schema}.".startswith(f"{name}.") for name in columns):
                 start = chunk.dictionary_page_offset or chunk.data_page_offset
                 stop = start + chunk.total_compressed_size
+
+                # If the gap to the previous range is small, replace that range with one that reaches to this chunk's
+                # end.
                 ranges.append((ranges.pop()[0] if ranges and start - ranges[-1][1] < _MAX_GAP_BYTES else start, stop))
     return ranges

@@ -50,6 +50,8 @@ def is_video(path: str) -> bool:
 def is_animated(head: bytes) -> bool:
     """Return whether the first bytes of a file are those of an animated WebP, PNG, AVIF or GIF image."""
     header_match = _ANIMATION_HEADER_PATTERN.match(head)
+
+    # Every extended WebP matches the pattern, but only one with the flag of value 2 is animated.
     return header_match is not None and (header_match[1] is None or bool(header_match[1][0] & 2))
 
 
@@ -62,6 +64,7 @@ def explain_placeholder_file(head: bytes) -> str | None:
     Returns:
         What the file is and what to do, worded to follow the file's path. None if it is not such a placeholder.
     """
+    # A zero byte shows that the file is not text. Otherwise, skip a UTF-8 byte order mark and leading white space.
     text = b"" if b"\0" in head else head.removeprefix(b"\xef\xbb\xbf").lstrip()
     return next(
         (message for pattern, message in _PLACEHOLDER_MESSAGES.items() if re.match(pattern, text, re.IGNORECASE)), None

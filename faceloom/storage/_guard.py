@@ -8,6 +8,8 @@ one byte of an object. The retry loop itself is in :mod:`faceloom.storage.transf
 - A *run* is a long command with a *driver* process, which waits out outages, and its Ray workers. See
   :mod:`faceloom.storage._runs`.
 - A *lease* is a file that keeps a second driver out of a folder. A run must not write after losing its lease.
+- An error is *transient* if trying again may help, and *refused* if access is denied or there are no credentials.
+- A *transfer* is an operation of one or more requests that the retry loop repeats as a whole.
 """
 
 import math
@@ -97,6 +99,8 @@ class GuardedFileSystem:
         self.storage = storage
         for name in ("_ls", "_info"):
             setattr(system, name, partial(_call_recording_errors, system, name))
+
+        # ``_s3`` is the client of s3fs. Its options can be changed only before it has been created.
         if "s3" in system.protocol and system._s3 is None and _should_omit_checksums(system):
             # Some versions of Ceph refuse the CRC that botocore adds to uploads, and R2 refuses it beside an MD5.
             system.config_kwargs = {"request_checksum_calculation": "when_required", **system.config_kwargs}
@@ -119,6 +123,8 @@ class GuardedFileSystem:
 
         request = StorageRequest(self._system, self.storage, name, str(key))
         result = request.make(method, *args, **kwargs)
+
+        # An open fsspec file fetches its bytes through ``cache.fetcher``, and not through this proxy.
         if name == "open" and (cache := getattr(result, "cache", None)) is not None:
             cache.fetcher = partial(request.make, cache.fetcher)
         return result
@@ -189,7 +195,10 @@ class StorageRequest:
         return self.name in _UPLOAD_METHODS and self._bucket not in _written and _rejects_checksum(error)
 
     def can_wait(self) -> bool:
-        """Return whether this process is part of a run that would wait out an outage of this storage."""
+        """Return whether this process is part of a run that would wait out an outage of this storage.
+
+        The driver waits only for a storage that has worked before in the run. A worker always reports to the driver.
+        """
         return (run := find_run()) is not None and run.can_wait_for(self.storage)
 
     def pause(self, description: str, error: Exception) -> None:
@@ -206,6 +215,9 @@ class StorageRequest:
         """Return whether an error concerns the whole storage and not just this object. This may probe another object."""
         if _is_throttled(error) or _lacks_credentials(error):
             return True
+
+        # A failed write or listing counts as an outage. A read may fail for one object alone, so ask for a made-up key
+        # beside it. A working storage answers "not found", which is no sign of an outage.
         if is_transient(error):
             probe_key = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
             return self.name not in _READ_METHODS or (
@@ -239,6 +251,8 @@ class StorageRequest:
         if "s3" in self.system.protocol:
             self.system.retries = min(type(self.system).retries, _S3FS_TRIES_IN_RUN if run else math.inf)
         if run and self.name in _WRITE_METHODS and _should_check_leases.get():
+            # The driver knows the state of its leases. A worker may have to read the lease files, so it needs a file
+            # system.
             if isinstance(run, DriverRun):
                 run.check_leases()
             else:
@@ -258,6 +272,8 @@ class StorageRequest:
 
         if self.name in _UPLOAD_METHODS:
             _written.add(self._bucket)
+
+        # Note that the storage has worked, which makes a later outage worth waiting for.
         if run:
             run.record_success(self.storage)
             if self.name == "get_file":
@@ -287,6 +303,9 @@ class StorageRequest:
         """
         if _lacks_error_code(error):
             probe_error = self._probe(self.key)
+
+            # If the probe is not refused just after the credentials have changed, the request probably used the old
+            # ones. A ``ConnectionError`` counts as transient, so the request is repeated.
             if probe_error is not None and _may_be_outage(probe_error):
                 error = probe_error
             elif self.has_new_credentials() and not (probe_error and is_refused(probe_error)):
@@ -313,6 +332,8 @@ def _reload_credentials(system: Any) -> None:
     from fsspec.asyn import sync  # type: ignore[import-untyped]
 
     async def reload() -> None:
+        # Clear the session's cache to make it search again, and give the result to the existing client. The attributes
+        # ``_renewed_at`` and ``_reloaded_at`` are this module's own: the times of the last change and the last search.
         signer = system._s3._request_signer
         system.session._credentials = None
         if new_credentials := await system.session.get_credentials():

@@ -93,4 +93,6 @@ def _is_in_memory(folder: Path) -> bool:
             for _, mount_point, system_type, *_ in mounts
             if real_path.is_relative_to(mount_point)
         }
+
+    # Of the mount points that contain the folder, the longest is the one that it lies on.
     return types_by_mount.get(max(types_by_mount, key=len, default="")) in ("tmpfs", "ramfs")

@@ -43,6 +43,8 @@ def put_in_place(root: Path, last: str) -> None:
         UserError: If a file cannot be moved, for example because this process may not write there.
     """
     prepared_folder = root / NEXT_FOLDER
+
+    # The receipts come after the ordinary files, and the file named ``last`` after them.
     files = sorted(
         files_below(prepared_folder),
         key=lambda path: (path == prepared_folder / last, path.parent == prepared_folder / RECEIPTS_FOLDER, str(path)),
@@ -56,6 +58,7 @@ def put_in_place(root: Path, last: str) -> None:
     try:
         # Move one top-level folder after the other, so that a receipt is newer than the files that it lists.
         for _, indices in groupby(range(len(files)), lambda index: relative_parts[index][0]):
+            # This calls ``move`` with each index, in threads if the dataset is remote.
             map_parts(root, move, indices)
     except Exception as error:  # Every fsspec backend has its own exceptions.
         raise UserError(

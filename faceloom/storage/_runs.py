@@ -80,6 +80,7 @@ class DriverRun:
 
     def can_wait_for(self, storage: str) -> bool:
         """Return whether ``storage`` is worth waiting for, because it has worked for the driver or a worker."""
+        # A worker publishes True under this name once the storage has worked for it.
         return storage in self._working_storages or bool(_board.get_shared_value(f"{self._id}/{storage}"))
 
     def pause(self, storage: str, description: str, error: Exception) -> None:
@@ -93,6 +94,8 @@ class DriverRun:
         """
         if not self.stopped.is_set():
             try:
+                # ``record_failure`` returns the seconds until the next try, or raises ``UserError`` if the outage has
+                # lasted too long.
                 self.stopped.wait(
                     self._outages.setdefault(storage, OutageTimer(self._wait_s)).record_failure(
                         _make_outage_error(description, error)
@@ -101,11 +104,14 @@ class DriverRun:
             except UserError as timeout_error:
                 self._gave_up = str(timeout_error)
                 self.stopped.set()
+
+        # A run that was stopped without giving up has been interrupted by Ctrl-C, or has ended.
         if self.stopped.is_set():
             raise _GaveUp(self._gave_up) if self._gave_up else KeyboardInterrupt
 
     def end_pause(self, storage: str) -> None:
         """End the wait for ``storage`` that :meth:`pause` began, and log that it answers again."""
+        # A timer has a ``reason`` only while its outage lasts.
         if (outage := self._outages.get(storage)) and outage.reason and not self.stopped.is_set():
             logger.warning("the storage answers again")
             outage.end()
@@ -118,11 +124,17 @@ class DriverRun:
     def publish_state(self) -> None:
         """Publish the run's id, its working storages and its leases to the workers, if any of them has changed."""
         with self._publish_lock, suppress(Exception):  # If the cluster is lost, other code ends the run.
+            # Leave out the last field, ``check``, which is a function and cannot be published.
             leases = [claim[:-1] for claim in self.claims.copy().values()]
+
+            # A stopped run stays published while it has leases, so that its workers go on checking them before they
+            # write.
             is_over = self.stopped.is_set() and not leases
             run_state = (
                 None if is_over else {"id": self._id, "worked": sorted(self._working_storages), "leases": leases}
             )
+
+            # Compare the job id too, so that the state is published again once the driver has joined a cluster.
             if (job_and_state := (_board.get_ray_job_id(), run_state)) != self._published_state:
                 _board.put_shared_value("run", run_state)
                 self._published_state = job_and_state
@@ -179,6 +191,8 @@ class WorkerRun:
         Args:
             description: Names the failed transfer in the message.
         """
+        # The outage is worth waiting for if the storage asks for fewer requests, or has worked for a worker. It is also
+        # if the storage has worked for the driver, unless this worker's credentials are missing or unknown.
         has_wrong_credentials = _lacks_credentials(error) and not _has_expired(error)
         if (
             _is_throttled(error)
@@ -193,6 +207,7 @@ class WorkerRun:
 
         A lease file is read only if it was not renewed recently.
         """
+        # A lease may look stale only because the cached state is old, so read the driver's state again first.
         if self._list_stale_leases(system.storage) and self.refresh():
             for key, token in self._list_stale_leases(system.storage):
                 with suppress(FileNotFoundError):

@@ -27,6 +27,8 @@ def ensure_shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]
     """
     local_path = scratch.folder / name
     while True:
+        # The parent holds the scratch folders of all processes. Under its lock, either link to another's copy, or
+        # create the file and lock it as its writer.
         with _lock_folder(scratch.folder.parent):
             is_linked = any(_try_link(other_copy, local_path) for other_copy in scratch.folder.parent.glob(f"*/{name}"))
             descriptor = os.open(local_path, os.O_RDONLY | os.O_CREAT, 0o600)
@@ -35,6 +37,8 @@ def ensure_shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]
                     _locks.try_lock(descriptor)
 
         try:
+            # The shared lock is granted only once the writer has released its exclusive one, so this waits for the
+            # writer.
             if is_linked:
                 with suppress(OSError):
                     _locks.lock(descriptor, shared=True)

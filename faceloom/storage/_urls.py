@@ -66,6 +66,7 @@ def parse_path(text: str) -> Path:
 
     from faceloom.storage._cloud_paths import PATH_CLASS_BY_PROTOCOL
 
+    # Object stores get Faceloom's own path classes, whose requests survive outages.
     if protocol_match[1] in PATH_CLASS_BY_PROTOCOL:
         return cast(Path, PATH_CLASS_BY_PROTOCOL[protocol](text, protocol=protocol, **options))
     return cast(Path, UPath(text, **options))
@@ -94,6 +95,7 @@ def _prepare_options(protocol: str) -> dict[str, Any]:
 
 def is_remote(path: PurePath) -> bool:
     """Return whether ``path`` is a URL or in an archive, so that it cannot be renamed or opened by a program."""
+    # Despite the annotation, neither a remote ``UPath`` nor a path in an archive derives from ``PurePath``.
     return not isinstance(path, PurePath)
 
 

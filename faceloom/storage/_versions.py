@@ -50,6 +50,7 @@ def read_change_stamps(paths: Iterable[Path]) -> dict[Path, object]:
                 status = path.stat()
                 stamps[path] = status.st_ino, status.st_mtime_ns, status.st_size
             elif entry := list_once(path.parent).get(path.name):
+                # A remote folder has no time of its own, so its stamp is the listing of its direct entries.
                 stamps[path] = entry if entry["type"] == "file" else list_once(path)
     return stamps
 

@@ -126,7 +126,10 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
 
 
 def map_parts(root: Path, read: Callable[[int], _T], parts: Iterable[int]) -> list[_T]:
-    """Return the result of ``read`` for each part number, in order. If ``root`` is remote, use threads."""
+    """Return the result of ``read`` for each part number, in order. If ``root`` is remote, use threads.
+
+    ``root`` is used for nothing else, so the numbers may also be indices into any list of files in its storage.
+    """
     if not is_remote(root):
         return list(map(read, parts))
     with ThreadPoolExecutor(_CONNECTIONS) as pool:
@@ -154,6 +157,8 @@ def part_tables(folder: Path, but: Container[int] = ()) -> list[Path]:
         for name in file_names(folder)
         if (name_match := _PART_TABLE_PATTERN.fullmatch(name)) and int(name_match[1]) not in but
     )
+
+    # Sorting by length first keeps the numerical order once the numbers outgrow their zero padding.
     return [folder / name for name in sorted(names, key=lambda name: (len(name), name))]
 
 

@@ -90,12 +90,14 @@ def is_transient(error: BaseException) -> bool:
     Throttling, temporary server errors, broken connections and timeouts are transient. Missing files, refused
     credentials, bad requests and problems of this machine are not.
     """
+    # The outermost error that can be classified decides.
     verdicts = [_classify_transient(cause) for cause in _iter_error_chain(error)]
     return next((verdict for verdict in verdicts if verdict is not None), False)
 
 
 def is_refused(error: BaseException) -> bool:
     """Return whether the storage refused the credentials or denied access, or there are no credentials."""
+    # S3 also answers with status 403 for an object in archival storage, which other credentials would not help to read.
     if is_transient(error) or _is_archived(error):
         return False
     return _lacks_credentials(error) or any(
@@ -106,6 +108,7 @@ def is_refused(error: BaseException) -> bool:
 
 def _lacks_credentials(error: BaseException) -> bool:
     """Return whether the credentials are missing, unknown or expired, so that no object at all can be read."""
+    # A failed ``AssumeRole`` operation means that the temporary credentials of a role could not be obtained.
     return _has_expired(error) or any(
         _get_http_status(cause) == 401
         or _get_s3_code(cause) in _REFUSED_CODES

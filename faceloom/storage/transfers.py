@@ -5,7 +5,10 @@ that still fails is repeated here from its beginning, in the same way for every 
 :class:`StorageConfig` says.
 
 A *run*, which is a long command with a driver process and its workers, also waits out *outages*, in which a whole
-object store fails. See :mod:`faceloom.storage._runs`.
+object store fails. See :mod:`faceloom.storage._runs`. It waits only for a storage that has worked before.
+
+An error is *transient* if trying again may help, and *refused* if access is denied or there are no credentials. A
+*member* is a file inside a zip, tar or Parquet file. A *source* is an input video, and a *clip* is a time span of one.
 """
 
 import atexit
@@ -112,7 +115,11 @@ class Attempts:
                 try:
                     return transfer()
                 except Exception as error:
+                    # Only object stores attach the failed request. Without one, there is no waiting for an outage.
                     request = _find_request(error)
+
+                    # The checksum of an upload was rejected by a bucket that has accepted no upload from this process
+                    # yet.
                     if request and request.is_checksum_unsupported(error):
                         # Try twice, because one upload may have been damaged on its way.
                         if (num_failures := num_failures + 1) > 1:
@@ -213,6 +220,8 @@ def read_bytes(path: Path, start: int | None = None, stop: int | None = None) ->
     # Use one connection, because with more, s3fs first asks for the size.
     read_options = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
     data = bytes(current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **read_options)))
+
+    # More bytes than were requested mean that the server has ignored the range and sent the whole file.
     if start is not None and stop is not None and len(data) > stop - start:
         _warn_of_whole_files(str(path.parent))
         return data[start:stop]
@@ -272,6 +281,8 @@ def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
         member.download(local, max_bytes)
         return
     system, key = _split_remote_path(path)
+
+    # These options are non-empty exactly for web servers.
     read_options = plain(system)
 
     def transfer() -> None:

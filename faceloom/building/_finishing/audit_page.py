@@ -4,7 +4,8 @@ The *audit page* is an HTML report on why footage was rejected. It contains a *s
 rewritten only when that changes. The dataset and the export are divided into *blocks* (or *parts*) of clips. The export
 has one *fragment* file of outcomes per block, and the dataset's *catalogue* caches such small tables. A *twin* is a
 sample that the export has under an earlier id, from before a reviewer cut a neighbouring clip. A *lease* is a write
-lock.
+lock. A *takedown* removes a person's footage on request. A *measure* is a set of added columns with a value per sample,
+and a *prompt* is the text that a trainer gets with a clip.
 """
 
 import hashlib
@@ -63,6 +64,7 @@ def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
     if (manifest := BuildOutputs.from_dataset(dataset).manifest) is None:
         return []
     try:
+        # The recipe reproduces the build's settings. The manifest, its list of clips, lies in the build's folder.
         recipe = recover_recipe(dataset, recorded_config(DatasetRecord.load(dataset).config))
         return [format_rebuild_command(manifest, manifest.parent, recipe, number=number) for number in range(count)]
     except UserError:
@@ -96,13 +98,19 @@ def update_audit_page(dataset: Path, page: Path) -> None:
     Raises:
         UserError: If the dataset is in use, for example.
     """
+    # The arguments are the command's name and the scope of the lock. Commands with other scopes may write meanwhile.
     with lease_for_writing(dataset, "build", "build"):
         # Compute the stamp before the page reads its inputs. A review decision that is made meanwhile must leave the
         # page outdated.
         folder = BuildOutputs.from_dataset(dataset).export
+
+        # These are the checksums of the blocks' result tables, which identify the state that the page describes.
         ledger = DatasetRecord.load(dataset).ledger
         export = None if folder is None else _ExportFiles(dataset, folder)
         stamp = _compute_page_stamp(dataset, export)
+
+        # Refresh the caches, even if the page turns out to be up to date. ``map_tasks`` spreads that work over a
+        # cluster.
         catalogue_measures(dataset, map_tasks)
         if export is not None:
             export.update_catalogue()
@@ -111,6 +119,9 @@ def update_audit_page(dataset: Path, page: Path) -> None:
 
         export_lookup = export.for_page(dataset) if export else None
         list_commands = partial(list_rebuild_commands, dataset)
+
+        # ``_on_cluster`` says that the cluster's nodes can read the dataset, and ``_sparing`` limits how much source
+        # video is decoded for thumbnails. ``_second_cuts`` supplies the commands that the page suggests for rebuilding.
         page_result = write_page(
             dataset,
             page,
@@ -120,6 +131,8 @@ def update_audit_page(dataset: Path, page: Path) -> None:
             _sparing=True,
             _second_cuts=list_commands,
         )
+
+    # The page has added up how much footage was kept and lost. Cache that, so that the build's result need not redo it.
     if page_result._account is not None:
         cache_time_breakdown(dataset, ledger, page_result._account)
 
@@ -142,7 +155,11 @@ class _ExportFiles:
         self.folder = folder.absolute()
         self._catalogue = Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
+        """Maps a twin's current id to its earlier ``clip_id`` and ``part``, and to its current block, ``own_part``."""
         self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
+
+        # Declare the cached table by its name, the revision of its format, the function that makes it for one block,
+        # and a function that returns each block's version. ``record.ledger`` has one entry per block.
         self._catalogue_table = CatalogueTable(
             "exported",
             1,
@@ -199,6 +216,8 @@ def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:
 
     Data files are not read if a record with their checksums can stand for them.
     """
+    # ``affects`` is set for the dataset's files and folders that describe the samples, or decide which are left out.
+    # Measures are represented by their checksums below.
     names = [kind.name for kind in DATASET_FILE_KINDS if kind.affects and kind.name != MEASURES_FOLDER]
     if is_remote(dataset):
         file_versions = read_file_versions(dataset)
@@ -206,6 +225,9 @@ def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:
         file_versions = {
             name: hashlib.sha256(read_bytes(dataset / name)).hexdigest() for name in names if (dataset / name).is_file()
         }
+
+    # Rendering the page without data covers changes to its template. A name without a file version may be a folder,
+    # which is represented by the versions of its files.
     return fingerprint(
         page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
         export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],

@@ -44,6 +44,7 @@ def mark_worse_copies(dataset: Path) -> list[str]:
     """Mark the worse copies in ``dataset`` if its settings ask for that, and return the lines of a note on them."""
     from faceloom.managing._copies.best_copies import choose_best_copies  # imports SciPy
 
+    # This updates ``copies.parquet``. "build" is the command's name, which is recorded while it locks the dataset.
     worse_copies = select_worse_copies(choose_best_copies(dataset, "build"))
     pairs = zip(worse_copies["source_key"].to_pylist(), worse_copies["better_source"].to_pylist(), strict=True)
     return describe_copies(Counter(pairs))

@@ -1,7 +1,8 @@
 """The step of a build that clusters faces by identity, and the line that it prints.
 
 A *lane* is one face tracked through one shot, a *track* is a lane that has samples, and a *person* is a cluster of
-lanes. The *sides* record who was held out of earlier splits, and who was trained on.
+lanes. The *sides* record who was held out of earlier train/validation splits, and who was trained on. Their ``key`` is
+the hashed id of a track or a person.
 """
 
 from collections.abc import Sequence
@@ -30,12 +31,15 @@ def run_people_step(dataset: Path, command: str, reused: Sequence[Path]) -> list
 
     for origin in reused:
         _inherit_sides(dataset, origin, command)
+
+    # The table has one row per lane. Its ``track`` is null if the lane has no samples. A clip that was curated again
+    # has *replaced* its old rows, which must not be counted.
     columns = ["clip_id", "person", "track", "t1_s"]
     people = read_replaced(dataset).drop_replaced(find_people(dataset, command, reused, columns))
     if not len(people):
         return []
     summary = pluralize(len(people["person"].unique()), "person", "people", grouped=True)
-    # Skip this count if there are only photos, which give no samples.
+    # Skip this count if there are only photos, which give no samples. A photo's lane always ends at this tiny duration.
     if pc.max(people["t1_s"]).as_py() != PHOTO_DURATION_S:
         people_with_samples = people["person"].filter(people["track"].is_valid())
         summary += f", {len(people_with_samples.unique()):,} with samples"
@@ -53,6 +57,9 @@ def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
 
     if len(sides := read_split_sides(reused)):
         people = read_people(reused, [*COLUMNS, "track"])
+
+        # ``SourceRenaming`` matches the videos of the two datasets. The last argument is the largest distance between
+        # face embeddings that still counts as one person.
         overwritten_keys = hash_ids(
             people["track"]
             .filter(

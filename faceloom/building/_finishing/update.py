@@ -3,6 +3,10 @@
 A *decision* is something that a reviewer did, such as dropping a clip. A *cut* is a decision that defines a clip's time
 or crop, and so makes new samples. *Neighbours* are the sidecar files beside the videos, such as captions. *Copies* are
 near-duplicates, and *stills* are single images of a person. A *lease* is a write lock.
+
+*Curation* turns footage into the *samples* of a dataset, and an *export* turns these into clips for another trainer. A
+*prompt* is the text that the trainer gets with a clip, and the *captioner* is a model that writes captions. *Reused*
+datasets are those of the earlier builds that ``--reuse`` names. The *audit page* reports why footage was rejected.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -73,6 +77,7 @@ def run_finishing_steps(
     Args:
         setup: The build's setup, or None for a review's update. That leaves the choice of people, the prompts and the
             audit page as they are.
+        steps: Announces each step. ``steps.run(step, function, *args)`` returns ``function(*args)``.
         print_lines: Receives the notes that should be shown at once.
         export: Updates the export.
     """
@@ -82,14 +87,19 @@ def run_finishing_steps(
     print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions_and_captions, dataset, reused))
     print_lines(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
 
-    # In a review, only cuts give new samples. An earlier run may have been killed after it made them.
+    # In a review, only cuts give new samples. An earlier run may have been killed after it made them, so ask the
+    # dataset: its last revision has ``recut`` set if only cuts have changed in it.
     may_have_grown = setup is not None or any(revision.recut for revision in DatasetRecord.load(dataset).revisions[-1:])
     file_notes = []
     choice = None
     stills_request = StillsRequest()
     if may_have_grown:
+        # A review has no setup, so it takes the settings with which the dataset was begun.
         config = setup.config if setup else request.recipe.make_config(begun=read_settings(dataset))
         step_console = console or Console(quiet=True)
+
+        # This step exists if the samples need transcripts that curation has not made. ``split_off`` returns it, or
+        # None, as its second value.
         if transcripts := setup.transcripts if setup else LateTranscripts.split_off(request)[1]:
             steps.run(BuildStep.TRANSCRIPTS, transcripts.transcribe_missing, config, step_console, request.address)
         print_lines(
@@ -100,6 +110,7 @@ def run_finishing_steps(
     # This runs even without new samples, because a review may have ended before a merge of two people took effect.
     people = steps.run(BuildStep.PEOPLE, run_people_step, dataset, "build" if setup else "export", reused)
     if setup is not None:
+        # Mark the people whom ``--person`` names. If they cannot be found, the error is kept in the result for later.
         choice = steps.run(BuildStep.CHOICE, choose_people, request, setup.wanted, setup.config)
         steps.run(
             BuildStep.PROMPTS,
@@ -107,6 +118,8 @@ def run_finishing_steps(
             ClipFormat.from_request(request, setup.options, setup.config),
             setup.console,
         )
+
+        # Naming a captioner in this run makes it try again the stills on which it has failed.
         ask_again = request.captioner is not None
         stills_request = StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
 
@@ -131,6 +144,8 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
         UserError: If another command is writing to the dataset or the export, or if the export needs something that its
             record does not have.
     """
+    # Refuse at once if another command is writing the samples (the scope None), is building, or is writing captions.
+    # "export" is this command's name.
     for scope in (None, "build", "captions"):
         with lease_for_writing(dataset, "export", scope):
             pass  # Only taking a lease can tell a running command from one that has died.
@@ -138,6 +153,7 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
         command = f"faceloom export-clips {quote_path(dataset)} --for TRAINER --out {quote_path(export)}"
         raise UserError(f"{export} is not an export; make one with: {command}")
 
+    # Only the address is passed, so all other options have their defaults. The build's folder is the dataset's parent.
     request = BuildRequest(dataset, dataset.parent, address=address)
     revisions_before = DatasetRecord.load(dataset).revisions
 
@@ -147,10 +163,16 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
         return ExportSummary(None, finish_export(_plan_resumed_export(dataset, export), address, unchanged))
 
     silent_steps = StepDisplay(Console(quiet=True), hidden=set(BuildStep))
+
+    # Record this as a running job, and first finish any cuts that an earlier run left half done.
     with record_review_update(dataset, export):
         lines = resume_cuts(dataset, request)
         results = run_finishing_steps(dataset, request, None, silent_steps, lines.extend, update_clips)
+
+        # The export is now complete, so the status file of an earlier export command is obsolete.
         remove_ended_job(job_path(export, EXPORT_JOB_NAME))
+
+    # A new revision means that cuts have made new samples, which this update does not caption with the model.
     if (
         DatasetRecord.load(dataset).revisions != revisions_before
         and (prompts := read_prompts(dataset))
@@ -188,6 +210,8 @@ def _read_neighbours(dataset: Path, config: CurationConfig, setup: BuildSetup | 
         return list(setup.neighbours.format_lines())
     from faceloom._takedown.beside import BuildOutputs
 
+    # ``beside`` holds the settings for sidecar files. The build's manifest (its list of clips) is passed both as the
+    # footage and as its listing, because a review does not list the footage again.
     if config.beside.captions and (manifest := BuildOutputs.from_dataset(dataset).manifest):
         sidecar_files = SidecarFiles(
             manifest, manifest, config.beside, is_manifest=True, dataset=dataset, listing=config.listing

@@ -1,6 +1,10 @@
 """Validate the option ``--stills``, and restore its value from earlier runs.
 
 *Stills* are single images of a person, which some trainers accept beside clips. The option is their number per person.
+
+A *target* describes the export format of the trainer that ``--for`` names, and its ``_takes_stills`` says whether that
+format can include stills. The export's *record* stores the options of earlier runs, which apply unless they are passed
+again. ``--control`` adds a conditioning video to each clip. *Reused* datasets are those that ``--reuse`` names.
 """
 
 from collections.abc import Sequence
@@ -41,9 +45,14 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
         )
     if request.voice_references or (export_record and export_record.voice_references):
         raise UserError("--stills and --voice-references cannot be combined, because a picture has no voice")
+
+    # Adding control videos can turn a target that takes stills into one that does not.
     control = parse_control(request.control) or (export_record.control if export_record else ())
     if not add_control_videos(trainer, target_of(trainer, None), control)._takes_stills:
         raise UserError("--stills and --control cannot be combined, because a picture has no control video")
+
+    # Stills are chosen per person and from the stored analysis of the faces. A dataset that has been begun already has
+    # stored settings, so the remedy is then a new build.
     for name, is_on in {"people.find": config.people.find, "run.store_analysis": config.run.store_analysis}.items():
         if not is_on:
             remedy = "leave that setting on" if request.read_stored_settings() is None else suggest_new_build(request)

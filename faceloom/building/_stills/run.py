@@ -7,6 +7,17 @@ has kept it, which overrides the filters for a photo.
 
 Each update searches for stills until no person has near-duplicates, and then captions them. *Stamps* (short hashes) in
 the table's metadata remember which searches and comparisons need not be repeated.
+
+In a row of the table:
+
+- ``file`` names the image, and is set only for a kept still. ``time_s`` is None for a photo.
+- ``outcome`` is ``kept``, ``rejected``, ``failed``, or ``unused`` for the *placeholder* of an untried photo.
+- ``rule`` and ``reason`` name the filter that failed, or the error. A kept photo has them if it was approved despite
+  that filter.
+- ``dataset`` (a corpus name) and ``source_key`` identify the *source*, which is the video or photo.
+
+A *chosen person* is one whom ``--person`` has not left out. A *chosen still* is a kept one that exports get. Lanes are
+*replaced* when their clip is curated again. A *defect* is an unexpected error, and so probably a bug in the code.
 """
 
 import time
@@ -122,8 +133,11 @@ def update_stills(
     if request.stills is None and not has_file(dataset, STILLS_NAME):
         return StillsSummary()
     try:
+        # Lock the dataset's stills in the name of the command ``build``.
         with lease_for_writing(dataset, "build", "stills"), closing(_StillsUpdate(dataset, request)) as update:
             update.search(address)
+
+            # Rejecting near-duplicates leaves people short of stills again.
             while update.reject_alike():
                 update.search(address)
             notes = update.caption(address, console)
@@ -196,6 +210,8 @@ class _StillsUpdate:
         known_ids = {row["still_id"] for row in self._rows}
         start_s = time.monotonic()
         next_save_s = float(_MIN_SAVE_INTERVAL_S)
+
+        # A photo's new row inherits the caption of its earlier row. Other rows are added unless they are already there.
         for rows in run_stills_jobs(self._dataset, self._plan_jobs(shortfalls), len(shortfalls), address):
             for row in rows:
                 if (photo_row := pending_photos.get(row["lane_id"])) is not None:
@@ -207,6 +223,7 @@ class _StillsUpdate:
                 self._save()
                 next_save_s = _SAVE_GROWTH * (time.monotonic() - start_s) + _MIN_SAVE_INTERVAL_S
 
+        # Whoever still lacks stills has now been searched in vain.
         self._searched = {shortfall.stamp for shortfall in self._planner.find_shortfalls(self._table())}
 
     def reject_alike(self) -> bool:
@@ -222,10 +239,14 @@ class _StillsUpdate:
         for row in self._list_chosen():
             rows_by_person[row["person"]].append(row)
         for rows in rows_by_person.values():
+            # Skip a set that was compared before. Otherwise start from the approved stills, and add each other one
+            # unless it resembles one that stays.
             if _hash_still_ids(kept_rows := rows) not in self._compared:
                 kept_rows = [row for row in rows if row["still_id"] in self._planner.approved]
                 for row in (candidate for candidate in rows if candidate["still_id"] not in self._planner.approved):
-                    # Approving a second photo of a burst must not cause the first one to be rejected.
+                    # Approving a second photo of a burst must not cause the first one to be rejected, so do not compare
+                    # with photos that were approved despite being near-duplicates. ``NEAR_DUPLICATE_REASON`` is (rule,
+                    # message).
                     if any(
                         are_near_duplicates(row, other)
                         for other in kept_rows
@@ -258,8 +279,12 @@ class _StillsUpdate:
         chosen_rows = self._list_chosen()
         table = self._table()
         planner = self._planner
+
+        # Count only the lanes of chosen people that are neither replaced nor dropped.
         table = table.filter(is_among(table["lane_id"], planner.lane_ids))
         lines = [*describe_stills(self._dataset, table, chosen_rows, planner.served), *notes]
+
+        # ``served`` people get stills. The ``unserved`` ones, who have the fewest lanes, get none because of the limit.
         if planner.unserved:
             lines.append(
                 f"note: a build has at most {MAX_STILLS:,} stills, so none were looked for of the "
@@ -295,6 +320,8 @@ class _StillsUpdate:
 
     def _list_chosen(self) -> list[StillRow]:
         """Return the rows of the stills that exports get, with their ``person``, after applying the review decisions."""
+        # ``left_out`` is the reason why exports skip a still, such as that it was dropped or that its person has
+        # enough.
         return [row for row in self._planner.judge(self._table()) if not row["left_out"]]
 
     def _iter_valid_rows(self, current_lanes: pa.Table) -> Iterator[StillRow]:
@@ -303,6 +330,9 @@ class _StillsUpdate:
         If a source was curated again, its rows stay only if the file's bytes are the same.
         """
         rows = remap_still_lanes(self._stored, self._planner.people, current_lanes)
+
+        # Find the lanes whose ids occur in the rows only after the remapping. A still's id is a hash of its source
+        # file, its time and its face box, so computing it again for those lanes shows whether the file is the same.
         has_new_id = pc.and_not(
             *(pc.is_in(current_lanes["lane_id"], table["lane_id"]) for table in (rows, self._stored))
         )
@@ -331,11 +361,14 @@ class _StillsUpdate:
 
     def _plan_jobs(self, shortfalls: Sequence[StillsShortfall]) -> Iterator[StillsJob]:
         """Yield one search job for each shortfall, with the rows that were already tried and the reviewers' decisions."""
+        # These are the checksums of the dataset's result tables, indexed by ``part``, the number of a block of clips.
         ledger = DatasetRecord.load(self._dataset).ledger
         tried_rows = defaultdict[str, list[StillRow]](list)
         for row in self._rows:
             if row["outcome"] != UNUSED_OUTCOME:
                 tried_rows[row["lane_id"]].append(row)
+
+        # For a decision on a still, ``place.sample`` is the still's id. The last decision other than a caption counts.
         still_decisions = (
             decision for decision in self._planner.decisions if decision.of == "still" and decision.action != "caption"
         )

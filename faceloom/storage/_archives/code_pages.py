@@ -124,6 +124,8 @@ def _count_bits(sample: bytes, code_page: str, costs: dict[str, float]) -> float
         bits += sum(5 * len(run) - 2 for run in _NON_ASCII_RUN.findall(text))
     else:
         bits += 7 * len(_SCRIPT_CHANGE.findall(text))
+
+    # Add the penalty for a code page that is less likely beforehand.
     return bits + 4 * (code_page not in _COMMON_PAGES)
 
 
@@ -131,11 +133,15 @@ def _count_bits(sample: bytes, code_page: str, costs: dict[str, float]) -> float
 def _list_languages() -> list[tuple[str, dict[str, float]]]:
     """Return the code page of each language, with the cost in bits of each character that is expected in the language."""
     language_costs = []
+
+    # U+FFFD stands for bytes that the code page cannot decode, which count double against it.
     shared_costs = dict.fromkeys(_SHARED_SYMBOLS, 10.0) | {"\ufffd": 2.0 * _FOREIGN_CHARACTER_BITS}
     for page, languages in (_LATIN_LETTERS | _NON_LATIN_LETTERS).items():
         # A name may borrow letters from the other languages of its code page.
         borrowed_costs = dict.fromkeys(filter(_NON_ASCII_RUN.match, languages + languages.upper()), 8.0)
         for letters in languages.split():
+            # Approximate the negative log of each letter's frequency. The most common letter is taken to have three
+            # times an equal share, and the cost rises by 4.5 bits over the list. A capital costs 2 bits more.
             lowercase_costs = {
                 letter: math.log2(len(letters) / 3) + 4.5 * rank / len(letters) for rank, letter in enumerate(letters)
             }
@@ -145,11 +151,15 @@ def _list_languages() -> list[tuple[str, dict[str, float]]]:
             language_costs.append((page, shared_costs | borrowed_costs | capital_costs | lowercase_costs))
 
     for page, (common_characters, (first_code, last_code)) in _DOUBLE_BYTE_PAGES.items():
+        # Skip the codes whose second byte is below that of the first code, which lie outside the usual block. The block
+        # of cp932 starts within a row, and its later rows also use lower second bytes.
         codes = (
             code.to_bytes(2)
             for code in range(first_code, last_code + 1)
             if code % 256 >= first_code % 256 or page == "cp932"
         )
+
+        # A usual character costs about log2 of the several thousand in its block, and a very common one less.
         frequent_costs = dict.fromkeys(
             (code.decode(page, "replace") for code in codes), 13.0 if page == "cp949" else 12.0
         )

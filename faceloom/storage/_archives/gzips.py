@@ -3,6 +3,8 @@
 An access point is the start of a deflate block, together with the preceding 32 KiB of output, to which the block may
 refer. Python's ``zlib`` can neither stop at the end of a block nor begin within a byte, and its state cannot be passed
 to another process. This module therefore calls the C library directly.
+
+The compressed file may be split into several files, its *parts*. Compressed offsets refer to their concatenation.
 """
 
 import ctypes
@@ -89,10 +91,13 @@ class Inflater:
         self.point = point or GzipAccessPoint(0, 0, 0, b"")
         self.position, packed, bits, history = self.point
         self._parts = parts
+
+        # From an access point, there is no gzip header, so zlib reads raw deflate data and verifies no checksum.
         self._is_raw = packed > 0
         self._has_ended = False
         self._allowance_bytes = EXPANSION_ALLOWANCE_BYTES
         """How much more output is allowed before the file counts as a decompression bomb. Input replenishes it."""
+        # Start one byte early if the block begins within that byte.
         self._cursor = ArchiveCursor(parts, packed - bool(bits), stop, 2 * _INPUT_CHUNK_BYTES)
         self._zlib = _load_zlib()
         self._stream = _ZStream()
@@ -101,9 +106,13 @@ class Inflater:
         self._pending_input = b""
         self.checked = 0
         """If reading began at the start: the uncompressed offset up to which gzip's checksums were right."""
+        # ``b"1"`` is the expected version of zlib, of which it compares only the first character.
         if self._zlib.inflateInit2_(self._handle, _RAW_WBITS if packed else _GZIP_WBITS, b"1", ctypes.sizeof(_ZStream)):
             raise MemoryError
         weakref.finalize(self, self._zlib.inflateEnd, self._handle)
+
+        # Restore the state at the access point: the block's first bits, which are the high ones of the preceding byte,
+        # and the output to which the block may refer.
         if bits:
             self._zlib.inflatePrime(self._handle, bits, int.from_bytes(self._cursor.read(1)) >> (8 - bits))
         if history:
@@ -150,6 +159,7 @@ class Inflater:
         if self._allowance_bytes < 0:
             raise FormatError(EXPANSION_MESSAGE)
 
+        # Record an access point after each block that is followed by another in the same stream.
         if status == _Z_STREAM_END:
             self.checked = self.position
             self._begin_next_stream()
@@ -164,6 +174,7 @@ class Inflater:
 
     def _begin_next_stream(self) -> None:
         """Move on to the next gzip stream, if there is one. ``bgzip`` and ``cat`` put several into a file."""
+        # Read enough to see past the trailer to the two magic bytes with which a gzip stream begins.
         self._pending_input += self._cursor.read(_TRAILER_BYTES + 2)
         # In raw mode, which is used from an access point, zlib does not consume the trailer itself.
         if self._is_raw:

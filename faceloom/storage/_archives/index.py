@@ -3,6 +3,13 @@
 The first process that needs the index writes it to an SQLite file, so a look-up needs almost no memory. The file is
 named after the archive's version, so a replaced archive gets a new index. An archive may be split into several files,
 its *parts*. A *takedown* removes a person's footage on request, and deletes the indexes too.
+
+:func:`write_index` fills these tables:
+
+- ``archive``: one row with the format, and the problem that cut the scan short, if any.
+- ``entries``: one :class:`ArchiveEntry` per member, whose ``start`` is its offset in the archive.
+- ``formers``: the present ``name`` and the ``former`` name of each zip member whose name earlier releases garbled.
+- ``points``: the places from which a .tgz can be decompressed.
 """
 
 import errno
@@ -79,11 +86,13 @@ class ArchiveIndex:
 
     def describe(self, entry: ArchiveEntry) -> ArchiveMember:
         """Convert a row of the index to the description that a listing gives."""
+        # In a plain tar, ``crc`` covers only the header, so it would not change with the content.
         version = f"{self._version}+{entry.start}" if self.kind == "tar" else f"{entry.crc:08x}"
         return ArchiveMember(entry.name, entry.size, version, entry.problem)
 
     def find(self, name: str) -> ArchiveEntry | None:
         """Return the entry of the file ``name``, or None. A name from :meth:`read_former_names` is accepted too."""
+        # The ordering puts a member that has this name now before one that had it formerly.
         query = (
             "SELECT * FROM entries WHERE name IN (?, (SELECT name FROM formers WHERE former = ?)) ORDER BY name != ?"
         )
@@ -135,6 +144,7 @@ class ArchiveIndex:
         """
         try:
             try:
+                # Mark the file as used, so that it is not deleted as old.
                 os.utime(self._file)
                 connection = self._connect()
             except (FileNotFoundError, sqlite3.OperationalError):  # A takedown may remove the file at any moment.
@@ -153,16 +163,20 @@ class ArchiveIndex:
 
     def _write_file(self, spread: ParallelMap) -> None:
         """Create the index file under a lock, by copying it from another node or else by scanning the archive."""
+        # Create the folder again, in case it has been deleted meanwhile.
         self._file = ensure_index_folder() / self.key
         _remove_unused(self._file.parent)
         lock_path = self._file.with_suffix(".lock")
         with lock_path.open("w") as lock_file:
+            # This waits for the lock, so another process may have written the index by the time it returns.
             temporary_path = _locks.claim_temporary_path(lock_file.fileno(), self._file)
             if not self._file.exists():
                 temporary_path.unlink(missing_ok=True)  # A process that failed may have left it.
                 if not copy_index(ensure_index_folder, self.key, temporary_path):
                     write_index(self.parts, temporary_path, spread)
                 temporary_path.replace(self._file)
+
+                # Let the other nodes of a Ray cluster know that they can copy the index from this one.
                 announce_index(self.key)
             lock_path.unlink(missing_ok=True)
 
@@ -185,6 +199,8 @@ def read_index(archive: str, *, fresh: bool = True, spread: ParallelMap = map_th
             index = ArchiveIndex(archive, parts, spread)
         if len(_recent_indexes) >= _MAX_RECENT_INDEXES:
             _recent_indexes.clear()
+
+        # A local archive is trusted for 0 s, so it is checked on every call.
         _recent_indexes[archive] = time.monotonic() + _TRUSTED_S_PER_PART * len(parts.files) * parts.are_remote, index
     return index
 
@@ -198,6 +214,7 @@ def ensure_index_folder() -> Path:
 
 def remove_indexes() -> None:
     """Delete this node's indexes and cached Parquet pages, except those being written. This may raise ``OSError``."""
+    # Finished files have no suffix. A ``.draft`` is an unfinished one, and is abandoned if nobody holds its lock.
     for file in ensure_index_folder().iterdir():
         if not file.suffix:
             file.unlink(missing_ok=True)

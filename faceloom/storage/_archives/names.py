@@ -32,6 +32,7 @@ def is_archive(name: str) -> bool:
 
     Unsupported formats such as RAR count too, so that they get an error message. Parquet files do not count.
     """
+    # Search only the end of the name, where the patterns are anchored.
     return bool(_ARCHIVE_PATTERN.search(name_end := name[-32:]) or _PART_PATTERN.search(name_end))
 
 
@@ -45,8 +46,11 @@ def is_later_part(name: str, siblings: Container[str]) -> bool:
 
     Both arguments may hold names or paths.
     """
+    # The files ``a.z01``, ``a.z02``, … of a spanned zip belong to ``a.zip``.
     if re.search(r"\.z\d\d\Z", name):
         return f"{name[:-2]}ip" in siblings
+
+    # ``split -d`` counts 88, 89, 9000, 9001, …
     if name.endswith("9000") and f"{name[:-4]}89" in siblings:
         return True
     return (previous_part := get_part_name(name, -1)) is not None and previous_part in siblings

@@ -26,6 +26,10 @@ def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first_request_b
     """Yield the content of a video in chunks, without verifying its checksum.
 
     Args:
+        index: The table of the Parquet file's videos. Its ``key`` identifies this version of the file.
+        entry: Locates the video. Decompression begins at the file offset ``start``, and needs at most ``packed`` bytes.
+            After ``skip`` bytes of output come the ``size`` bytes of the video. ``method`` is 0 for no compression, 1
+            for Snappy, which can be entered at any 64 KiB block, and higher for the codecs that cannot.
         first_request_bytes: How many bytes the first request to the storage asks for.
 
     Raises:
@@ -39,6 +43,7 @@ def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first_request_b
 
     # Read directly if the page can be entered close to the video, or holds little else.
     if entry.method <= SNAPPY_METHOD or max(entry.skip, entry.packed - entry.size) < SNAPPY_BLOCK_BYTES:
+        # Read and discard the bytes before the video.
         deque(page.read_chunks(entry.skip), 0)
         yield from page.read_chunks(entry.size)
         return
@@ -46,8 +51,10 @@ def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first_request_b
     # The page is cached beside the archive indexes, so that a takedown (a removal of footage) deletes it with them.
     cache_path = ensure_index_folder() / f"{index.key}-{entry.start}"
     with cache_path.with_suffix(".lock").open("w") as lock:
+        # This waits for the lock, so only one process decompresses the page.
         temporary_path = _locks.claim_temporary_path(lock.fileno(), cache_path)
         try:
+            # Mark the page as recently used, so that it is evicted last.
             os.utime(cache_path)
             file = cache_path.open("rb")
         except FileNotFoundError:
@@ -67,6 +74,7 @@ def _evict_old_pages(folder: Path) -> None:
     """Delete the least recently used pages until the others fit into the cache's size limit."""
     remaining_bytes = _MAX_CACHE_BYTES
     with suppress(FileNotFoundError):  # Another process is evicting pages too.
+        # The pattern matches the pages, ``KEY-OFFSET``, but not the indexes, locks and unfinished files beside them.
         for file in sorted(folder.glob("*-*[0-9]"), key=lambda file: -file.stat().st_mtime_ns):
             if (remaining_bytes := remaining_bytes - file.stat().st_size) < 0:
                 file.unlink()

@@ -3,6 +3,10 @@
 A *page* is Parquet's unit of compression, and writers put up to 2 GiB of videos into one. PyArrow holds such a page in
 memory several times over, and cannot begin within it, so this module parses pages itself. The format is specified in
 ``parquet.thrift`` and ``Encodings.md`` of apache/parquet-format.
+
+An :class:`ArchiveEntry` locates a value. Decompression begins at the file offset ``start``, and needs at most
+``packed`` bytes. After ``skip`` bytes of output come the ``size`` bytes of the value. An *archive* is here the Parquet
+file, which :class:`ArchiveFiles` reads from local or remote storage.
 """
 
 import io
@@ -73,7 +77,9 @@ class ArrowFile(io.RawIOBase):
 
     def seek(self, offset: int, whence: int = 0) -> int:
         """Move to a position and return it. After a move, reads fetch only the requested bytes, without reading ahead."""
+        # The tuple holds the origins of ``SEEK_SET``, ``SEEK_CUR`` and ``SEEK_END``.
         if (position := offset + (0, self.cursor.position, self.stop)[whence]) != self.cursor.position:
+            # The last argument is the offset beyond which not to read ahead.
             self.cursor = ArchiveCursor(self._parts, position, 0)
         return position
 
@@ -142,11 +148,15 @@ class ParquetPageReader:
             remaining_bytes = remaining_bytes - len(chunk)
         if remaining_bytes or len(length_prefix) < 4:
             raise FormatError(DAMAGED_MESSAGE)
+
+        # A streaming codec does not reveal how much input it has used, so the value may need all the rest of the page.
         stop = self._file.stop if self._method > SNAPPY_METHOD else self._file.cursor.position - len(self._read_ahead)
         return ArchiveEntry("", size, start, stop - start, self._method, crc, skip=skip), head
 
     def _decompress_next_block(self) -> bool:
         """Refill the buffer of decompressed bytes, and return False if the page has ended."""
+        # Uncompressed data and Snappy can be entered at each block. With other codecs, ``_start`` stays at the page's
+        # start.
         if self._method <= SNAPPY_METHOD:
             self._start = self._file.cursor.position - len(self._read_ahead)
             self._skip = 0
@@ -165,12 +175,18 @@ class ParquetPageReader:
         data = self._read_ahead + self._file.read(_MAX_COMPRESSED_BLOCK_BYTES - len(self._read_ahead))
         offset = 0
         size = 0
+
+        # ``offset`` counts compressed bytes, and ``size`` the output. A tag's low two bits are its type, and the other
+        # six encode the length. A copy takes 2, 3 or 5 bytes with its tag, depending on the type.
         while size < SNAPPY_BLOCK_BYTES and offset < len(data):
             length, tag_type = divmod(data[offset], 4)
             if tag_type:  # A copy of earlier output. Type 0 is a literal.
                 offset = offset + (2, 3, 5)[tag_type - 1]
                 size = size + (length % 8 + 4 if tag_type == 1 else length + 1)
                 continue
+
+            # A literal stores its length minus 1. The values 60 to 63 mean that this number is in the next 1 to 4
+            # bytes.
             if num_length_bytes := max(0, length - 59):
                 length = int.from_bytes(data[offset + 1 : offset + 1 + num_length_bytes], "little")
             offset = offset + num_length_bytes + length + 2
@@ -220,6 +236,7 @@ def scan_column(parts: ArchiveFiles, chunk: Any, max_level: int) -> Iterator[tup
             ):
                 raise FormatError(EXPANSION_MESSAGE)
 
+            # The encoding is field 2 of the nested header in version 1, and field 4 in version 2.
             encoding = _PLAIN_ENCODING if page_type == _DICTIONARY_PAGE else page_header[2]
             encoded_levels = b""
             if page_type == _DATA_PAGE_V2:
@@ -234,6 +251,9 @@ def scan_column(parts: ArchiveFiles, chunk: Any, max_level: int) -> Iterator[tup
                 _read_varint(file)  # Skip the uncompressed size with which a Snappy stream begins.
 
             page = ParquetPageReader(file, method)
+
+            # In version 1, the definition levels precede the values within the compressed data, after their 4-byte
+            # length.
             if page_type == _DATA_PAGE and max_level:
                 encoded_levels = page.read(int.from_bytes(page.read(4), "little"))
             definition_levels = (
@@ -241,9 +261,14 @@ def scan_column(parts: ArchiveFiles, chunk: Any, max_level: int) -> Iterator[tup
                 if encoded_levels
                 else repeat(max_level)
             )
+
+            # Dictionary indices begin with one byte that holds their bit width.
             dictionary_indices = (
                 None if encoding == _PLAIN_ENCODING else _iter_rle_values(page, int.from_bytes(page.read(1)))
             )
+
+            # Each position is a null, a reference to a value of the dictionary page, or a value that is stored here.
+            # The values of a dictionary page are not rows, so they are only remembered.
             for level in islice(definition_levels, page_header[1]):
                 if level < max_level:
                     entry = ArchiveEntry("")
@@ -287,6 +312,9 @@ def _read_struct(file: ArrowFile) -> dict[int, Any]:
     """Read a struct in Thrift's compact protocol, and return its fields by number. Signs and binary fields are dropped."""
     fields = dict[int, Any]()
     field_number = 0
+
+    # A field begins with one byte, and a zero ends the struct. The high four bits are the step from the previous field
+    # number, or 0 if the number follows. Integers are zigzag-encoded, so ``>> 1`` drops their sign bit.
     while byte := file.read(1)[0]:
         field_number = field_number + (byte >> 4) if byte >> 4 else _read_varint(file) >> 1
         # The types are 1 for true, 2 for false, 4 to 6 for integers, 8 for binary and 12 for a struct.

@@ -2,6 +2,10 @@
 
 Each row becomes a video, such as ``NAME.mp4``, and a file ``NAME.txt`` if it has a caption. A *heading* is the name of
 a column.
+
+An *archive* is a file that is read as a folder. Its files, or *members*, are described by :class:`ArchiveEntry` rows.
+An entry with a ``problem`` is a message to the user in place of a readable file, and one with ``content`` holds the
+file's bytes itself.
 """
 
 import re
@@ -46,6 +50,7 @@ def find_video_columns(parts: ArchiveFiles) -> list[int]:
     metadata = _open_parquet(parts).metadata
     video_columns = []
     for column_index, column in enumerate(metadata.schema):
+        # Byte arrays without a logical type are binary data, as opposed to strings or JSON.
         if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE":
             heads = (head for _, head in _scan_row_groups(parts, metadata, column_index) if head)
             try:
@@ -78,9 +83,13 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
         for column in parquet_file.schema
         if column.logical_type.type in ("STRING", "JSON") or column.path in _NAME_COLUMNS
     ]
+
+    # Text may be stored as binary too. Include the binary columns that are named like captions, and ``json``, which may
+    # hold a caption among other metadata.
     text_columns += [name for name in binary_columns if choose_headings([name], [])[0] or name == "json"]
     with translate_parse_errors():
         for column_index in video_columns:
+            # A video column may be a field of a struct, as in ``video.bytes``. The heading is then the struct's name.
             heading = parquet_file.schema[column_index].path.partition(".")[0]
             used_stems = set[str]()
 
@@ -89,6 +98,9 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
             rows = chain.from_iterable(map(pa.RecordBatch.to_pylist, batches))
             sample = list(islice(rows, _NUM_SAMPLE_ROWS))
             rows = chain(sample, rows)
+
+            # Expose the fields of metadata cells, such as ``meta``, as columns. ``choose_headings`` then returns the
+            # headings to take captions from, best first, and other headings that may also hold captions.
             flat_sample = [*map(flatten_nested_cells, sample)]
             caption_headings, unused_headings = choose_headings(
                 [*dict.fromkeys(chain.from_iterable(flat_sample))], flat_sample
@@ -99,6 +111,7 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
                     unused_heading, problem="is a column that is not taken for the captions; name it 'caption' if it is"
                 )
 
+            # Walk through the videos and the text rows in step. Stems are made unique by appending the row number.
             for row_number, entry in enumerate(
                 row_entry for row_entry, _ in _scan_row_groups(parts, parquet_file.metadata, column_index) if row_entry
             ):
@@ -131,6 +144,10 @@ def _scan_row_groups(
 ) -> Iterator[tuple[ArchiveEntry | None, bytes | None]]:
     """Yield the results of :func:`scan_column` for one column in all row groups.
 
+    Yields:
+        ``(entry, None)`` for each row, where a null has an entry of size 0. Between them comes ``(None, first bytes)``
+        for each stored value.
+
     Raises:
         FormatError: If the column holds lists, or cannot be scanned.
     """
@@ -147,6 +164,8 @@ def _name_row(row: dict[str, Any], heading: str, row_number: int) -> tuple[str, 
     or else from the row number. Folders are dropped from it, because they are those of the uploader's machine.
     """
     cells = ((row.get(heading) or {}).get("path"), *map(row.get, _NAME_COLUMNS))
+
+    # In a chained URL such as ``zip://a.mp4::https://…``, the video's own name comes before the ``::``.
     names = (re.split(r"[/\\]", str(cell).partition("::")[0])[-1] for cell in cells if isinstance(cell, str | int))
     name = next(filter(None, names), f"{row_number:06}")
     stem, dot, suffix = name.rpartition(".")

@@ -81,6 +81,8 @@ class ArchiveFiles:
                 file.seek(size - 1)
                 file.read(1)
 
+        # fsspec's HTTP file system lists both ``http`` and ``https`` as its protocols, so this covers all web servers.
+        # Reading the last byte tests for ranges. ``plain`` asks the server not to compress, and ``run`` retries.
         if size and self.are_remote and "https" in path.fs.protocol:
             try:
                 transfers.current().run(f"reading {path}", read_last)

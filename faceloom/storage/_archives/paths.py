@@ -1,6 +1,10 @@
 """A ``pathlib``-like path for a file or folder in an archive, written as ``ARCHIVE!/name``.
 
 A *member* is a file in an archive. Members are looked up in the archive's *index*, which is built on first use.
+
+A member's *entry* is its row in the index. A ``problem`` is a message that says why a member cannot be read, or why
+the index of a faulty archive is incomplete. ``read_index(fresh=False)`` trusts for a few seconds that a remote archive
+has not changed. An index's ``key`` changes when the archive is replaced.
 """
 
 import errno
@@ -173,13 +177,15 @@ class MemberPath:
 
         Raises:
             TooLarge: If the member exceeds ``max_bytes``. A member of a local archive is exempt unless it expands to
-                more than twice its ``ArchiveEntry.packed``.
+                more than twice its ``ArchiveEntry.packed``, which is normally its size within the archive.
             ArchiveError: If the member cannot be read.
         """
 
         def copy(index: ArchiveIndex, entry: ArchiveEntry) -> None:
             if max_bytes is not None and is_too_large(index, entry, max_bytes):
                 raise TooLarge
+
+            # A member of a remote archive may already be on this node, if it was fetched to find the video's duration.
             if not move_from_member_cache(index, entry, local):
                 with local.open("wb") as file:
                     file.writelines(read_chunks(index, entry))
@@ -199,6 +205,9 @@ class MemberPath:
             FileNotFoundError: If the archive or this folder does not exist.
         """
         index = read_index(self.archive, fresh=fresh)
+
+        # Only the top folder of an intact archive may be empty. Otherwise, ``require`` raises the error that explains
+        # why nothing is here, unless the path is that of a readable file.
         if (self.member or index.problem) and not any(index.list_members(self.member)):
             index.require(self.member)
         for name, size, version, problem in index.list_members(self.member):
@@ -215,6 +224,9 @@ class MemberPath:
         """Return an fsspec-style description of each file and folder directly in this folder."""
         prefix = f"{self}/"
         entries_by_name = {}
+
+        # Only a listing of the top folder forces a check for a changed archive, so a walk does not repeat it for each
+        # subfolder.
         for file in self.walk_files(fresh=not self.member):
             name, separator, _ = file["name"].removeprefix(prefix).partition("/")
             entries_by_name[name] = {"name": prefix + name, "size": 0, "type": "directory"} if separator else file

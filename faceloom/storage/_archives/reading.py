@@ -1,6 +1,15 @@
 """Read a member (a file in an archive), either as a stream of chunks whose checksum is verified, or as a seekable file.
 
-The member is located by its entry in the archive's index.
+The member is located by its *entry* in the archive's *index*, the table of members. The index's ``kind`` is the format,
+and its ``parts`` read byte ranges of the archive. An entry has these fields:
+
+- ``size`` is the uncompressed size, and ``method`` is the compression in a zip or a Parquet file, or 0 for none.
+- ``start`` is the offset of the member's header, which in a .tgz refers to the uncompressed tar. In a Parquet file,
+  decompression begins at ``start``, and ``skip`` bytes of output precede the member.
+- ``packed`` is the stored size. In a .tgz, it is the compressed offset at which the member ends, and in a Parquet
+  file, how many bytes from ``start`` on may be needed.
+- ``crc`` is the CRC-32 of the content, or in a plain tar, of the header.
+- ``content`` holds the bytes of a small member that is stored in the index itself, and is otherwise None.
 """
 
 import io
@@ -38,6 +47,8 @@ def read_chunks(index: ArchiveIndex, entry: ArchiveEntry, first_request_bytes: i
         for chunk in _read_unchecked(index, entry, first_request_bytes):
             remaining_bytes = remaining_bytes - len(chunk)
             crc = zlib.crc32(chunk, crc)
+
+            # Check before yielding the last chunk, because a caller that has all its bytes may not ask for more.
             if remaining_bytes < 0 or (not remaining_bytes and index.kind != "tar" and crc != entry.crc):
                 raise FormatError(DAMAGED_MESSAGE)
             yield chunk
@@ -146,6 +157,8 @@ def _read_unchecked(index: ArchiveIndex, entry: ArchiveEntry, first_request_byte
         return read_parquet_video(index, entry, first_request_bytes)
     stream: ArchiveCursor | Inflater
     if index.kind == "tgz":
+        # The content follows the one-block tar header. Begin at the last place before it from which gzip data can be
+        # decompressed, and discard the output in between.
         stream = Inflater(index.parts, index.find_access_point(entry.start + BLOCKSIZE), entry.packed)
         stream.skip(entry.start + BLOCKSIZE - stream.position)
     else:

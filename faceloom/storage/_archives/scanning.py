@@ -6,7 +6,10 @@ The index has these tables:
 - ``entries``: one :class:`ArchiveEntry` per member.
 - ``formers``: the garbled names that earlier releases gave to a zip's members.
 - ``points``: the :class:`GzipAccessPoint` values of a .tgz, from which decompression can begin.
-- ``unnamed`` (temporary): a zip's members whose names wait for the code page to be guessed.
+- ``unnamed`` (temporary): a zip's members whose names wait for the code page (legacy text encoding) to be guessed.
+
+An archive may be split into several files, its *parts*. In an entry, ``start`` is the offset of the member's header,
+``size`` is its uncompressed size, and in a zip, ``packed`` is its stored size. ``problem`` says why it cannot be read.
 """
 
 import sqlite3
@@ -100,20 +103,28 @@ def _find_kind(parts: ArchiveFiles) -> str:
         return "tar"
     if head.startswith(b"\x1f\x8b\x08"):
         return "tgz"
+
+    # The suffixes ``.z01``, ``.z02``, … are those of a zip that spans several files.
     if name[-4:-2].lower() == ".z" and name[-2:].isdigit():
         raise FormatError(SPANNED_ZIP_MESSAGE)
     for magic, problem in _UNSUPPORTED_FORMATS.items():
         if head.startswith(magic):
             raise FormatError(problem)
+
+    # A failed download may have left an error page or a Git LFS pointer in place of the archive.
     if placeholder_message := explain_placeholder_file(head):
         raise FormatError(placeholder_message)
     if is_parquet(name):
         return "parquet"
     if head.startswith(b"PK"):
         return "zip"
+
+    # A zip without a comment ends in a 22-byte end record.
     tail = parts.read(parts.size - 22, parts.size)
     if name[-4:].lower() == ".zip" and tail.startswith(b"PK\5\6"):  # A spanned zip's last file can begin anywhere.
         return "zip"
+
+    # 7-Zip numbers its parts from 001, so no part is missing before that one.
     if (previous_part := get_part_name(name, -1)) and not name.endswith(".001"):
         raise FormatError(
             f"is not the beginning of an archive; its part {previous_part} is missing, or must be named instead"
@@ -139,6 +150,8 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
         _insert_records(connection, scan_parquet(parts))
         return
     if kind != "tgz":
+        # Each header of a remote tar costs a request, so they are prefetched in parallel. A zip does not use this
+        # cursor.
         cursor = PrefetchingCursor(parts, spread) if parts.are_remote else ArchiveCursor(parts)
         _insert_records(connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find_entry))
         return
@@ -146,11 +159,15 @@ def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection
     try:
         _insert_records(connection, scan_tar(parts, stream, find_entry))
     except FormatError as error:
+        # Truncation and the expansion limit say nothing against the members that came before.
         if str(error) not in (EXPANSION_MESSAGE, str(parts.make_truncation_error())):
             # Damage may show long after the bytes that it spoils, so keep only the members that a gzip checksum has
             # verified. Read on as far as possible to reach the next checksum.
             with suppress(FormatError):
                 stream.skip(sys.maxsize)
+
+            # ``checked`` is the uncompressed offset up to which the checksums were right. A member's content ends one
+            # header block beyond ``start + size``.
             if connection.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE]).rowcount:
                 raise FormatError(_UNVERIFIED_GZIP_MESSAGE) from None
         raise
@@ -187,10 +204,14 @@ def _decode_zip_names(connection: sqlite3.Connection) -> None:
     A name that differs from the one that earlier releases gave the member is recorded in ``formers``.
     """
     code_page = guess_code_page(raw for (raw,) in connection.execute("SELECT raw FROM unnamed LIMIT 10000"))
+
+    # Each waiting entry carries the name that earlier releases gave it. A name that ends in a slash is a folder.
     for raw, former_name, *other_fields in connection.execute("SELECT * FROM unnamed"):
         if not (decoded_name := decode_zip_name(raw, code_page)).endswith(("/", "\\")):
             _insert_records(connection, iter([ArchiveEntry(name := clean_name(decoded_name), *other_fields)]))
             if name != former_name:
+                # If several members had the same garbled name, it stands for the last one, which had replaced the
+                # others.
                 connection.execute("UPDATE formers SET former = NULL WHERE former = ?", [former_name])
                 connection.execute("REPLACE INTO formers VALUES (?, ?)", (name, former_name or None))
 

@@ -58,7 +58,9 @@ def map_threads(scout: Callable[[int], PrefetchedBytes], starts: Sequence[int]) 
 class PrefetchingCursor(ArchiveCursor):
     """A cursor for scanning a remote tar, which serves reads from the bytes that scouts have prefetched.
 
-    The sizes of the members in one wave determine the length of the next wave's segments.
+    The sizes of the members in one wave determine the length of the next wave's segments. Bytes that no scout has
+    fetched are read by the base class, a buffered reader. Its ``position`` is the current offset, its ``_parts`` are
+    the tar's files, and its ``_stop`` is here the tar's size.
     """
 
     def __init__(self, parts: ArchiveFiles, spread: ParallelMap) -> None:
@@ -94,6 +96,8 @@ class PrefetchingCursor(ArchiveCursor):
 
     def _send_wave(self) -> None:
         """Start the next wave of scouts from the current position, with segments sized from the members just passed."""
+        # A segment spans ``_MEMBERS`` times the mean distance between the large members since the last wave began. It
+        # is rounded down to whole tar blocks, because headers begin only at multiples of the block size.
         segment_bytes = (
             (self.position - self._wave_start) * _MEMBERS // self._num_large_members // BLOCKSIZE * BLOCKSIZE
         )
@@ -131,6 +135,9 @@ def _scout_segment(parts: ArchiveFiles, segment_bytes: int, start: int) -> Prefe
     with suppress(FormatError, OSError):
         if (header_offset := _find_header(parts, start, segment_bytes)) is not None:
             reads = (cursor := _RecordingCursor(parts, header_offset)).reads
+
+            # Scan only for the reads that this causes. The lambda would look up the targets of hard links, which do not
+            # matter.
             for _ in scan_tar(parts, cursor, lambda _: None):
                 if cursor.position >= start + segment_bytes or cursor.room < 0:
                     break
@@ -140,9 +147,13 @@ def _scout_segment(parts: ArchiveFiles, segment_bytes: int, start: int) -> Prefe
 def _find_header(parts: ArchiveFiles, start: int, segment_bytes: int) -> int | None:
     """Return the offset of the first valid tar header near the start of a segment, or None if there is none."""
     stop = min(start + int(segment_bytes * _SEARCHED_FRACTION), parts.size)
+
+    # Let the first request fetch half of an average member, the expected distance to the next header.
     cursor = ArchiveCursor(parts, start, stop, segment_bytes // _MEMBERS // 2)
     for offset in range(start, stop - BLOCKSIZE, BLOCKSIZE):
         block = cursor.read(BLOCKSIZE)
+
+        # Test the checksum's first byte before parsing, which cheaply rules out most blocks of video.
         if block.startswith((b"0", b" "), _CHECKSUM_OFFSET) and parse_header(block):
             return offset
     return None

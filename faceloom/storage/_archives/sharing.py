@@ -48,6 +48,8 @@ def copy_index(find_folder: Callable[[], Path], name: str, target: Path) -> bool
         resources = {resource: 0.125 for resource in node["Resources"] if resource.startswith("node:")}
         strategy = NodeAffinitySchedulingStrategy(node["NodeID"], soft=False)
         task = ray.remote(num_cpus=0, resources=resources, scheduling_strategy=strategy)(_read_index_chunk)
+
+        # Fetch chunks until a short one ends the file. If the node lacks the file or fails, try the next node.
         with suppress(ray.exceptions.RayError), target.open("wb") as file:
             while (data := ray.get(task.remote(find_folder, name, file.tell()), timeout=_TASK_TIMEOUT_S)) is not None:
                 if file.write(data) < _STEP_BYTES:

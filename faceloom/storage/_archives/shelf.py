@@ -2,6 +2,10 @@
 
 Most MP4 files state their duration at the end, and the end of a compressed member (a file in an archive) can be reached
 only by fetching all of it. Without the cache, the worker that processes the video would fetch it again.
+
+Only compressed members are worth caching: those with a non-zero ``method`` in their entry (their row in the archive's
+index), and those of a .tgz. Others can be read by byte ranges. Each process's cache is a scratch folder, and these lie
+side by side in the user's temporary folder, where a worker can find them.
 """
 
 import atexit
@@ -78,4 +82,5 @@ def move_from_member_cache(index: ArchiveIndex, entry: ArchiveEntry, local: Path
 
 def _get_cache_name(index: ArchiveIndex, entry: ArchiveEntry) -> str:
     """Return the file name of a member in the cache, which identifies the archive's version and the member's position."""
+    # In a Parquet file, several videos may share one ``start``, and differ in the bytes to ``skip`` after it.
     return f"{index.key}-{entry.start}-{entry.skip}"

@@ -2,6 +2,12 @@
 
 ``tarfile`` parses each header, but its own loop is not used. That would take a damaged header for the end of the
 archive, and read extended headers of any size.
+
+The scan fills the archive's *index*, a table with one *entry* per member. An entry's ``problem`` says why the member
+cannot be read. Small members are *inlined*: their content is stored in the entry, if fetching it later would cost a
+request or decompression. A .tgz is read by an :class:`Inflater`. An *access point* is a place from which that can begin;
+``Inflater.point`` is the last one passed, and a point's ``packed`` is its offset in the compressed file. An archive
+may be split into several files, its *parts*.
 """
 
 import re
@@ -65,12 +71,16 @@ def scan_tar(
     last_point = GzipAccessPoint(0, 0, 0, b"")
     while header := _read_header(parts, stream):
         info, crc = header
+
+        # A hard link shares the entry of its target. A symbolic link, or a link without a target, cannot be read.
         if info.islnk() or info.issym():
             target = find(info.linkname) if info.islnk() else None
             yield target._replace(name=info.name) if target else ArchiveEntry(info.name, problem=LINK_MESSAGE)
             continue
 
         size = 0 if info.isdir() or info.isdev() else info.size
+
+        # The arguments are the name, the size, the offset of the header, and the stored size.
         entry = ArchiveEntry(info.name if info.isreg() else "", size, stream.position - BLOCKSIZE, size, crc=crc)
         is_inlined = size <= min(MAX_READ_THROUGH_BYTES, inline_budget_bytes)
         inline_budget_bytes -= size * is_inlined
@@ -90,6 +100,8 @@ def scan_tar(
             yield ArchiveEntry(entry.name, problem=f"lies where its archive {error}")
             raise
         yield ArchiveEntry(entry.name, problem=_SPARSE_MESSAGE) if info.type == tarfile.GNUTYPE_SPARSE else entry
+
+        # Skip the padding that fills the content's last block.
         stream.skip(-size % BLOCKSIZE)
 
 
@@ -116,9 +128,10 @@ def _consume_content(
         entry = entry._replace(crc=crc, packed=stream.compressed_position)
     elif stop <= parts.size:
         stream.skip(stop - stream.position)
-        if (
-            len(file_ranges := list(parts.locate(start, stop))) > 1
-        ):  # Only the next header shows that a part is too short.
+
+        # If the member spans several parts, one of them may be too short. That shifts everything after it, which
+        # shows only in that the next header is not where it should be.
+        if len(file_ranges := list(parts.locate(start, stop))) > 1:
             next_header_offset = stop + -stop % BLOCKSIZE
             if any(block := parts.read(next_header_offset, next_header_offset + BLOCKSIZE)) and not parse_header(block):
                 raise FormatError(
@@ -139,6 +152,8 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
     while (block := stream.read(BLOCKSIZE)) == _ZERO_BLOCK:  # Another tar may follow the end marker.
         if stream.position - start > _MAX_PADDING_BYTES:
             raise FormatError("goes on with zeros, as an unfinished download does; download it again")
+
+    # The archive ends properly if the data runs out after at least one block of zeros.
     if stream.position - start >= BLOCKSIZE and not any(block):
         return None
 
@@ -151,6 +166,8 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
                 f"has a header of more than {_MAX_HEADER_BYTES >> 20} MiB; unpack it yourself if you trust it"
             )
         data = stream.read(info.size + -info.size % BLOCKSIZE)[: info.size]
+
+        # Global pax headers are ignored. A truncated header is left unparsed, and is reported below.
         if info.type in _LONG_NAMES:
             fields[_LONG_NAMES[info.type]] = data
         elif info.type != tarfile.XGLTYPE and len(data) == info.size:
@@ -175,6 +192,8 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
     has_more_holes = info.type == tarfile.GNUTYPE_SPARSE and bool(block[482])
     while has_more_holes and stream.position < limit:
         has_more_holes = any(stream.read(BLOCKSIZE)[504:505])
+
+    # The pax format marks a sparse file by these keys instead of by its type.
     if any(key.startswith(b"GNU.sparse.") for key in fields):
         info.type = tarfile.GNUTYPE_SPARSE
     return info, zlib.crc32(block)
@@ -183,6 +202,8 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
 def _parse_pax(data: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield the key and the value of each record in a pax header, or raise :class:`FormatError` if one is malformed."""
     offset = 0
+
+    # A record is ``LENGTH KEY=VALUE`` and a newline, where the length counts the whole record.
     while offset < len(data) and data[offset]:
         record = _PAX_RECORD.match(data, offset)
         if record is None or not record.end() < (offset := offset + int(record[1])) <= len(data):

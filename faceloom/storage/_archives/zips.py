@@ -2,6 +2,10 @@
 
 ``zipfile`` is not used for reading, because it would hold the whole central directory in each process, and it
 decompresses bzip2 and LZMA without a bound on memory.
+
+An *entry* locates a member: ``start`` is the offset of its header, ``packed`` is its stored size, ``size`` is its
+uncompressed size, and ``problem`` says why it cannot be read. ``parts`` reads the zip's file, or the files into which
+it was cut, as one range of bytes.
 """
 
 import bz2
@@ -80,15 +84,22 @@ def scan_zip(parts: ArchiveFiles) -> Iterator[ArchiveEntry | UndecodedZipEntry]:
             raw_name, entry = _read_record(cursor)
         except struct.error:
             raise FormatError(DAMAGED_MESSAGE) from None
+
+        # Assume that members are listed in the order of their offsets, and take the next offset with these low 32 bits.
         if do_offsets_wrap:
             unwrapped_start += (entry.start - unwrapped_start) % _UINT32_RANGE
             entry = entry._replace(start=unwrapped_start)
+
+        # Refuse a member that reaches into the directory. One that expands suspiciously much is accepted only if it is
+        # small, and while the archive's total allowance for such members lasts.
         if entry.start + entry.packed > directory_start:
             entry = ArchiveEntry(entry.name, problem=DAMAGED_MESSAGE)
         elif entry.size > MAX_EXPANSION_RATIO * entry.packed:
             if entry.size > min(allowance_bytes, _MEMBER_ALLOWANCE_BYTES):
                 entry = ArchiveEntry(entry.name, problem=EXPANSION_MESSAGE)
             allowance_bytes -= entry.size
+
+        # A name that is marked as UTF-8 arrives as ``b""``, and so counts as ASCII here.
         yield entry if raw_name.isascii() else UndecodedZipEntry(raw_name, entry)
 
 
@@ -124,6 +135,7 @@ def _make_decoder(cursor: ArchiveCursor, entry: ArchiveEntry) -> Any:
     if entry.method == zipfile.ZIP_BZIP2:
         return bz2.BZ2Decompressor()
     try:
+        # Skip the version and the length of the parameters. One byte then packs ``(pb * 5 + lp) * 9 + lc``.
         properties, window_bytes = struct.unpack("<4xBL", cursor.read(9))
         if (window_bytes := min(window_bytes, entry.size)) > _MAX_LZMA_WINDOW_BYTES:
             raise FormatError(f"needs {window_bytes >> 20} MiB of memory to be unpacked; unpack the archive first")
@@ -147,6 +159,7 @@ def _find_directory(parts: ArchiveFiles) -> tuple[int, int, bool]:
     Raises:
         FormatError: If the zip is truncated or damaged, or spans several files.
     """
+    # Search a short tail first. It suffices if it also has room for a zip64 record before the end record.
     for length in (256, 66_000):  # A comment of up to 64 KiB may follow the end record.
         tail = parts.read(parts.size - length, parts.size)
         record_offset = tail.rfind(b"PK\5\6", 0, max(0, len(tail) - _END_RECORD.size + 4))
@@ -165,6 +178,8 @@ def _find_directory(parts: ArchiveFiles) -> tuple[int, int, bool]:
     stop = parts.size - len(tail) + record_offset
     if stated_start == _UINT32_RANGE - 1:  # `zip -fz` into a pipe omits the zip64 record that holds the offset.
         stated_start = max(0, stop - size)
+
+    # The directory ends where the end record begins. Its stated offset must agree with that, up to multiples of 4 GiB.
     if (shift := stop - size - stated_start) < 0 or shift % _UINT32_RANGE:
         raise FormatError("has not the size that it states, so some of it is cut off or damaged; download it again")
     return stop - size, stop, shift > 0
@@ -189,6 +204,9 @@ def _read_record(cursor: ArchiveCursor) -> tuple[bytes, ArchiveEntry]:
         field_id, length = struct.unpack_from("<HH", extra, offset)
         field = extra[offset + 4 : offset + 4 + length]
         offset = offset + 4 + length
+
+        # The zip64 field holds only the values whose 32-bit fields are all ones. The Unicode field has a version byte,
+        # the CRC of the ordinary name, and the UTF-8 name. It is outdated if that CRC differs.
         if field_id == _ZIP64_FIELD:
             wide_values = iter(struct.unpack_from(f"<{length // 8}Q", field))
             size, packed, start = (
