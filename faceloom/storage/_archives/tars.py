@@ -5,9 +5,9 @@ archive, and read extended headers of any size.
 
 The scan fills the archive's *index*, a table with one *entry* per member. An entry's ``problem`` says why the member
 cannot be read. Small members are *inlined*: their content is stored in the entry, if fetching it later would cost a
-request or decompression. A .tgz is read by an :class:`Inflater`. An *access point* is a place from which that can begin;
-``Inflater.point`` is the last one passed, and a point's ``packed`` is its offset in the compressed file. An archive
-may be split into several files, its *parts*.
+request or decompression. A .tgz is read by an :class:`Inflater`. An *access point* is a place from which that can
+begin; ``Inflater.point`` is the last one passed, and a point's ``packed`` is its offset in the compressed file. An
+archive may be split into several files, its *parts*.
 """
 
 import re
