@@ -116,7 +116,10 @@ class Status:
         ]
 
     def _select_clip_rows(self, rows: pa.Table) -> pa.Table:
-        """Return the rows that the dataset's record counts as clips."""
+        """Return one row per clip of the manifest, leaving out the rows of further samples.
+
+        For a repacked dataset, whose record counts samples, return all rows.
+        """
         # A repacked dataset has no manifest; its record counts samples instead of clips.
         return rows if self.record.repacked else manifest_rows(rows)
 

@@ -44,7 +44,7 @@ def add_head_translation(
         record: The landmarks of the driving video.
         frame_indices: The frame of ``record`` that drives each frame of ``points_px``, ``[T]``.
         backend: The backend that does the retargeting.
-        bounds: The head stops at the edges of this box.
+        bounds: The head's centre is not moved closer to the edges of this box than the first frame's RMS radius.
     """
     size = (record.width, record.height)
     first_frame = record.frames(slice(frame_indices[0], frame_indices[0] + 1))

@@ -49,7 +49,10 @@ class MetricFace(NamedTuple):
     pose: NDArray[np.float32]
     """The rigid transforms from canonical head space to camera space, both in cm, ``[T, 4, 4]``."""
     points: NDArray[np.float32]
-    """The landmarks in canonical head space, ``[T, 478, 3]`` in cm. The head's rotation, position and size are removed."""
+    """The landmarks in canonical head space, ``[T, 478, 3]`` in cm, or only those that were asked for.
+
+    The head's rotation, position and size are removed.
+    """
 
 
 def metric_landmarks(

@@ -169,7 +169,7 @@ def project(head: Floats, camera: Floats) -> Floats:
     """Project ``head[T, N, 3]`` with a weak-perspective camera to px of SMIRK's crop, ``[T, N, 2]``.
 
     ``camera[T or 1, 3]`` holds (s, tx, ty), and x' = s·(x + tx), y' = s·(y + ty). The crop spans −1 to 1 in these
-    coordinates, and its y axis points down.
+    coordinates, with y' pointing up. The y axis of the result points down, so y_px = (1 − y') / 2 · SIDE.
     """
     scale = camera[:, None, :1].astype(np.float64)
     shift = camera[:, None, 1:]

@@ -129,7 +129,8 @@ def _optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
     """Speed up ``raft`` in place, by using the channels-last layout throughout and folding batch norms into convolutions.
 
     Args:
-        bfloat16: Run each encoder in bfloat16 from end to end. In the other parts, only the convolutions use bfloat16.
+        bfloat16: Run the feature and context encoders in bfloat16 from end to end. In the other parts, only the
+            convolutions use bfloat16.
     """
     import torch
     from torch import nn

@@ -404,7 +404,7 @@ def use_listing_cache(dataset: Path | None = None, join: Callable[[], object] = 
 
     Args:
         dataset: The dataset in which the results of opening files can be stored for a later build.
-        join: Connects to a running cluster. It is called when there is much to list.
+        join: Connects to a running cluster. It is called when there is much work.
     """
     token = _current_cache.set(listing_cache := _current_cache.get() or ListingCache(dataset, join))
     try:

@@ -97,7 +97,7 @@ class BuildRunner:
                 return self._run_steps(job)
 
     def _run_steps(self, job: BuildJob) -> BuildResult:
-        """Run all steps, from the repair to the summary, and report their progress to ``job``."""
+        """Run the steps of the build, beginning with the repair, and report their progress to ``job``."""
         setup = self._setup
         request = self._setup.request
         console = self._setup.console

@@ -209,7 +209,7 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
     Returns:
         A table with ``clip_id``, ``source``, ``person``, ``may_show``, the number of ``samples``, and the maxima
         ``face_px``, ``sharpness`` and ``fps``. ``person`` is the ledger's ``person_id``, or else its ``may_show``.
-        Sources and people are prefixed with the name of their dataset, because they are unique only within it.
+        Sources and people are prefixed with the corpus that they come from, because they are unique only within it.
 
     Raises:
         UserError: If a fragment of the ledger cannot be read.

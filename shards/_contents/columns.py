@@ -7,7 +7,12 @@ Other terms:
 
 - A *part* is a block of clips, and a *track* is all samples of one face in one shot.
 - A *copy* is a near-duplicate, and a *measure* is a plug-in that scores samples.
+- A *worse copy* is left out of training in favour of better samples of the same footage. A build lists these by sample
+  in ``copies.parquet``.
+- ``relations.parquet`` comes from ``faceloom copies``, and has a row per track. Its ``copy_of`` names a better clip
+  with the same footage, and its ``person_group`` is equal for clips that may show the same person or share a source.
 - A row is *replaced* if its clip was processed again or removed from its list.
+- The *trigger word* calls up the trained person or style in a prompt.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -160,6 +165,8 @@ def iter_left_out_columns(side_tables: SideTableCache) -> Iterator[ColumnGroup]:
 def iter_measure_columns(side_tables: SideTableCache) -> Iterator[ColumnGroup]:
     """Yield a group of columns for each measure or imported table that is complete and usable."""
     for measure in side_tables.measures:
+        # A measure is unusable if it is unfinished, or does not match the dataset's present samples. The first field of
+        # its schema is `clip_id`, which is not an added column.
         if not measure.explain_unusable(side_tables.record):
             yield ColumnGroup(
                 list(measure.arrow_schema)[1:], partial(_read_measure, side_tables.root, measure), override=True
@@ -170,12 +177,17 @@ def _read_captions(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
     """Return the caption, its origin and the prompt for each of the ledger ``rows``."""
     labelled_rows = []
     reader = side_tables.captions
+
+    # `labels` is JSON from the user's list of clips, and may supply a caption. A substring test avoids parsing all of
+    # it.
     if "labels" in rows.column_names:
         may_have_caption = (pc.field("outcome") == "kept") & pc.match_substring(
             pc.field("labels").cast(pa.string()), "caption"
         )
         labelled_rows = rows.select(["clip_id", "outcome", "labels"]).filter(may_have_caption).to_pylist()
     caption_table = reader.read_table(rows["part"].unique().to_pylist(), labelled_rows)
+
+    # Add the trigger word only once for each distinct caption.
     texts = pc.dictionary_encode(caption_table["caption"].combine_chunks())
     prompts = pa.array([add_trigger_word(text, reader.trigger) for text in texts.dictionary.to_pylist()], pa.string())
     return _look_up_rows(rows["clip_id"], caption_table.append_column(PROMPT, prompts.take(texts.indices)))
@@ -196,7 +208,7 @@ def _read_relations(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
 
 
 def _read_left_out(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
-    """Return the column ``left_out`` for the ledger ``rows``."""
+    """Return the column ``left_out``: for each of the ledger ``rows``, the reason why it is left out, or null."""
     reasons = _look_up_rows(rows["clip_id"], side_tables.left_out.select(["clip_id", "reason"]))["reason"]
     return pa.table(
         {

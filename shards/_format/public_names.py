@@ -1,4 +1,4 @@
-"""Remove the local paths and URLs of source files from the metadata of a sample that is passed on to others."""
+"""Shorten the absolute paths and URLs of source files in the metadata of a sample that is passed on to others."""
 
 import re
 from collections.abc import Mapping

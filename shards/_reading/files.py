@@ -231,7 +231,7 @@ def index_of(layer: LayerFile) -> str:
 
 
 def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
-    """Return the checksum in ``begun`` that the dataset had before clips were added or taken down.
+    """Return the checksum in ``begun`` that the dataset had before it grew, was repaired or had a takedown.
 
     Args:
         base: The dataset's current record.

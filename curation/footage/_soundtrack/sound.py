@@ -147,7 +147,7 @@ def iter_padded_blocks(
 
 
 def get_audio_samples(frame: av.AudioFrame) -> np.ndarray:
-    """Return the samples of an audio frame in a packed (interleaved) format as ``[channels, n]``."""
+    """Return the samples of an audio frame as ``[channels, n]``. The frame must have a packed (interleaved) format."""
     return frame.to_ndarray().reshape(frame.samples, -1).T
 
 

@@ -51,7 +51,7 @@ def is_target_model_name(name: str, target: Target) -> bool:
 
 
 def advise_on_fun_control(target: Target, out: Path) -> Iterator[str]:
-    """Yield a note that control videos need Wan's Fun-Control weights, if the export has them. The usual weights ignore
+    """If the export has control videos, yield a note that they need Wan's Fun-Control weights. The usual weights ignore
     them.
     """
     if "control" in target.parts:
