@@ -13,7 +13,8 @@ def locate_rows_in_batch(batch: pa.Table, rows: npt.NDArray[np.int64]) -> npt.ND
     """Return the positions within ``batch`` of those ledger rows that it contains.
 
     Args:
-        batch: A batch of :meth:`ClipTable.iter_batches`.
+        batch: A batch of :meth:`ClipTable.iter_batches`. It is never empty, and its :data:`ROW_COLUMN` numbers the rows
+            consecutively across all batches.
         rows: Sorted row numbers, counted across all batches.
     """
     start: int = batch[ROW_COLUMN][0].as_py()
@@ -50,11 +51,14 @@ class NameFactorizer:
         is_group_start[1:] = hashes[1:] != hashes[:-1]
         del hashes  # np.unique would need three times the memory
 
-        # Find the position at which each name first occurs, then number these positions.
+        # Find the position at which each name first occurs. `reduceat` gives the smallest original position in each
+        # group, and the running count of group starts gives each hash its group.
         first_occurrence = np.empty_like(order)
         first_occurrence[order] = np.minimum.reduceat(order, np.flatnonzero(is_group_start))[
             np.cumsum(is_group_start, dtype=np.int32) - 1
         ]
+
+        # Number the first occurrences in order, and give every name the number of its first occurrence.
         return (np.cumsum(first_occurrence == np.arange(len(first_occurrence), dtype=np.int32), dtype=np.int32) - 1)[
             first_occurrence
         ]

@@ -4,7 +4,9 @@ The *side tables* are the files beside the tars and the *ledger*, the table of p
 one kind of file, and is registered in ``kinds.py``.
 
 A *part* is a block of clips with its own tar. A *lane* is one face tracked through one shot, and a *track* is a lane
-that has samples.
+that has samples. A *repack* copies selected samples into new tars. A *takedown* removes footage or a person, and leaves
+a *receipt* that keeps them out. A *worse copy* is a near-duplicate that training leaves out in favour of better
+samples.
 """
 
 from collections.abc import Sequence
@@ -37,7 +39,7 @@ class DerivedDataset:
         record: The record of the existing dataset.
         out: The folder into which the new dataset is written.
         new: The record of the new dataset.
-        embeddings: Whether the new dataset may get face embeddings.
+        embeddings: Whether the new dataset may get face embeddings. A repack for training does not.
     """
 
     source: Path
@@ -46,6 +48,7 @@ class DerivedDataset:
     new: DatasetRecord
     parts: Sequence[pa.Table]
     """The rows of each new part, with ``clip_id``, ``track``, ``part``, ``kept``, and their number ``row`` in the source.
+    ``kept`` says whether a row has a sample.
     """
     whole: bool
     """Whether the new dataset has the whole ledger. Only then can reviewers' decisions be applied again or undone."""
@@ -83,11 +86,15 @@ def carry_copies(derived: DerivedDataset) -> None:
 def carry_people(derived: DerivedDataset) -> None:
     """Copy ``people.parquet``, and give each track the new part of one of its samples.
 
-    Lanes without a sample in the new dataset, and the columns of a review, are copied only with the whole ledger.
+    The table has one row per lane. Lanes without a sample in the new dataset are copied only with the whole ledger. So
+    are the columns that keep the automatic result from before a review.
     """
     if not has_people(derived.source):
         return
     people = read_people(derived.source)
+
+    # A lane without a sample in the new dataset gets a row of nulls here. It thereby loses its track, and keeps its old
+    # part.
     track_samples = derived.samples.take(pc.index_in(people["track"], derived.samples["track"].combine_chunks()))
     people = with_columns(people, track=track_samples["track"], part=pc.coalesce(track_samples["part"], people["part"]))
     write_people(
@@ -122,9 +129,13 @@ def carry_measures(derived: DerivedDataset) -> None:
     A measure (a plug-in that scores samples) has values only for samples, but an imported table may describe any clip.
     """
     for measure in read_measures(derived.source):
+        # A measure is unusable if it is unfinished, or does not match the dataset's present samples. Only an imported
+        # table has no `declaration`.
         if not measure.explain_unusable(derived.record):
             parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in derived.parts)
             clips = [rows["clip_id"].combine_chunks() for rows in parts]
+
+            # The vectors for searching are not among a measure's ordinary columns, and have their own reader.
             if measure.has_vectors:
                 tables = (rows.drop_columns("part") for rows in read_vectors(derived.source, measure))
                 values = pa.concat_tables([measure.file_schema.empty_table(), *tables])

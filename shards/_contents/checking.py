@@ -2,7 +2,8 @@
 
 A check takes the dataset folder, the name of the file or folder to check, and the dataset's record, and returns an
 iterator over the problems. ``kinds.py`` registers a check for each kind of file. The *inventory* is the list of files
-that the dataset must have.
+that the dataset must have. A *part* is a block of clips, and a *measure* is a plug-in that scores samples. A
+:class:`Problem` takes the file, the member of a tar (always None here), and a message.
 """
 
 import io

@@ -2,7 +2,8 @@
 
 The ledger has one fragment per *block* of clips, whose number is called ``part``. A row is *replaced*, and no longer
 counts, if its clip was processed again or removed from its list. Unlike ``table.py``, this module reads none of the
-files beside the ledger.
+files beside the ledger. A row has a sample in its block's tar if its ``outcome`` is ``kept``. A *takedown* removes
+footage or a person from the dataset.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -55,6 +56,8 @@ class ClipTable:
         Raises:
             UserError: If a block has another number of rows than in an earlier call.
         """
+        # Replaced rows are recognised by `clip_id`, so read it too if there are any. `self.replaced` is false
+        # otherwise.
         column_names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
         for part, fragment in iter_ledger_fragments(self.root, column_names, self.parts):
             if self._num_rows_by_part.setdefault(part, len(fragment)) != len(fragment):
@@ -108,6 +111,8 @@ class ClipTable:
             columns: The columns to read in addition to ``clip_id`` and ``outcome``.
             taken_down: What takedowns have removed. Such rows are omitted, since a restored backup may still hold them.
         """
+        # `COLUMNS` are those by which `taken_down` recognises a removed row. That object is false if nothing was taken
+        # down.
         column_names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
         for _, rows in iter_ledger_fragments(self.root, column_names, self.parts):
             kept_rows = rows.filter(pc.equal(rows["outcome"], "kept"))

@@ -31,11 +31,15 @@ from faceloom.storage._whole_files import map_parts
 
 _Indices = npt.NDArray[np.int64]
 _KEY_COLUMNS = [*receipts.COLUMNS, "outcome"]
+"""The outcome, and the columns by which a takedown identifies a row: its ids, source, person, licence and checksum."""
 
 
 @dataclass(frozen=True)
 class KeyedLayer(StoredLayer):
     """A layer whose ``rows`` have only the columns that identify a clip, and its outcome, to save memory.
+
+    The base class has the existing dataset's folder ``root``, and the layer's ``name`` and ``record`` (the JSON file
+    that lists its tars). Its ``done`` is the outcome of the rows that have a sample, and ``part`` the part of each row.
 
     Attributes:
         schema: The schema of the whole rows.
@@ -91,7 +95,7 @@ class _PartJob:
         number: The number of the new part.
         parts: For each row, the existing part that it comes from.
         rows: The ledger rows themselves, or their positions within those parts.
-        labels: The caption and other labels of each sample.
+        labels: The caption and other labels of each sample. It may be empty.
     """
 
     number: int
@@ -131,6 +135,8 @@ def copy_parts(
         _PartJob(number, layer.part[row_indices], rows.take(row_indices), part_labels)
         for number, (row_indices, part_labels) in enumerate(zip(parts, labels, strict=True))
     )
+
+    # Estimate the bytes to copy from the fraction of the rows that is taken. This decides whether a cluster is used.
     nbytes = sum(file.bytes for file in layer.record.shards) * sum(map(len, parts)) // max(1, len(layer.rows))
     copy_part = partial(
         _copy_part, empty_layer, out, run, in_meta, MovedSources(layer.root) if layer.name == BASE_LAYER else None
@@ -146,7 +152,10 @@ def _copy_part(
 
     Args:
         layer: The layer to copy from, without rows.
-        moved_sources: Updates the paths of source files in the rows, unless it is None.
+        run: Identifies what made the layer. The fragment stores it.
+        in_meta: Store all of the job's labels in the samples' ``meta.json``, and not only the captions.
+        moved_sources: Gives the rows the present paths of videos that have moved since they were processed. It is None
+            for any layer but the base, the one that curation writes.
     """
     rows = _fetch_rows(layer, job.parts, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
     labels = {row["clip_id"]: {name: row[name] for name in row if name != "clip_id"} for row in job.labels}
@@ -162,7 +171,10 @@ def _copy_part(
 def _fetch_rows(layer: StoredLayer, parts: _Indices, rows: _Indices) -> pa.Table:
     """Read whole ledger rows, in the order in which they are given, and clear their column ``stretches``.
 
+    That column lists the time spans of a clip with their samples, some of which may stay behind.
+
     Args:
+        layer: The layer to read from. Its ``rows`` are empty, and supply the columns that an older fragment lacks.
         parts: The part of each row.
         rows: The position of each row within that part's fragment.
     """

@@ -10,6 +10,11 @@ Other terms:
 - A *part* is a block of clips, and a *source* is a video or photo.
 - A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
 - A *still* is a single training image, and a *copy* is a near-duplicate.
+- A *measure* is a plug-in that scores samples, and a *signature* is a fingerprint of a face for finding copies.
+- The stored *analysis* holds the intermediate results of curation.
+
+A takedown changes the dataset's checksum. The tables of relations and copies store, as their *base*, the checksum for
+which they were computed, and count as outdated if the dataset has another.
 """
 
 import json
@@ -76,7 +81,9 @@ class DatasetErasure:
     parts: set[int]
     """The parts in which anything changes, even if it is only the stored analysis."""
     trusted_parts: Callable[[str], set[int]]
-    """Given the name of a folder, returns the parts whose tables in it are known to hold only that part's own clips."""
+    """Given the name of a folder, returns the parts whose tables in it are known to hold only that part's own clips.
+    Such a table need not be read unless its part is in ``parts``.
+    """
 
     @cached_property
     def removed_ids(self) -> pa.Array:
@@ -114,9 +121,12 @@ def erase_copies(erasure: DatasetErasure, _name: str) -> None:
     the best copy again.
     """
     old_copies = read_copies(erasure.root)
-    if (base := get_base_checksum(old_copies)) is None:
+    if (base := get_base_checksum(old_copies)) is None:  # The dataset has no such file.
         return
     new_copies = drop_copy_rows(old_copies, erasure.removed_ids)
+
+    # Samples that are connected by copies share a number in `footage`. The table stays valid only if each such group is
+    # removed whole or not at all. An empty base marks it as outdated.
     affected_footage = old_copies["footage"].filter(pc.is_in(old_copies["clip_id"], erasure.removed_ids)).unique()
     unaffected_copies = old_copies.filter(pc.invert(pc.is_in(old_copies["footage"], affected_footage)))
     write_copies(
@@ -128,6 +138,7 @@ def erase_copies(erasure: DatasetErasure, _name: str) -> None:
 
 def erase_people(erasure: DatasetErasure, _name: str) -> None:
     """Prepare ``people.parquet`` with the remaining people, if it changes. They all keep their ids."""
+    # The table's metadata notes which decisions it reflects, so it is compared too if the dataset was reviewed.
     if not erasure.people.equals(read_people(erasure.root), check_metadata=erasure.decisions is not None):
         write_people(erasure.prepared, erasure.people)
 
@@ -161,6 +172,9 @@ def find_remaining_stills(root: Path, people: pa.Table) -> pa.Table:
     # Ignore the lanes of clips that were processed again, since such a lane may show another person than its successor.
     old_lanes = read_replaced(root).drop_replaced(read_people(root))
     removed_lanes = old_lanes.filter(pc.invert(pc.is_in(make_lane_keys(old_lanes), make_lane_keys(people))))
+
+    # Pair each still with the removed lanes of its source. It is affected if it is a photo, which has no time, or if it
+    # lies within such a lane.
     source_columns = ["dataset", "source_key"]
     affected_stills = stills.select([*source_columns, "still_id", "time_s"]).join(
         removed_lanes.select([*source_columns, "t0_s", "t1_s"]), source_columns, join_type="inner"
@@ -190,7 +204,9 @@ def erase_sources(erasure: DatasetErasure, name: str) -> None:
     if not len(source_table := read_sources(erasure.root)) or not len(erasure.rows):
         return
 
-    # Collect the checksums of the removed rows by source. Older ledgers have none, so fall back on the stored analysis.
+    # Collect the checksums of the removed rows by source, which is a hash of `dataset` and `source_key`. Older ledgers
+    # have none, so fall back on the stored analysis. That has them per clip in its column `source`, and a further
+    # sample names its clip in `of_clip`.
     removed_ids = set(erasure.removed_ids.to_pylist())
     checksums = defaultdict[int, set[str]](set)
     remaining_sources = set[int]()
@@ -207,7 +223,7 @@ def erase_sources(erasure: DatasetErasure, name: str) -> None:
             else:
                 remaining_sources.add(source)
 
-    # Merge them with the checksums from earlier takedowns.
+    # Merge them with the checksums from earlier takedowns, which `taken_down` holds, separated by spaces.
     checksum_indices = pc.index_in(source_table["source"], pa.array(list(checksums), pa.uint64()))
     for row in source_table.filter(checksum_indices.is_valid()).to_pylist():
         checksums[row["source"]].update((row["taken_down"] or "").split())

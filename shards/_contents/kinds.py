@@ -4,7 +4,9 @@ A new kind needs only an entry in :data:`DATASET_FILE_KINDS`. The commands that 
 *repack*, which copies samples into a new dataset, and a *takedown*, which removes footage or a person.
 
 A *block* is a run of clips that is committed by writing its fragment of the *ledger*, the table of per-clip results.
-The *inventory* lists the other files that a dataset must have.
+The *inventory* lists the other files that a dataset must have. A *layer* is a group of sample fields, such as latents,
+with its own tars. ``faceloom apply`` makes a new dataset by judging the ledger under other rules, and ``build --reuse``
+starts a new build from the results of an earlier one.
 """
 
 from collections.abc import Callable, Iterable
@@ -102,6 +104,7 @@ class DatasetFileKind:
 
 
 DATASET_FILE_KINDS = (
+    # The record `dataset.json`, the tars, the ledger, the added layers, and the intermediate results of curation.
     DatasetFileKind(RECORD_NAME, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", affects="samples"),
     DatasetFileKind(SHARD_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
     DatasetFileKind(LEDGER_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
@@ -109,6 +112,7 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(ANALYSIS_FOLDER, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "inherited"),
     DatasetFileKind(CARD_NAME, NOTHING, WITH_BLOCKS, WITH_BLOCKS, "remade", command="card"),
     DatasetFileKind(INVENTORY_NAME, checking.make_read_check(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
+    # Which clips are near-duplicates, and which may show the same person.
     DatasetFileKind(
         RELATIONS_NAME,
         check=checking.make_read_check(read_relations_table),
@@ -133,6 +137,7 @@ DATASET_FILE_KINDS = (
         affects="samples",
         by_block=True,
     ),
+    # The columns that plug-ins have computed, or that the user has imported.
     DatasetFileKind(
         MEASURES_FOLDER,
         check=checking.check_added_columns,
@@ -154,6 +159,7 @@ DATASET_FILE_KINDS = (
         columns=columns.iter_people_columns,
         affects="scope",
     ),
+    # The near-duplicates, of which training gets only the best.
     DatasetFileKind(
         COPIES_NAME,
         check=checking.make_read_check(read_copies),
@@ -164,6 +170,7 @@ DATASET_FILE_KINDS = (
         required=COPIES_NAME,
         affects="scope",
     ),
+    # What reviewers have decided. The column `left_out` is registered here, but also covers the people and the copies.
     DatasetFileKind(
         DECISIONS_NAME,
         check=checking.make_read_check(checking.read_decisions_strictly),
@@ -174,6 +181,7 @@ DATASET_FILE_KINDS = (
         columns=columns.iter_left_out_columns,
         affects="scope",
     ),
+    # The options from which a build makes captions and prompts.
     DatasetFileKind(
         PROMPTS_NAME,
         check=checking.make_read_check(read_prompts),
@@ -184,6 +192,7 @@ DATASET_FILE_KINDS = (
         required=PROMPTS_NAME,
         affects="samples",
     ),
+    # The table of single training images, and the folder with their files.
     DatasetFileKind(
         STILLS_NAME,
         check=checking.make_read_check(read_stills),
@@ -194,6 +203,7 @@ DATASET_FILE_KINDS = (
         required=STILLS_NAME,
     ),
     DatasetFileKind(STILLS_FOLDER, checking.check_still_images, NOTHING, WITH_BLOCKS, "remade"),
+    # The records of takedowns, which keep the removed footage out.
     DatasetFileKind(
         RECEIPTS_FOLDER,
         check=checking.make_read_check(read_receipts),
@@ -203,18 +213,26 @@ DATASET_FILE_KINDS = (
         required=f"{RECEIPTS_FOLDER}/{RECEIPT_FILES}",
         affects="samples",
     ),
+    # The fingerprints by which near-duplicates and people are found.
     DatasetFileKind(
         SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
     ),
     DatasetFileKind(
         _TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True
     ),
+    # A cache of the blocks' small tables.
     DatasetFileKind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
+    # The clip lengths from which curation was planned.
     DatasetFileKind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
+    # What a build last saw of each video or photo, to notice changed and moved files.
     DatasetFileKind(SOURCES_NAME, checking.make_read_check(read_sources), NOTHING, erasing.erase_sources, "remade"),
+    # Where the exports, repacks and runs that were made from the dataset lie, so that a takedown finds them.
     DatasetFileKind(DERIVATIVES_FOLDER, checking.make_read_check(read_derivatives), NOTHING, NOTHING, "remade"),
+    # Who was on which side of a train/validation split. It holds only hashes, so a takedown has nothing to erase.
     DatasetFileKind(SIDES_NAME, checking.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
-    # These exist only while a command runs, or after it was killed.
+    # These exist only while a command runs, or after it was killed. In order: the record of a run that adds clips, the
+    # progress of replacing captions, files that are about to replace others, a small dataset for estimating a run's
+    # cost, export clips that were cut during curation, lock files, and the states of commands.
     DatasetFileKind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),
     DatasetFileKind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),

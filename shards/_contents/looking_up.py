@@ -1,7 +1,10 @@
 """Look up a few clips in a large dataset, reading only the blocks that contain them.
 
 A *block* is a run of clips, and its number is called ``part``. An index of hashed keys says which blocks of the
-*ledger* (the table of per-clip results) may contain a given clip id or source.
+*ledger* (the table of per-clip results) may contain a given clip id or source. The *record* is ``dataset.json``.
+
+Training *leaves out* a sample if a reviewer has dropped it, if it is *replaced* (its clip was processed again or
+removed from its list), if its person was not chosen, or if it is a near-duplicate of better samples.
 """
 
 from collections.abc import Collection
@@ -36,6 +39,9 @@ class ClipFinder:
         self._empty_rows = schema.append(pa.field("part", pa.int32())).empty_table()
         self._root = root
         self._record = record
+
+        # The record lists every block if the dataset is complete (`ledger` is not empty), and no run is adding clips
+        # (`in_work` returns the record itself). That saves listing a remote folder.
         can_skip_listing = is_remote(root) and record.ledger and record.in_work(root) is record
         parts = set(range(len(record.ledger)) if can_skip_listing else list_committed_parts(root))
 
@@ -51,7 +57,8 @@ class ClipFinder:
     def find_rows(self, names: Collection[str], *columns: str) -> pa.Table:
         """Return the ledger rows, with their ``part``, that have one of ``names`` in one of ``columns``.
 
-        The columns must be among the indexed ones: ``clip_id``, ``of_clip`` and ``source_key``.
+        The columns must be among the indexed ones: ``clip_id``, ``of_clip`` (the clip of which a row is a further
+        sample) and ``source_key`` (the name of the video).
         """
         parts = self._find_parts(names)
         for part, rows in iter_ledger_fragments(self._root, None, [part for part in parts if part not in self._blocks]):
@@ -62,7 +69,8 @@ class ClipFinder:
     def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
         """Return a mapping from each of the samples ``ids`` that training leaves out to the reason.
 
-        For a sample that a reviewer has dropped, the reason says what was dropped, and when.
+        For a sample that a reviewer has dropped, the reason says what was dropped (the clip, its shot or its person),
+        and when. If a takedown has made the drop, it says instead that the sample may show somebody who was removed.
         """
         root = self._root
         record = self._record
@@ -76,7 +84,12 @@ class ClipFinder:
             self._find_parts(set(rows["source_key"].to_pylist())) if revised_parts else ()
         )
         parts = sorted(earlier_parts.union(rows["part"].to_pylist()))
+
+        # Ignore the blocks of an unfinished run, which the record does not cover yet.
         parts = [part for part in parts if part < record.manifest.blocks]
+
+        # `read_barred` finds the dropped and the replaced samples, and `read_left_out` adds those with the other
+        # reasons.
         left_out_rows = read_left_out(root, parts, read_barred(root, parts, replaced, copies=copies), replaced, copies)
         reasons = get_reasons_by_clip(
             left_out_rows.filter(pc.is_in(left_out_rows["clip_id"], pa.array(ids, pa.string())))

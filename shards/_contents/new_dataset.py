@@ -57,6 +57,8 @@ def refuse_existing(out: Path) -> None:
     if is_remote(out):
         with _explain_write_errors(out):
             names = file_names(out) - {lease_path(out).name}
+            # An interrupted attempt has the marker, no record, and only files of the kinds that a repack writes. The
+            # lock file is ignored, because this process may already hold it.
             is_interrupted_attempt = (
                 _MARKER_NAME in names and RECORD_NAME not in names and all(_list_files(out).values())
             )
@@ -73,7 +75,8 @@ def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
 
     The remains of an interrupted attempt are deleted first. The block must write the files and set
     :attr:`Unfinished.record`. If it fails, its files are deleted, unless it was writing to a bucket and was interrupted
-    or lost its lock. Otherwise the new dataset is registered in ``source`` as a repack.
+    or lost its lock. On success, the new dataset is registered under its lasting id in the existing dataset ``source``,
+    so that a later takedown (a removal of footage or of a person) finds it.
 
     Raises:
         UserError: If the dataset cannot be written, or the block meets damage in ``source``.
@@ -131,7 +134,8 @@ def _build_in_place(out: Path) -> Iterator[Unfinished]:
         try:
             yield (new_dataset := Unfinished(out))
         except Exception:
-            # The marker stays, because a cancelled task may still finish its upload.
+            # `check` raises if the lock was lost, so that another process's files are not deleted. The marker stays,
+            # because a cancelled task may still finish its upload.
             with suppress(UserError, OSError):
                 lease.check()
                 _remove_repack_files(out)

@@ -1,6 +1,10 @@
 """Compare the files of a dataset with its *inventory*, the list of additional files that it must have.
 
 A listed file that is missing is *lost*. The public functions raise :class:`UserError` if the inventory is damaged.
+
+A *kind* is a top-level file or folder of a dataset, such as ``captions``. Its ``required`` is the glob pattern of the
+files that the inventory lists, and its ``command`` and ``advice`` tell the user how to make a lost one again. The
+inventory also holds the number of decisions that reviewers have saved, so that lost lines are noticed too.
 """
 
 from collections.abc import Collection, Iterator
@@ -40,6 +44,8 @@ def find_lost_files(root: Path, *, listing: bool = True) -> Iterator[tuple[Datas
                 if listing and expected_files
                 else expected_files[:1]
             )
+
+            # Only a direct look at the file counts as proof that it is missing.
             yield from ((kind, file) for file in candidates if not has_file(root, file))
         except OSError as error:
             raise UserError(f"cannot read {root / kind.name}: {error.strerror or error}") from None
@@ -91,7 +97,7 @@ def update_inventory(root: Path) -> None:
 
 def _list_files(root: Path, kind: DatasetFileKind) -> set[str]:
     """Return the relative paths of the existing files that match the pattern ``kind.required``."""
-    if kind.required == kind.name:
+    if kind.required == kind.name:  # The kind is a single file, and not a folder.
         return {kind.name} if has_file(root, kind.name) else set()
     files = (f"{kind.name}/{name}" for name in file_names(root / kind.name))
     return {file for file in files if fnmatchcase(file, kind.required)}

@@ -2,7 +2,8 @@
 
 A *layer* is a group of sample fields with its own tars (*shards*), one for each *part* or *block* of clips. A part is
 committed by writing its fragment of the layer's ledger, the table of per-clip results. The *analysis* holds the
-intermediate results of curation.
+intermediate results of curation. Each layer has a *record*, a JSON file that lists its tars once it is complete. That
+of the *base* layer, which curation writes, is ``dataset.json``. Each tar has an *index* with the size of every member.
 """
 
 import statistics
@@ -44,6 +45,8 @@ class LayerStats:
     """The size of one layer. For an unfinished layer, the parts that are committed so far are counted.
 
     Attributes:
+        fingerprint: A hash of the curation settings for the base. For another layer, it identifies the weights, the
+            settings and the revision of the code that made the layer.
         bytes: The total size of the tars.
         shard_samples_min: The smallest number of samples in a shard. Like the median and the maximum, it is 0 if there
             are no shards.
@@ -78,6 +81,8 @@ class AnalysisStats:
 
 def analysis_stats(dataset: Path) -> AnalysisStats | None:
     """Return the size of a dataset's stored analysis, or None if it has none. This only lists files."""
+    # The first folder has a JSON file for each analysed block, and each further folder holds one table. Only the files
+    # of the blocks with such a JSON file count.
     folders = list_analysis_folders(dataset)
     if not folders or not (parts := set(list_parts_in_folder(folders[0]))):
         return None

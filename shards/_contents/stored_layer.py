@@ -3,6 +3,10 @@
 A *layer* is a group of sample fields with its own tars, one for each *part* (a block of clips). Each part also has a
 *fragment* of the layer's *ledger*, the table of per-clip results. Copying a selection of rows serves both to make a new
 dataset and to rewrite a part with fewer samples.
+
+A layer's *record* is the JSON file that lists the checksums of its tars, their indexes and its fragments. It lists them
+only once it is ``complete``, so the files of an unfinished layer are read without that check. The *base* layer is the
+one that curation writes.
 """
 
 import hashlib
@@ -89,6 +93,8 @@ class StoredLayer:
         """
         rows = self.rows.take(pa.array(numbers))
         has_sample = pc.equal(rows["outcome"], self.done).to_numpy()
+
+        # A sample's position is the number of samples before it. A row without a sample gets null.
         positions = pa.array(np.cumsum(has_sample) - 1, pa.int32(), mask=~has_sample)
         column = rows.schema.get_field_index("shard_sample")
         rows = rows.set_column(column, rows.schema.field(column), positions)

@@ -3,6 +3,9 @@
 The *ledger* is the table of per-clip results, with one fragment for each *part* (a block of clips). The other files add
 captions, people, near-duplicates and the values of *measures* (plug-ins that score samples). A *scope* says which
 samples a reader gets, and the others are *left out*. The joins use only PyArrow.
+
+A ledger row has a sample if its ``outcome`` is ``kept``. The dataset's *record*, ``dataset.json``, lists the tars only
+once the dataset is complete. A *takedown* removes footage or a person, and its *receipt* keeps them out.
 """
 
 import difflib
@@ -29,8 +32,8 @@ Scope = Literal["stored", "not_dropped", "training"]
 """Which samples a reader gets.
 
 - ``stored``: all samples in the tars.
-- ``not_dropped``: without those that reviewers have dropped, and those that were replaced by processing their clip
-  again or removing it from its list.
+- ``not_dropped``: without those that reviewers have dropped, their worse copies, and those that were replaced by
+  processing their clip again or removing it from its list.
 - ``training``: also without worse copies (near-duplicates of better samples) and people who were not chosen.
 """
 META_JSON_COLUMNS = ("caption", "caption_from", PROMPT, "person", "person_name")
@@ -105,12 +108,17 @@ class SampleTable:
     @cached_property
     def corrected_meta_keys(self) -> tuple[str, ...]:
         """The keys of ``meta.json`` that may be outdated in the tars, because the user's list has corrected labels since."""
+        # Such a correction leaves the tars as they are, and is noted in the record's history. Without one, the result
+        # is empty.
         return ("licence", "person_id", "may_show") * any(change.cause == "labels" for change in self.record.history)
 
     @cached_property
     def added_columns(self) -> dict[str, ColumnGroup]:
         """The columns that do not come from the ledger, each mapped to the group with which it is read."""
         group_by_column: dict[str, ColumnGroup] = {}
+
+        # Each kind of file may add groups of columns. The ledger and earlier groups keep a name, unless the group has
+        # `override`, as the columns that a user has added do.
         for group in (
             kind_group for kind in DATASET_FILE_KINDS if kind.columns for kind_group in kind.columns(self.sources)
         ):
@@ -145,6 +153,9 @@ class SampleTable:
         """
         schema = self._select(columns)
         left_out_ids = None if scope is None else self.read_left_out(scope)["clip_id"]
+
+        # Besides the requested columns, read those by which the added columns are joined, and those by which the rows
+        # of a takedown are recognised. `_taken_down` is false if there was none.
         join_columns = JOIN_KEY_COLUMNS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
         key_columns = [*JOIN_KEY_COLUMNS, *receipts.COLUMNS] if scope and self._taken_down else join_columns
         ledger_columns = list(
@@ -152,6 +163,7 @@ class SampleTable:
         )
         for rows in self._read_ledger(ledger_columns, self.sources.parts if parts is None else parts):
             if left_out_ids is not None:
+                # Narrow the ids down to this batch first, so that no hash table of all left-out samples is built.
                 batch_left_out_ids = left_out_ids.filter(pc.is_in(left_out_ids, rows["clip_id"]))
                 rows = rows.filter(
                     pc.and_not(pc.equal(rows["outcome"], "kept"), pc.is_in(rows["clip_id"], batch_left_out_ids))
@@ -191,6 +203,8 @@ class SampleTable:
         if columns is None:
             return self.schema
         names = self.schema.names
+
+        # The column may belong to a measure that is unfinished or outdated, which gives a more helpful error.
         for name in (name for name in columns if name not in names):
             self.require_complete_measures([name])
             suggestions = difflib.get_close_matches(name, names)

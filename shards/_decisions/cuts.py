@@ -9,7 +9,11 @@ Other terms:
 - A *place* is a time span of one face in a source video.
 - A *stretch* is a time span of one *lane* (a face tracked through one shot) with one outcome.
 - A *part* is the number of a block of clips in the ledger.
+- A *source* is a video or photo. The ledger names it by ``dataset`` (its collection) and ``source_key``.
+- A decision is *active* unless it has been undone.
 - A *takedown* removes footage or a person from the dataset.
+- A *restored* row belongs to a video that was overwritten, and counts again at the user's request. Its footage is gone,
+  so it cannot be cut.
 """
 
 import json
@@ -106,17 +110,23 @@ class SourcePieceIndex:
         rows = self._rows_by_source.get((place.dataset, place.source), [])
         if place.sample in self._restored:
             raise UserError("the video of this clip was overwritten")
+
+        # `may_show` says that the file may show somebody who was taken down. `duplicate_of` names an earlier, identical
+        # file. Both concern the whole source, so the first row is checked.
         if rows and self.taken_down.may_show(rows[0]):
             raise UserError(_TAKEN_DOWN_MESSAGE)
         if rows and rows[0].get("duplicate_of"):
             raise UserError(f"this file is a copy of {rows[0]['duplicate_of']}; cut that one")
         for row in rows:
             for stretch_index, stretch in enumerate(row.get("stretches") or ()):
+                # Every stretch of a photo has this nominal end.
                 if stretch["t1_s"] == PHOTO_DURATION_S:
                     raise UserError("a photo gives no clip")
                 if stretch["t0_s"] <= sum(place.span_s) / 2 < stretch["t1_s"] and is_same_face(
                     stretch["face"], place.face
                 ):
+                    # A stretch without a lane has no tracked face, so nothing was compared with a person who was taken
+                    # down. `knows` says whether a takedown has named any person.
                     if stretch["lane"] is None and self.taken_down.knows("person"):
                         raise UserError(_UNSEARCHED_MESSAGE)
                     return row, stretch_index
@@ -161,6 +171,7 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
 
     The ledger is not read if no cut is active and none was ever made.
     """
+    # `recut_parts` are the blocks with rows that were replaced for a cut.
     if not (cuts := list_cuts(decisions)) and not read_replaced(root).recut_parts:
         return Cuts()
     pieces = SourcePieceIndex(root, (place for cut in cuts for place in cut.places))
@@ -196,6 +207,9 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
             elif not reason and cut_id not in active_cut_ids and not has_takedown:
                 state.undone.add(cut_id)
                 state.outdated[row["clip_id"]] = row["part"]
+
+        # A row with `CUT_COLUMN` is the result of that cut: either a sample, or a row whose `message` says why there is
+        # none.
         if row.get(CUT_COLUMN) and row["outcome"] == "kept":
             state.samples[row["clip_id"]] = row[CUT_COLUMN]
             if has_takedown and row[CUT_COLUMN] not in active_cut_ids:
@@ -247,6 +261,8 @@ def find_renamed_samples(root: Path, replaced: ReplacedRows) -> list[tuple[Row, 
     """
     if not (pairs := _pair_recut_samples(root, replaced, replaced.recut_ids.to_pylist(), ("t0_s", "t1_s"))):
         return []
+
+    # The pairs already agree in time and face. Read the two remaining columns from their blocks.
     blocks = iter_ledger_fragments(
         root, ["clip_id", "file_checksum", CUT_COLUMN], sorted({row["part"] for pair in pairs for row in pair})
     )
@@ -270,6 +286,7 @@ def _pair_recut_samples(
     Args:
         time_columns: The columns that must be equal, in addition to the source and the face box.
     """
+    # `replaced.recut_ids` are the rows that were replaced for a cut, and not because their footage has changed.
     if not (recut_ids := set(replaced.recut_ids.to_pylist()).intersection(samples)):
         return []
     rows = pa.concat_tables(iter_sample_spans(root, None))

@@ -12,6 +12,9 @@ Other terms:
 - A *still* is a single image of a person for training.
 - A *spot check* estimates the dataset's quality from a reviewer's marks on a random sample.
 - A *takedown* removes footage or a person from the dataset.
+- A *repacked* dataset is a copy of another one's samples in new tars.
+- The *inventory* lists the files that a dataset must have. It also holds the number of saved decisions, by which lost
+  lines are noticed.
 """
 
 import codecs
@@ -201,6 +204,8 @@ class ReviewDecision(BaseModel):
         """
         if self.of not in _SCOPES_BY_ACTION[self.action]:
             raise ValueError(f"{self.action} cannot be of {self.of or 'nothing'}")
+
+        # An action that is not listed here needs only `places`. The draw of a spot check has no place.
         required_fields = {"undo": ("undoes",), "merge": ("places", "others"), "split": ("places", "others")}
         required_fields["check"] = () if isinstance(self.check, SpotCheckDraw) else ("check", "of", "places")
         if missing_fields := [
@@ -251,6 +256,8 @@ def read_decisions(root: Path) -> list[ReviewDecision]:
         decisions = list(_parse_decisions(data))
     except ValueError as error:
         raise UserError(f"{path}, {error}") from None
+
+    # A user may have deleted whole lines on purpose. A file that also breaks off within a line is damaged.
     if len(decisions) < num_saved:
         fault = f"has {len(decisions):,} of the {num_saved:,} decisions that were saved"
         if is_truncated(data):
@@ -337,6 +344,8 @@ def list_active_decisions(decisions: Sequence[ReviewDecision], *, of_checks: boo
     """
     undone_ids = set[str | None]()
     active_decisions = []
+
+    # Go from the newest to the oldest, so that an undo which was itself undone is skipped before it takes effect.
     for decision in reversed(decisions):
         if decision.id in undone_ids:
             continue
@@ -363,6 +372,8 @@ def append_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
         file.write(b"".join(decision.to_json_line() for decision in decisions))
         file.flush()
         os.fsync(file.fileno())
+
+    # Count the distinct lines, because a reader counts identical ones once.
     with suppress(UserError):  # The decisions are saved, so the reviewer must not see an error.
         lines = set(map(bytes.strip, path.read_bytes().splitlines())) - {b""}
         add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))

@@ -79,6 +79,8 @@ def read_left_out(
         _exclude_cut_samples(root, rows, replaced)
         for rows in (_read_not_chosen(root, parts), _read_worse_copies(root, copies))
     )
+
+    # Each sample gets one reason: barred comes before not chosen, and that before being a copy.
     unwanted = pa.concat_tables([barred, _exclude_rows(not_chosen, barred)])
 
     # A worse copy is needed after all if one of its better samples is left out.
@@ -130,7 +132,7 @@ def read_dropped(
     Args:
         parts: The parts to consider, or None for all.
         replaced: The result of :meth:`ReplacedRows.read_samples`. If None, both it and ``restored`` are read.
-        restored: The ids of replaced rows that count again.
+        restored: The ids of replaced rows that count again, because the user wants the samples of an overwritten video.
         copies: The rows of ``copies.parquet`` to use. By default all are read.
     """
     if replaced is None:
@@ -141,6 +143,9 @@ def read_dropped(
     if not len(dropped_samples):
         return SCHEMA.empty_table()
     dropped_rows = _make_left_out_rows(_exclude_rows(dropped_samples, replaced), DROPPED_REASON)
+
+    # Take the worse copies that are not themselves dropped, approved or replaced, and of these the ones with a dropped
+    # better sample. They get no substitute, so they stay out in any case.
     copies = reduce(_exclude_rows, (dropped_rows, approved_samples, replaced), _read_worse_copies(root, copies))
     copies = _exclude_cut_samples(root, copies.filter(_has_substitute_among(copies, dropped_rows["clip_id"])))
     return pa.concat_tables(
@@ -156,6 +161,8 @@ def filter_still_left_out(rows: pa.Table, missing: pa.Array) -> pa.Table:
 def _has_substitute_among(rows: pa.Table, sample_ids: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
     """Return a mask of the left-out ``rows`` that list one of ``sample_ids`` in their column ``instead``."""
     substitutes = rows["instead"].combine_chunks()
+
+    # Test the elements of all lists at once. `list_parent_indices` gives the row that each element came from.
     has_match = np.zeros(len(rows), bool)
     has_match[
         np.asarray(pc.list_parent_indices(substitutes).filter(is_among(pc.list_flatten(substitutes), sample_ids)))
@@ -189,6 +196,8 @@ def group_ids_by_part(rows: pa.Table) -> dict[int, str]:
     sorted_rows = (
         rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
     )
+
+    # Cut the sorted ids into one list per part, at the first row of each part.
     parts, starts = np.unique(np.asarray(sorted_rows["part"]), return_index=True)
     ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), sorted_rows["clip_id"].combine_chunks())
     return dict(zip(parts.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
@@ -217,6 +226,8 @@ def summarise_reasons(rows: pa.Table) -> str:
         "no longer listed": UNLISTED,
         "of people who were not chosen": OTHER_PERSON_REASON,
     }
+
+    # Match the end of the reason, so that the worse copies of dropped samples count as dropped too.
     counts = {
         label: pc.sum(pc.ends_with(rows["reason"], suffix), min_count=0).as_py()
         for label, suffix in suffix_by_label.items()
@@ -230,6 +241,8 @@ def _read_not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
 
     This includes samples that were added since the people were last identified.
     """
+    # The table has a row for each face that was tracked through one shot. Its `track` is the id that the samples of
+    # that face share, or null if it has none.
     people = read_people(root, ["track", "chosen"])
     if not has_person_choice(people):
         return SCHEMA.empty_table()

@@ -5,7 +5,9 @@ where each sample lies from the *ledger*, the table of per-clip results, and mat
 time and face box.
 
 The ledger has one *fragment* per block of clips, whose number is called ``part``. A *lane* is one face tracked through
-one shot, and a *stretch* is a time span of one lane with one outcome.
+one shot, and a *stretch* is a time span of one lane with one outcome. A *track* is a lane that has samples. A *source*
+is named by the columns ``dataset`` (its collection) and ``source_key``. A face box is x0, y0, x1, y1 in fractions of
+the frame, and a place without one means everybody in the frame.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -101,6 +103,9 @@ def extract_sample_spans(fragment: pa.Table, part: int) -> pa.Table:
     kept_rows = kept_rows.filter(pc.equal(kept_rows["outcome"], "kept"))
     columns = {name: kept_rows[name].cast(pa.string()) for name in ("clip_id", "dataset", "source_key")}
     columns |= {"part": pa.repeat(pa.scalar(part, pa.int32()), len(kept_rows)), "track": get_track_ids(kept_rows)}
+
+    # A clip's first row lists all of the clip's stretches, and each stretch names the sample that it became. So look
+    # each sample up among the stretches of the whole fragment.
     if "stretches" in fragment.column_names:
         stretches = pc.list_flatten(fragment["stretches"].combine_chunks())
         sample_stretches = stretches.take(pc.index_in(columns["clip_id"].combine_chunks(), stretches.field("sample")))
@@ -128,7 +133,8 @@ def choose_anchor_spans(lanes: pa.Table) -> tuple[FaceSpan, ...]:
     long ones.
 
     Args:
-        lanes: All of the person's rows in ``people.parquet``.
+        lanes: All of the person's rows in ``people.parquet``, which has one row per lane. Its column ``sure`` says that
+            the face is well within the distance limit of its person, and clearly shows no other.
     """
     ranked_lanes = lanes.append_column("seen_s", pc.subtract(lanes["t1_s"], lanes["t0_s"]))
     ranked_lanes = ranked_lanes.sort_by([("sure", "descending"), ("seen_s", "descending"), ("lane_id", "ascending")])
@@ -164,6 +170,9 @@ class FaceSpanIndex:
 
     def __init__(self, rows: pa.Table) -> None:
         self.t0_s, self.t1_s = (np.asarray(rows[name].cast(pa.float64()), np.float64) for name in ("t0_s", "t1_s"))
+
+        # Store the boxes as pairs of corners, `[N, 2, 2]`. `flatten` skips missing boxes, so these are filled in with
+        # NaN.
         faces = _as_array(rows["face"].cast(pa.list_(pa.float32())))
         self._faces = known_faces = np.asarray(faces.flatten()).reshape(-1, 2, 2)
         if faces.null_count:
@@ -200,15 +209,22 @@ class FaceSpanIndex:
         matches = np.zeros(0, np.intp)
         if (source_number := self._find_source_number(place)) is None:
             return matches
+
+        # `place.file` is set only if the video that the reviewer saw has been overwritten, so that its times no longer
+        # apply.
         if place.t0_s is None or place.t1_s is None or place.file:
             return self._find_sample_rows(source_number, place.sample)
 
-        # Narrow the rows down by binary search, then compare their times and face boxes.
+        # Narrow the rows down by binary search, then compare their times and face boxes. The rows before the slice all
+        # end before the place begins, and those after it begin at or after its end.
         timeline = self._get_timeline(source_number)
         rows = timeline.rows[timeline.reach_s.searchsorted(place.t0_s) : timeline.starts_s.searchsorted(place.t1_s)]
         t0_s = self.t0_s[rows]
         t1_s = self.t1_s[rows]
         overlap_s = np.minimum(t1_s, place.t1_s) - np.maximum(t0_s, place.t0_s)
+
+        # The tolerance is capped at half of the place's duration, so that a very short place, such as a photo's, can
+        # still match.
         slack_s = min(OVERLAP_TOLERANCE_S, (place.t1_s - place.t0_s) / 2)
         matches = rows[overlap_s > np.maximum(slack_s, least_share * (t1_s - t0_s))]
         if place.face is not None:

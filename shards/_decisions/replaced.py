@@ -7,6 +7,9 @@ same.
 Replaced rows stay in their blocks, whose numbers are called ``part``, so that added layers and training runs remain
 valid. Their *lanes* (faces tracked through one shot) stay in ``people.parquet``, so that people keep their ids and
 names, and a takedown can find them. Code that counts or shows rows or lanes uses this module to leave them out.
+
+A *takedown* removes footage or a person. A *source* is a video or photo, named by ``dataset`` and ``source_key``. The
+dataset's *record*, ``dataset.json``, lists the revisions, each with its ``replaced`` ids and their ``parts``.
 """
 
 from collections.abc import Iterable
@@ -47,6 +50,9 @@ def select_outdated(samples: pa.Table) -> pa.Table:
     """
     if "recut" not in samples.column_names or not pc.any(samples["recut"]).as_py():
         return samples
+
+    # The samples are in the order of their parts, so the mapping ends up with each source's last part that was not
+    # merely recut.
     rows = samples.select(["dataset", "source_key", "part", "recut"]).to_pylist()
     last_changed_part = {(row["dataset"], row["source_key"]): row["part"] for row in rows if not row["recut"]}
     return samples.filter(
@@ -70,13 +76,16 @@ class ReplacedRows:
 
     Attributes:
         ids: The ids of all replaced rows.
-        restored: The ids of rows that were replaced, but count again.
+        restored: The ids of rows that were replaced because their video was overwritten, but count again at the user's
+            request. They are not in ``ids``, unless they are unlisted.
         unlisted_ids: The ids of the rows whose clips were removed from their list.
         recut_ids: The ids of the rows that were replaced for a reviewer's cut.
     """
 
     def __init__(self, root: Path, record: DatasetRecord | None) -> None:
         self._root = root
+
+        # `_replacements` has the revisions without their restored rows, followed by one entry for the unlisted rows.
         revisions = record._replacements if record else ()
         self._parts = {part for revision in revisions for part in revision.parts}
         self._revision_numbers = pa.array(
@@ -132,6 +141,7 @@ class ReplacedRows:
         """Return how many input clips are replaced, not counting their further samples. Raise :class:`UserError` if the
         ledger is damaged.
         """
+        # `of_clip` is null in a clip's own row, and holds the clip's id in the rows of its further samples.
         return sum(
             rows["of_clip"].null_count if "of_clip" in rows.column_names else len(rows)
             for _, rows in self._iter_replaced_rows(["of_clip"], None)

@@ -1,7 +1,8 @@
 """Determine the caption of each sample: a reviewer's if there is one, else the stored one, else the label of its clip.
 
 Labels come from the user's list of clips, and are kept in the *ledger*, the table of per-clip results. A *part* is the
-number of a block of clips.
+number of a block of clips. Stored captions lie in one file per part, in ``captions/``. A reviewer's caption is a
+*decision* that names *places* (time spans of one face in a source video), which are matched against the samples.
 """
 
 import json
@@ -52,6 +53,10 @@ class SampleCaptions:
         self.trigger = None if prompts is None else prompts.trigger
         decisions = list_active_decisions(read_decisions(root)) if reviewed else []
         self._decisions = [decision for decision in decisions if decision.action == "caption"]
+
+        # Samples are replaced when their clip is processed again, and restored if they count again after that. They
+        # tell whether a video has changed since a reviewer captioned it, so they are read only if there are such
+        # captions.
         replaced = read_replaced(root) if self._decisions else ReplacedRows(root, None)
         self._replaced = replaced.read_samples()
         self._restored = replaced.restored
@@ -71,6 +76,9 @@ class SampleCaptions:
             rows: The ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
         """
         stored_tables = [NO_CAPTIONS]
+
+        # A part may have no captions file. That is an error only if the inventory, the list of files that the dataset
+        # must have, names it.
         for part, table in zip(parts, self._stored.read(parts), strict=True):
             if table is not None:
                 stored_tables.append(table)
@@ -107,6 +115,9 @@ class SampleCaptions:
         relevant_decisions = [
             decision for decision in self._decisions if any(place.source in sources for place in decision.places)
         ]
+
+        # The two None arguments are the people and the cuts, on which captions do not depend. The result is keyed by
+        # the row in `samples`.
         texts = (
             DecisionResolver(samples, None, self._replaced, None, self._restored).resolve(relevant_decisions).captions
             if relevant_decisions

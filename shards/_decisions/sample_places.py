@@ -56,7 +56,10 @@ def pack_ids(samples: pa.Table) -> pa.Table:
 def _unpack_ids(samples: pa.Table) -> pa.Table:
     """Convert the id columns that :func:`pack_ids` has packed back into hexadecimal strings."""
     for column_index, field in enumerate(samples.schema):
+        # A table that was read from the ledger instead of the catalogue already has strings.
         if field.name in _PACKED_COLUMNS and field.type != pa.string():
+            # Build the string array directly from the digits of all ids, and the offsets at which each id of 16 digits
+            # starts.
             digits = pa.py_buffer(binascii.hexlify(np.asarray(samples[column_index], "<u8").data))
             starts = pa.py_buffer(np.arange(len(samples) + 1, dtype=np.int32) * 16)
             samples = samples.set_column(
@@ -84,6 +87,7 @@ def iter_sample_spans(
     Raises:
         UserError: If the ledger has to be read and is damaged.
     """
+    # The large column `stretches` holds the times and face boxes. Skip it if only ids are wanted.
     ledger_columns = [
         name for name in SPAN_LEDGER_COLUMNS if name != "stretches" or not set(columns) <= set(SAMPLE_ID_COLUMNS)
     ]
@@ -101,6 +105,9 @@ def iter_sample_spans(
     if len(parts) > 1 and may_have_catalogue(root):
         with suppress(UserError):  # A ledger can be read without the dataset's record.
             record = DatasetRecord.load(root)
+
+    # `record.ledger` has the checksum of each fragment of the complete dataset, and the catalogue covers exactly these
+    # parts.
     if record is not None and parts == list(range(len(record.ledger))):
         # Only tables that get stored in the catalogue must match the record. Do not check the fragments here, because a
         # takedown may be replacing them right now.

@@ -2,6 +2,11 @@
 
 In a *spot check*, a reviewer marks randomly drawn items as fit or unfit for training. An item is a kept clip, or a
 *moment* of rejected footage. The draw, each item and each mark are stored as lines of ``decisions.jsonl``.
+
+A line's field ``check`` says which of these it is: a :class:`SpotCheckDraw`, a :class:`SpotCheckQuestion` (an item), or
+a :class:`SpotCheckAnswer` (a mark). An item names the line of its draw, and a mark that of its item. The draw records
+how many ``clips`` were drawn out of ``of_clips``, and how many ``moments`` out of ``of_seconds`` of rejected footage.
+A *takedown* removes footage or a person, together with their items.
 """
 
 import hashlib
@@ -137,6 +142,11 @@ def compute_confidence_interval(
     num_drawn = fit + unfit + unknown
 
     def bound_below(num_hits: int) -> float:
+        """Return the smallest fraction of hits in the population under which so many hits are still plausible.
+
+        For independent draws, this is the Clopper-Pearson bound. Otherwise it is found by binary search over the number
+        of hits in the population.
+        """
         if population is None:
             return float(beta.ppf(_TAIL_PROBABILITY, num_hits, num_drawn - num_hits + 1)) if num_hits else 0.0
         min_hits = bisect_left(
@@ -146,6 +156,7 @@ def compute_confidence_interval(
         )
         return min_hits / population
 
+    # The unknown items count as unfit for the lower bound, and as fit for the upper one.
     return bound_below(fit), 1 - bound_below(unfit)
 
 
@@ -184,6 +195,8 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
         name_rule: Returns the display name of a filter.
     """
     draw = check.draw
+
+    # Both are the numbers of fit, unfit and unknown items, so the first two are the judged ones.
     clip_counts = check.count_marks(of_clips=True)
     moment_counts = check.count_marks(of_clips=False)
     if any(clip_counts[:2]):
@@ -192,6 +205,8 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
         yield "No kept clip was judged."
     if num_judged := sum(moment_counts[:2]):
         yield f"Rejected footage ({_format_duration(draw.of_seconds)}): {_format_fit(moment_counts, 'random moment')}."
+
+        # A fit moment was wrongly rejected, and its line names the filter that did so.
         fit_moments_by_rule = Counter(
             str(item.line.rule) for item in check.items if not item.is_clip and item.mark == "fit"
         )

@@ -4,7 +4,11 @@ A *still* is a single image of a person for training, taken from a video frame o
 and photo that was tried, and those that were kept have an image file in ``stills/``. Each belongs to a *lane*: one face
 tracked through one shot, or one face in a photo.
 
-Which stills an export gets is computed from the people and the reviewers' decisions, so it is never outdated.
+Which stills an export gets is computed from the people and the reviewers' decisions, so it is never outdated. The
+table of people, ``people.parquet``, has one row per lane, with its ``person`` and ``chosen``, which is False if
+``--person`` excludes the lane. A lane is *replaced* if its clip was processed again or removed from its list. A
+decision is *active* unless it was undone, and names its subject by a *place*, normally a time span of one face in a
+video.
 """
 
 import hashlib
@@ -140,6 +144,8 @@ def remap_still_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa
     """
     if pc.all(is_among(stills["lane_id"], after["lane_id"]), min_count=0).as_py():
         return stills
+
+    # Find each still's row in `after`, by its lane's id or else by the key that the lane had in `before`.
     lane_keys = make_lane_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
     lane_indices = pc.coalesce(
         pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(lane_keys, make_lane_keys(after))
@@ -194,6 +200,9 @@ def resolve_still_decisions(
     still_lanes = people.filter(pc.is_in(people["lane_id"], kept_stills["lane_id"]))
     kept_stills = kept_stills.filter(pc.is_in(kept_stills["lane_id"], still_lanes["lane_id"]))
     lanes = still_lanes.take(pc.index_in(kept_stills["lane_id"], still_lanes["lane_id"]))
+
+    # `lanes` has one row per still. With the still's id as `clip_id`, the decisions about a still find that row, and
+    # the verdicts are keyed by the still's index.
     decisions = list_active_decisions(read_decisions(root)) if decisions is None else decisions
     verdicts = resolve_lane_decisions(with_columns(lanes, clip_id=kept_stills["still_id"]), people, decisions)
     is_replaced = read_replaced(root).is_replaced(lanes)
@@ -206,6 +215,9 @@ def resolve_still_decisions(
     approved_ids = list_approved_stills(decisions)
     for index in order:
         row = rows[index]
+
+        # The first reason that applies is reported. A kept still has a `rule` only if a reviewer has overruled that
+        # filter. It then needs that approval, and is exported even beyond the quota.
         reasons = {
             REPLACED_REASON: is_replaced[index],
             DROPPED_REASON: index in verdicts.drops,
@@ -229,6 +241,7 @@ def resolve_lane_decisions(lanes: pa.Table, people: pa.Table, decisions: Sequenc
             ``clip_id``.
         people: All lanes of the dataset, in which the people that decisions name are looked up.
     """
+    # The resolver knows no stills, so they are passed as clips. Decisions about real clips do not apply to stills.
     decisions = [
         decision.model_copy(update={"of": "clip"}) if decision.of == "still" else decision
         for decision in decisions

@@ -12,6 +12,11 @@ Other terms:
 - A sample is *replaced* if its clip was processed again under a new id, and *restored* if it counts again after that.
 - A *takedown* removes a person or footage. It also drops the samples that may show that person.
 - A *part* is the number of a block of clips.
+- A replaced sample is *recut* if its footage is unchanged, and *outdated* if its source may show something else now.
+- A decision is *active* unless it was undone. Its ``action`` says what is done, and ``of`` to what: a clip, a shot, a
+  person, a still image, or a *stretch* of rejected footage.
+- A place's ``sample`` is the id of the sample that the reviewer saw, if that is recorded. A place without a time
+  (``t0_s`` is None) is found by this id alone.
 """
 
 import math
@@ -166,6 +171,7 @@ def find_dropped_and_kept(
     lanes = None
     person_decisions = [decision for decision in decisions if decision.of == "person"]
     if person_decisions and len(people := read_people(root, PEOPLE_SPAN_COLUMNS)):
+        # The resolver needs only the lanes of the named sources, and those of their samples' tracks.
         is_relevant = pc.or_(
             pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named_source_samples["track"])
         )
@@ -207,6 +213,8 @@ def people_of(decision: ReviewDecision, lanes: FaceSpanIndex, people: pa.Table) 
     Args:
         lanes: An index of the table ``people``.
     """
+    # The table's metadata names the person directly if a later split may have separated them from the lanes that the
+    # decision names.
     person = get_decision_targets(people).get(decision.id)
     return [person] if person else find_people_at_anchors(lanes, people["person"], decision.places)
 
@@ -242,7 +250,7 @@ class DecisionResolver:
         people: The :data:`PEOPLE_SPAN_COLUMNS` of ``people.parquet``. If it is None or empty, a decision about a person
             applies only to its own places.
         replaced: The dataset's replaced samples.
-        cuts: The result of :func:`read_cut_samples`.
+        cuts: The result of :func:`read_cut_samples`, which says which cut has made which sample.
         restored: The ids of the restored samples. They share only the name of their source with the other samples, not
             its footage.
     """
@@ -363,6 +371,9 @@ class DecisionResolver:
         This is always so if the source is unchanged.
         """
         sample = self._samples["clip_id"][row].as_py()
+
+        # In a changed source, one of three things must hold: the place names no sample and this one is not outdated;
+        # the sample that was seen has only been recut; or it is this very sample.
         return any(
             (place.dataset, place.source) not in self._changed_sources
             or (place.sample is None and sample not in self._outdated_ids)
@@ -420,6 +431,8 @@ class DecisionResolver:
         rows_by_person: dict[str, list[int]] = {
             person: [] for decision in person_decisions for person in self.find_people(decision)
         }
+
+        # Go from the named people to their tracks, and from the tracks to the rows of the samples.
         tracks = (
             people["track"].filter(pc.is_in(people["person"], pa.array(list(rows_by_person), pa.string()))).drop_null()
         )
@@ -452,6 +465,8 @@ def _subtract_spans(spans: _Spans, others: _Spans) -> _Spans:
     A shortened span is discarded unless it is longer than :data:`OVERLAP_TOLERANCE_S`.
     """
     for start_s, end_s in others:
+        # Each span leaves a piece before and a piece after the other span. An empty piece has no positive length, and
+        # is discarded below.
         remainders = (
             remainder for t0_s, t1_s in spans for remainder in ((t0_s, min(t1_s, start_s)), (max(t0_s, end_s), t1_s))
         )

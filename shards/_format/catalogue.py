@@ -9,7 +9,10 @@ tables, such as its *fragment* of the ledger (the table of per-clip results). Th
 
 The name of such a file includes a hash of all that it was made from. So a reader computes the name, never meets an
 outdated file, and reads the blocks themselves if there is no such file. The folder may be deleted at any time. Other
-steps keep saved results in it too (:mod:`faceloom.shards._format.memos`).
+steps keep saved results in it too, called *memos* (:mod:`faceloom.shards._format.memos`).
+
+The dataset's *record* is ``dataset.json``. Its field ``ledger`` has the sha256 of each block's fragment, in block
+order, so its length is the number of blocks. It is empty until the dataset is complete.
 """
 
 import json
@@ -156,6 +159,8 @@ class Catalogue:
         ):
             if table is None:
                 table = _concat_volume(volume, list(self._make_block_tables(extract, columns, volume.parts)))
+
+            # The header's `rows` has the number of rows of each block, from which each row's block follows.
             parts = np.repeat(np.array(volume.parts, np.int32), _parse_header(table)["rows"])
             table_with_parts = table if "part" in table.column_names else table.append_column("part", [parts])
             yield table_with_parts.replace_schema_metadata()
@@ -194,6 +199,9 @@ class Catalogue:
         otherwise: Callable[[Sequence[int]], Iterable[pa.Table]] | None = None,
     ) -> Iterator[pa.Table]:
         """Yield the table of each block in ``parts``, in that order.
+
+        Blocks that the record does not list, such as those of an unfinished run, are in no volume. They can be read
+        only through ``otherwise``.
 
         Args:
             columns: The columns to read, or None for all. Those that a block lacks are ignored.
@@ -266,6 +274,8 @@ class Catalogue:
         is_large = len(self._record.ledger) >= MIN_CATALOGUE_BLOCKS
         list(run(_store_volume, jobs, "volume") if run and is_large else map(_store_volume, jobs))
 
+        # Build the indexes last, because they are made from the stored volumes. The second `Catalogue` has an absolute
+        # root, which tasks on a cluster need.
         for extract in (table for table in extracts if table.keys):
             indexes = Catalogue(folder.parent, self._record)._list_indexes(extract)
             if missing_indexes := [item for item in indexes.items() if item[0].name not in stored_names]:
@@ -344,6 +354,9 @@ def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
     """
     volume, earlier_paths = job
     tables: dict[int, pa.Table] = {}
+
+    # Take over each block whose version is unchanged. An earlier file may have fewer blocks, if the dataset has grown
+    # since.
     for table in (_read_volume_file(path, None) for path in earlier_paths):
         if table is not None and (header := _parse_header(table))["revision"] == volume.extract.revision:
             unchanged_positions = [
@@ -360,6 +373,8 @@ def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
                     strict=True,
                 )
             )
+
+    # Make the other blocks from their own files.
     missing_parts = [part for part in volume.parts if part not in tables]
     with suppress(UserError, pa.ArrowTypeError, pa.ArrowInvalid):  # A block is damaged, or has other types.
         tables.update(zip(missing_parts, map_parts(volume.root, volume.make, missing_parts), strict=True))

@@ -3,7 +3,9 @@
 The *catalogue* caches the small per-block tables of a dataset. A *block* is a run of clips that are committed together,
 and its number is called ``part``. A *volume* is a file with one kind of table for many consecutive blocks. Its header
 gives each block's *version*, which for the ledger (the table of per-clip results) is the checksum of the block's
-fragment.
+fragment. The *record*, ``dataset.json``, lists the current checksums of the fragments.
+
+Erasing is part of a *takedown*, which removes footage or a person, and must leave none of their rows in the cache.
 """
 
 from collections import Counter
@@ -63,6 +65,8 @@ def erase_blocks(root: Path, parts: Collection[int]) -> None:
     volume_starts = {part - part % catalogue.VOLUME_BLOCKS for part in parts}
     matches = map(_VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
     names = [match[0] for match in matches if match and int(match[2]) in volume_starts]
+
+    # A size of 0 bytes means that a cluster is used only if the user has named one.
     list(map_large_parts([root], partial(_erase_from_volume, root, parts), names, len(names), 0, root))
 
 
@@ -78,6 +82,9 @@ def remove_stale_volumes(root: Path, record: DatasetRecord) -> None:
     volume_keys = {path: (match[1], int(match[2])) for path, match in matches.items() if match}
     key_counts = Counter(volume_keys.values())
     volume_keys = {path: key for path, key in volume_keys.items() if key_counts[key] == 1}
+
+    # Only the ledger's versions can be compared with the record, so its volume vouches for the other tables of the same
+    # blocks.
     ledger_volumes = {
         first: path for path, (extract, first) in volume_keys.items() if extract == LEDGER_CATALOGUE_TABLE.name
     }
@@ -94,6 +101,9 @@ def _matches_record(record: DatasetRecord, root: Path, path: Path, first: int) -
     listed_versions = record.ledger[first : first + catalogue.VOLUME_BLOCKS]
     if path == _CatalogueVolume(root, LEDGER_CATALOGUE_TABLE, first, listed_versions).path:
         return True
+
+    # Under another name, the volume may still be fine: it may have erased blocks, or lack the blocks that were added
+    # since. If it has more blocks than the record, `zip` raises.
     try:
         versions = _read_volume(root, path.name)[0].versions
         return all(
@@ -137,6 +147,7 @@ def _erase_from_volume(root: Path, parts: Collection[int], name: str) -> None:
 
     A volume that is damaged or has dictionary-encoded columns is deleted without a replacement.
     """
+    # The old file is deleted in any case, before its replacement is written.
     try:
         volume, tables = _read_volume(root, name)
     except _DAMAGE_ERRORS:

@@ -62,6 +62,7 @@ class ClipShardList(SealedRecord):
     """For each volume (a group of consecutive blocks of the dataset), a hash of what it was packed from. An update uses
     it to find what has changed.
     """
+    # An empty value is not written, so that a file from before this field keeps its bytes and its checksum.
     origins: dict[str, LicenceCounts] = Field({}, exclude_if=lambda origins: not origins)
     """The licence counts of each volume, for the dataset card. It is empty if a released version began the export,
     because its samples have no licence.

@@ -1,7 +1,8 @@
 """Find the dataset that a user means, given the path of the dataset itself or of the build that contains it.
 
 A *build* is the output folder of ``faceloom build``. It holds the dataset in ``dataset/``, and may hold an *export*
-(clips for another trainer) in ``export/``.
+(clips for another trainer) in ``export/``. A dataset is recognised by its ``dataset.json`` (:data:`RECORD_NAME`), and
+an export by its ``export.json``.
 """
 
 import os
@@ -53,7 +54,8 @@ def _lacks_file(folder: Any, file: str) -> bool:
     system, root = file_system(folder) if isinstance(folder, str) else (folder.fs, folder.path)
     name, key = (f"{str(prefix).rstrip('/')}/{file}" for prefix in (folder, root))
     try:
-        # Read one byte instead of calling `exists`, which on S3 lists the folder if the file is missing.
+        # Read one byte instead of calling `exists`, which on S3 lists the folder if the file is missing. `run` retries
+        # after transient errors, and `plain` asks a web server not to compress its answer.
         transfers.current().run(
             f"reading {name}", lambda: system.cat_file(key, start=0, end=1, **transfers.plain(system))
         )

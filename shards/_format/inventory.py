@@ -4,6 +4,9 @@ These are files beside the tars and the ledger (the table of per-clip results), 
 *decisions* of reviewers. Without the inventory, a dataset that has lost its decisions would look like one that was
 never reviewed. ``dataset.json`` cannot list these files, because layers and training runs depend on its checksum. A
 file is listed after it is written, so a killed process never makes one look lost.
+
+A *layer* is a group of sample fields, such as latents, that is added to a finished dataset. A *part* is a block of
+clips, and a *repacked* dataset is a copy of another one's samples in new tars.
 """
 
 import io
@@ -78,7 +81,9 @@ class Inventory:
     decisions: int = 0
     """The number of review decisions that were saved."""
     untraced: int | None = None
-    """The first block of new footage to which the existing decisions have yet to be carried over, or None."""
+    """The first block of new footage to which the existing decisions have yet to be carried over, or None. A build
+    sets it before the dataset grows and clears it after that step, so that the step is not lost if the build is killed.
+    """
 
     def list_files_under(self, name: str) -> list[str]:
         """Return the sorted paths of the listed files in the folder ``name``, or ``[name]`` if it is itself a listed
@@ -98,7 +103,10 @@ class Inventory:
 
 
 class _InventoryRecord(SealedRecord):
-    """The stored form of an :class:`Inventory`, in which runs of consecutive parts are abbreviated."""
+    """The stored form of an :class:`Inventory`, in which runs of consecutive parts are abbreviated.
+
+    The last two fields are not written while they have their defaults, so that a file without them keeps its checksum.
+    """
 
     files: tuple[Annotated[str, StringConstraints(pattern=r"^\w[\w.]*(/[^./][^/]*)?$")], ...]
     chosen: bool | None
@@ -165,8 +173,8 @@ def write_inventory(root: Path, inventory: Inventory) -> None:
 def _lock_dataset_folder(root: Path) -> Iterator[None]:
     """Lock a local dataset folder while its inventory is read and rewritten.
 
-    The writers hold different leases, so those do not keep them apart. Where a folder cannot be locked, a race may lose
-    an entry, which the next build adds again.
+    The writers hold different leases (lock files for one portion of the dataset each), so those do not keep them apart.
+    Where a folder cannot be locked, a race may lose an entry, which the next build adds again.
     """
     with ExitStack() as stack:
         if not is_remote(root):
@@ -242,7 +250,8 @@ def open_if_exists(root: Path, file: str, columns: list[str] | None = None) -> P
     if not is_remote(root):
         return root / file if has_file(root, file) else None
 
-    # While reads are cached, fetch the whole file, so that one request serves all its readers.
+    # Within a `cache_reads` block, `_read_cache` is set, and functions marked `cacheable_read` remember their results.
+    # Fetch the whole file then, so that one request serves all its readers.
     if columns is None or _read_cache.get() is not None:
         return None if (data := _fetch_if_exists(root, file)) is None else io.BytesIO(data)
     try:
@@ -341,10 +350,14 @@ def _infer_inventory(root: Path) -> Inventory:
     except (ValueError, AttributeError, UserError):  # The readers of these files report the damage.
         return Inventory()
     nonempty_parts = [file.part for file in record.shards if file.samples]
-    # Parts that were added later may be waiting for their captions.
+    # `continues` is non-empty if the dataset has changed since it was first complete. Parts that were added later may
+    # be waiting for their captions, so only the first is required then.
     files = {
         f"captions/{part_name(part)}.parquet" for part in (nonempty_parts[:1] if record.continues else nonempty_parts)
     }
+
+    # `people.find` makes a build identify people, and `people.photos` is set if `--person` chose among them by photos.
+    # With `copies.keep=best`, a build lists the near-duplicates.
     people_config = record.config.get("people", {})
     files |= {"prompts.json", "people.parquet"} if people_config.get("find") else {"prompts.json"}
     if record.config.get("copies", {}).get("keep") == "best":

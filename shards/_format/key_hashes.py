@@ -29,6 +29,8 @@ def find_blocks(hashed: pa.Table, names: Iterable[str]) -> list[int]:
     name_hashes = np.array([zlib.crc32(name.encode(errors="replace")) for name in names], "<u4")
     matching_parts: set[int] = set()
     for batch in hashed.to_batches():
+        # Search the hashes of all blocks as one array. Then use the position at which each block ends to find the block
+        # of each hit.
         hit_positions = np.flatnonzero(
             np.isin(np.frombuffer(b"".join(batch["hashes"].to_pylist()), "<u4"), name_hashes)
         )

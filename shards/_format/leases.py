@@ -42,6 +42,9 @@ def lease_for_takedown(root: Path) -> Iterator[None]:
         share_paths = {*root.glob(lease_path(root, "*").name), *(lease_path(root, name) for name in layer_names(root))}
         for path in sorted(share_paths):
             stack.enter_context(Lease(path, _TAKEDOWN_COMMAND))
+
+        # The trial folder is a nested dataset of a few clips, from which a run's cost is estimated. It has a lease of
+        # its own.
         if (trial_lease_path := lease_path(root / TRIAL_FOLDER)).exists():
             _raise_if_held(trial_lease_path, _TAKEDOWN_COMMAND)
         yield
@@ -52,6 +55,9 @@ class _ShareLease(Lease):
 
     def __enter__(self) -> Lease:
         super().__enter__()
+
+        # Release this lease again if the check raises. `doing` is the name of the command that holds a lease, and the
+        # base class keeps this command's name in `_doing`.
         with ExitStack() as on_error:
             on_error.push(self)
             main_lease_path = lease_path(self.path.parent)

@@ -10,7 +10,9 @@ import pyarrow.compute as pc
 CUT_COLUMN = "review_cut"
 """The column with the id of the review decision that cut a sample, if there is one."""
 TRIED_CUTS_COLUMN = "review_cuts_tried"
-"""The column, in a clip's own row, with a JSON object that maps the id of each cut to why it was refused, or to null."""
+"""The column, in a clip's own row, with a JSON object that maps the id of each cut to why it was refused, or to null.
+A clip's own row describes its first sample, and each further sample has another row.
+"""
 STRETCHES_TYPE = pa.list_(
     pa.struct(
         [
@@ -26,7 +28,10 @@ STRETCHES_TYPE = pa.list_(
         ]
     )
 )
-"""The type of the column ``stretches``. ``sample`` is a clip id, and ``face`` is a box in fractions of the frame."""
+"""The type of the column ``stretches``. ``sample`` is the id of the sample that the stretch became, if any, and
+``face`` is a box in fractions of the frame. A rejected stretch names the failed ``rule`` (a filter), with its measured
+``value`` and its ``threshold``.
+"""
 _NEWER_STATISTICS = (
     *("audio_only", "people", "photo_distance", "ungraded", "other_in_crop", "silhouette_share", "passer_share"),
     *("overlay_share", "headroom", "off_centre", "face_crop_share", "no_audio", "audio_gain_db", "hand_share"),
@@ -50,7 +55,9 @@ NEWER_COLUMNS_SCHEMA = pa.schema(
         **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with"), pa.string()),
     }
 )
-"""The names and types of the columns that older ledgers may lack."""
+"""The names and types of the columns that older ledgers may lack. ``docs/reference/format.md`` describes the ledger's
+columns, and ``docs/reference/rules.md`` the statistics, which are the measured numbers that the rules judge.
+"""
 
 
 def to_display_rules(rules: pa.Array, faces: pa.Array) -> pa.Array:

@@ -74,4 +74,6 @@ def read_verified_fragment(root: Path, part: int, sha256: str, columns: Sequence
 
 
 LEDGER_CATALOGUE_TABLE = CatalogueTable("ledger", 1, read_verified_fragment, keys=("clip_id", "of_clip", "source_key"))
-"""Declares how the catalogue caches and indexes the ledger."""
+"""Declares how the catalogue caches and indexes the ledger. The 1 is the revision of the cached form. Rows can be found
+by their own id, by the id of the clip of which they are a further sample, and by the name of their video.
+"""

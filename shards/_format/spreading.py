@@ -87,6 +87,9 @@ def map_large_parts(
     """
     address = _cluster_address.get()
     local_folders = [folder for folder in folders if not is_remote(folder)]
+
+    # Use a cluster only for several items, and within `allow_cluster`. Unless the user has named the cluster, there
+    # must also be much data, and Ray must be installed.
     if total < 2 or address is None or not (address or (nbytes >= _LARGE_BYTES and find_spec("ray"))):
         threads = 1 if len(local_folders) == len(folders) else _LARGE_PART_THREADS
         yield from iter_with_progress(_map_here(work, items, threads), total, "part")
@@ -94,6 +97,8 @@ def map_large_parts(
     from faceloom.runtime.cluster import connect
 
     connect(address or None)
+
+    # A task has another working directory, so it must change to this one if a path is relative.
     working_dir = None if all(folder.is_absolute() for folder in local_folders) else Path.cwd()
     try:
         with requirement_scope(

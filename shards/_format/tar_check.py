@@ -155,6 +155,8 @@ def _check_tar_bytes(
             yield Problem(file, None, "the end of the archive is altered")
     while chunk := stream.read(_CHUNK_BYTES):
         digest.update(chunk)
+
+    # A wrong sha256 is reported only if no more precise problem explains it.
     if size != listed.bytes:
         yield Problem(file, None, f"has {size} bytes, but {record_name} lists {listed.bytes}")
     elif digest.hexdigest() != listed.sha256 and not is_damage_located:

@@ -5,7 +5,10 @@ its first sample. Each further sample has a row with the clip's id in ``of_clip`
 
 A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *stretch* is a time span of
 one lane with one outcome. The clip's own row lists all of the clip's stretches, which name the samples that they
-became.
+became. A stretch's outcome is ``kept``, ``rejected`` or ``unused``, and its ``rule`` gives the reason.
+
+The column ``track`` holds the id of the first sample of a row's track. Ledgers that were made without lanes have
+neither tracks nor stretches. A *takedown* removes footage or a person from a dataset.
 """
 
 import itertools
@@ -74,6 +77,7 @@ def prepare_track_removal(
                 of_clip[row] = None
                 stretches[row] = stretches[row_by_clip[clip]]
 
+    # A clip's own row has the number 0, which now includes the successors. The other rows keep their numbers.
     windows = [
         0 if clip is None else window for clip, window in zip(of_clip, fragment["window"].to_pylist(), strict=True)
     ]
@@ -88,7 +92,8 @@ def _blank_stretches(stretches: Stretches, removed_ids: set[str], lanes: Iterabl
     A stretch is taken down if its sample is removed. One without a sample is taken down if its track loses a sample, or
     if it lies in one of ``lanes``.
     """
-    # The stretches of a track follow one another, with one lane and one face.
+    # The stretches of a track follow one another, with one lane and one face. The lane's number alone does not identify
+    # it, because the numbers restart with each shot.
     for _, run in itertools.groupby(stretches, lambda stretch: (stretch["lane"], stretch["face"])):
         track = list(run)
         loses_sample = any(stretch["sample"] in removed_ids for stretch in track)
@@ -110,6 +115,8 @@ def update_stretch_outcomes(ledger: pa.Table) -> pa.Table:
     """
     if "stretches" not in ledger.column_names or ledger["stretches"].null_count == len(ledger):
         return ledger
+
+    # Only a row with a track stands for a sample that a stretch may name.
     rows = ledger.select(["clip_id", "outcome", "rule", "value", "threshold"])
     rows = rows.filter(
         pc.and_(pc.is_valid(ledger["track"]), pc.is_in(rows["outcome"], pa.array(["rejected", "unknown"])))

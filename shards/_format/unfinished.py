@@ -4,6 +4,9 @@ A *job* is a whole command. Its state is in the file ``NAME.unfinished``, which 
 *build* is a run of ``faceloom build``, which marks its dataset as complete after curation. Its *last steps* then add
 captions, and find the people and the near-duplicates ("copies") that training leaves out. A dataset can be read before
 they have run, so readers get a warning.
+
+A dataset's *checksum* is that of its record, ``dataset.json``. It changes when a run that adds clips has finished its
+curation, and does not cover the results of the last steps.
 """
 
 from collections.abc import Iterable, Mapping
@@ -40,7 +43,11 @@ class BuildJob(JobLease):
     """The job of a build, or of an update that a review starts.
 
     The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
-    being added, readers still see that version of the dataset, and need no warning.
+    being added, readers still see that version of the dataset, and need no warning. The value is None if there is no
+    such version, and :data:`_ANY_CHECKSUM` after the last steps.
+
+    The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
+    :meth:`_inherit` if it finds the file of an unfinished job.
 
     Args:
         doing: The name of the command.
@@ -89,6 +96,8 @@ def was_left_unfinished(dataset: Path) -> bool:
     finishes. Such a build counts as stopped if it has no audit page, and the result of that search is neither stored
     nor listed in the inventory (the list of files that the dataset must have).
     """
+    # A build's dataset lies in `dataset/` and has a list of sources. The audit page, a report on the rejected footage,
+    # lies beside that folder.
     with suppress(OSError, UserError):
         if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES_FILE) or not has_file(dataset, _SOURCES_FILE):
             return False
@@ -113,6 +122,9 @@ def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
             data = _read_remote_file(system, f"{root.rstrip('/')}/{job_path(Path(), BUILD_JOB_NAME)}")
         else:
             data = read(job_path(Path(dataset) if isinstance(dataset, str) else dataset, BUILD_JOB_NAME))
+
+    # `holder` is the parsed job file. It says that the job has ended as "complete" only if the finished command was not
+    # allowed to delete it.
     if (holder := parse(data)) is not None:
         is_missing = holder.ended != "complete" and holder.state.get("whole") not in (checksum, _ANY_CHECKSUM)
     else:  # A power failure may leave the file empty, and some web servers send a page for any name.

@@ -109,6 +109,7 @@ def _iter_checked_samples(
     fields = stored_fields(layer, ())
     seen: set[str] = set()
     for sample, (key, values) in enumerate(samples):
+        # The first sample decides which optional fields, such as optical flow, the whole tar has.
         if sample == 0:
             fields = stored_fields(layer, values)
         shapes = _check_sample(fields, key, values, seen)

@@ -42,7 +42,9 @@ def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
     """Return the blocks whose tar, index or ledger fragment is not as the record lists it.
 
     By default, this lists two folders to find missing files and tars of the wrong size, and hashes only the fragments
-    that the catalogue lacks. The result is empty if there is no dataset, or if :func:`is_repairable` is false.
+    that the catalogue lacks. Those that it has were checked when they were cached.
+
+    The result is empty if there is no dataset, or if :func:`is_repairable` is false.
 
     Args:
         thorough: Read and check every byte of the blocks.
@@ -51,6 +53,8 @@ def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
         return []
     sizes = file_sizes(root / SHARD_FOLDER)
     committed_parts = set(list_committed_parts(root))
+
+    # A block may be intact if it has a fragment, a tar of the listed size, and an index that is not empty.
     intact_parts = {
         file.part
         for file in record.shards
@@ -58,6 +62,8 @@ def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
         and sizes.get(name := file.file.rpartition("/")[2]) == file.bytes
         and sizes.get(name.removesuffix("tar") + "parquet")
     }
+
+    # Check these blocks further.
     parts = sorted(
         intact_parts if thorough else intact_parts - Catalogue(root, record).list_stored_parts(LEDGER_CATALOGUE_TABLE)
     )
@@ -72,6 +78,8 @@ def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
 
 def is_repairable(record: DatasetRecord) -> bool:
     """Return whether the dataset is complete and was made from footage, not from another dataset."""
+    # A repack copies the samples of another dataset. `redecided_from` marks one that `faceloom apply` has made by
+    # judging another's ledger under new rules.
     return record.complete and bool(record.ledger) and not record.repacked and "redecided_from" not in record.config
 
 
@@ -89,6 +97,7 @@ def has_intact_fragment(root: Path, record: DatasetRecord, part: int) -> bool:
 
 def _is_intact(root: Path, record: DatasetRecord, part: int) -> bool:
     """Return whether every byte of the block's ledger fragment, tar and index is as ``record`` lists it."""
+    # The second result of `check_tar` is the list of problems.
     return has_intact_fragment(root, record, part) and not check_tar(root, record.shards[part], RECORD_NAME)[1]
 
 
@@ -98,7 +107,7 @@ class BlockRemains:
 
     Attributes:
         ids: All ids of the block's rows that could be found.
-        sources: Maps a clip id to its ``source_key``. It may lack any clip.
+        sources: Maps a clip id to its ``source_key``, the name of its video. It may lack any clip.
         checksums: Maps a clip id to the checksum of its source file. It may lack any clip.
     """
 
@@ -117,7 +126,7 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
     """Collect all that can still be read about the damaged block ``part``.
 
     If its ledger fragment is lost, this falls back on the tar's index, the telemetry and the table of people. Checksums
-    also come from the stored analysis.
+    also come from the stored analysis (the intermediate results of curation), which has them in its column ``source``.
     """
     rows = None
     samples = None
@@ -139,6 +148,9 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
         with suppress(UserError):
             lanes = read_people(root, ["clip_id", "part", "source_key", "track"])
             known_rows = lanes.filter(lanes["part"].to_numpy() == part).to_pylist()
+
+    # A row with `of_clip` is a further sample of that clip, and not a clip itself. A `track` is the id of the first
+    # sample of one face in one shot, so the table of people reveals at least these samples.
     sources = {row["clip_id"]: row["source_key"] for row in known_rows if not row.get("of_clip")}
     known_sample_ids = {row["track"] for row in known_rows if row["track"]} if samples is None else samples
     return BlockRemains(

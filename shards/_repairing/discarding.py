@@ -6,6 +6,9 @@ Terms:
 - A *block* or *part* is a run of clips. It is committed by writing its *fragment* of the *ledger*, the table of
   per-clip results.
 - A *layer* is a group of sample fields with its own tars, ledger and record. Curation writes the *base* layer.
+- A *record* is the JSON file that lists the tars and fragments of a layer. That of the base is ``dataset.json``.
+- A *lease* is a lock file, for the whole base or for one layer. A *job file*, ``NAME.unfinished``, records a command
+  that has not finished. The *inventory* lists the additional files that a dataset must have.
 - A *measure* is a set of added columns, and the *analysis* holds the intermediate results of curation.
 """
 
@@ -47,14 +50,17 @@ def discard_damaged(root: Path, name: str) -> int:
     Raises:
         UserError: If ``root`` is not a dataset, or another command is writing to it.
     """
+    # A damaged record cannot be loaded, so the ledger's fragments must show that the folder is a dataset.
     if name == RECORD_NAME and list_committed_parts(root):
         with lease_for_writing(root, "verify"):
             return _discard_record(root / name, DatasetRecord)
-    DatasetRecord.load(root)
+    DatasetRecord.load(root)  # This raises if the folder is not a dataset.
     with lease_for_writing(root, "verify"):
         damaged_files = {problem.file for problem in verify(root)}
         if name == LAYERS_FOLDER:
             return sum(_discard_layer(root, layer, damaged_files) for layer in layer_names(root))
+
+        # The remaining case is the analysis. A block loses all of its analysis if any of its files is damaged.
         damaged_parts = (parse_analysis_part(root / file) for file in damaged_files if file.startswith(f"{name}/"))
         for part in (parts := {part for part in damaged_parts if part is not None}):
             remove_analysis(root, part)
@@ -67,17 +73,22 @@ def discard_layer_or_measure(root: Path, name: str) -> None:
     Raises:
         UserError: If the dataset has no such layer or measure, or a command is writing it.
     """
-    DatasetRecord.load(root)
+    DatasetRecord.load(root)  # This raises if the folder is not a dataset.
     folder, _, item_name = name.partition("/")
     existing_names = sorted(
         {file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")}
     )
+
+    # A job file may be all that is left of a layer, and is then still removed. The job file of the build itself is not
+    # a layer's.
     job = job_path(root, item_name)
     if item_name not in existing_names and (item_name == BUILD_JOB_NAME or job.name not in file_names(root)):
         raise UserError(f"{root} has no {name} (it has: {', '.join(existing_names) or 'none'})")
     if folder == MEASURES_FOLDER:
         with measure_lease(root, item_name):
             _remove_folder_or_raise(root / name)
+
+            # The search vectors are the only measure that `faceloom add` makes, and thus the only one with a job file.
             if item_name == SEARCH_MEASURE:
                 remove_ended_job(job)
         return
@@ -139,11 +150,16 @@ def _remove_unfinished_blocks(root: Path) -> None:
         layer: {name.partition(".")[0] for name in file_names(root.joinpath(*folder))}
         for layer, folder in ledger_folders.items()
     }
+
+    # `in_work` returns the record of an unfinished run that adds clips, if there is one.
     record = DatasetRecord.load(root).in_work(root)
-    # The user may have deleted a fragment, so that the next run processes its block again.
+    # The user may have deleted a fragment, so that the next run processes its block again. That does not apply to a
+    # repacked dataset, which is a copy of another one's samples.
     is_unfinished = not record.complete or (
         not record.repacked and len(committed_stems[BASE_LAYER]) < len(record.ledger)
     )
+
+    # `by_block` marks the folders that have a file for each block.
     folders = {kind.name for kind in DATASET_FILE_KINDS if kind.by_block} & file_names(root)
     for folder in (root, *(root / name for name in sorted(folders))):
         remove_temporaries(folder)
@@ -152,6 +168,8 @@ def _remove_unfinished_blocks(root: Path) -> None:
             stem, _, suffixes = name.partition(".")
             # A file beside the ledger, such as signatures/part-00042.parquet, belongs to the base.
             layer = suffixes.rpartition(".")[0] if is_shard_folder else BASE_LAYER
+
+            # The default spares the tars of a layer that has no record.
             if stem.startswith("part-") and stem not in committed_stems.get(layer, {stem}):
                 remove_from_inventory(root, [f"{folder.name}/{name}"])
                 remove_files([folder / name])

@@ -6,6 +6,10 @@ tar.
 
 A *part* is a block of clips, with a tar and a *fragment* of the ledger (the table of per-clip results). A *layer* is a
 further group of sample fields with its own tars. The new files are *prepared* in the folder ``next/``.
+
+A *takedown* removes footage or a person. A *record* is the JSON file that lists the tars (``shards``) and the sha256 of
+the fragments (``ledger``), for the dataset or for one layer. A :class:`_RewrittenPart` has the sha256 of a part's old
+fragment, its old and new tar, and in ``rows`` the old position of each hashed id that is gone.
 """
 
 import hashlib
@@ -44,6 +48,9 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPa
     part = new.part
     old_tar = record.shards[new.part]
     new_index = read_index(index_path(root / NEXT_FOLDER, part))
+
+    # `old_keys` gets the ids of the old tar's samples, in order. It stays empty if the new tar has anything that the
+    # old one lacked.
     old_keys = list[str]()
     try:
         old_index = read_index(index_path(root, part))
@@ -61,6 +68,8 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPa
                 [clip_id for clip_id, *_ in old_windows] if set(_list_windows(new_fragment)) <= set(old_windows) else []
             )
     new_keys = set(new_index.keys)
+
+    # All old samples must be known, and the remaining ones must be in their old order.
     if len(old_keys) != old_tar.samples or tuple(key for key in old_keys if key in new_keys) != new_index.keys:
         return None
     gap_positions = {_TakedownEntry.hash_id(key): row for row, key in enumerate(old_keys) if key not in new_keys}
@@ -71,6 +80,7 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPa
 
 def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
     """Return the clip id, the start and the end of each kept sample in a ledger fragment."""
+    # The 0 only fills the column `part`, which is not used here.
     return list(
         zip(*extract_sample_spans(rows, 0).select(["clip_id", "t0_s", "t1_s"]).to_pydict().values(), strict=True)
     )
@@ -86,6 +96,7 @@ def prepare_layer_with_gaps(
         lacks one of these parts or is damaged.
     """
     try:
+        # `may_lag` also accepts a layer that was made before the dataset grew, and lacks the newer parts.
         layer = LayerRecord.load(root, name, base, may_lag=True)
         changes = []
         shards = {file.part: file for file in layer.shards}
@@ -94,6 +105,9 @@ def prepare_layer_with_gaps(
             if (part := gap.part) >= len(fragment_hashes):
                 return None
             rows = read_fragment(root, layer, part)
+
+            # In a layer's ledger, the rows with the outcome "encoded" have a sample in the tar. `run` identifies what
+            # made the layer, and is passed on to the new fragment.
             stored_layer = StoredLayer(root, name, layer, "encoded", rows, np.full(len(rows), part))
             ids = rows["clip_id"].to_pylist()
             run = (rows.schema.metadata or {}).get(b"run", b"").decode()
@@ -122,6 +136,8 @@ def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFi
     else:  # The layer is being extended, and its record lists no files until that is done.
         old_tar = read_layer_file(layer.root, part, layer.name)
         fragment_sha256 = hashlib.sha256(read_bytes(layer_ledger_path(layer.root, layer.name, part))).hexdigest()
+
+    # `layer.done` is the outcome of the rows that have a sample, so these ids are in the order of the old tar.
     keys = layer.rows["clip_id"].filter(pc.equal(layer.rows["outcome"], layer.done)).to_pylist()
     gap_positions = {_TakedownEntry.hash_id(key): row for row, key in enumerate(keys) if key in gone}
     return _RewrittenPart(

@@ -3,6 +3,12 @@
 A *block* is a run of clips, and its number is called ``part``. It has a tar and a *fragment* of the *ledger*, the table
 of per-clip results. A *layer* is a further group of sample fields with its own tars. A *gap* is a sample that a
 repaired tar merely lacks; see ``gaps.py``.
+
+The dataset's *record*, ``dataset.json``, lists the tars (``shards``) and the sha256 of each fragment (``ledger``).
+Layers and training runs name their dataset by the record's checksum, which changes with any of these. So that they
+still recognise it, the record keeps its earlier checksums in ``continues``, and in ``grown_from`` the number of blocks
+that a run which began under such a checksum may go on reading. The stored *analysis* holds the intermediate results of
+curation.
 """
 
 import hashlib
@@ -76,6 +82,8 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
         else:
             fragment_hashes[part] = sha256
             outcomes_by_changed_part[part] = read_prepared_outcomes(root, part)
+
+    # Where the old rows are kept, discard all prepared files of the block but its tar and index.
     non_shard_files = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
     remove_files([path for path in non_shard_files if path.stem in tar_only_stems])
 
@@ -90,6 +98,9 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
         new_record = _make_successor_record(
             root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts]
         )
+
+        # A layer's `base` is the checksum of the dataset that it was made from. One that was up to date gets the new
+        # checksum, and one that already lagged behind keeps its own.
         for layer in layers:
             layer.model_copy(update={"base": new_record.checksum} if layer.base == record.checksum else {}).save(
                 prepared
@@ -98,6 +109,9 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
         remove_volumes(root, outcomes_by_changed_part)
     for part in outcomes_by_changed_part:
         remove_analysis(root, part)
+
+    # Save the new record with the prepared files, then move them all into place. If that move is interrupted, the next
+    # process that loads the record finishes it.
     new_record.save(prepared)
     record._commit_prepared_files(root)
     return new_record
@@ -122,6 +136,9 @@ def _prepare_layers(
             layers.append(result[0])
             rewritten_parts += result[1]
             continue
+
+        # Also delete what a failed rewrite has left in `next/`. The fragment goes first, because its presence says that
+        # the part is done.
         for folder, part in product((root / NEXT_FOLDER, root), parts):
             remove_files([layer_ledger_path(folder, name, part)])
             remove_files([tar_path(folder, part, name), index_path(folder, part, name)])
@@ -142,8 +159,12 @@ def _make_successor_record(
 
     Args:
         outcomes_by_part: The ledger rows of each changed block.
+        gaps: The parts of the base and of the layers that were rewritten with gaps.
     """
     num_blocks = old_record.manifest.blocks
+
+    # A repaired block may have another number of clips. `of_clip` is null in a clip's own row, and set in the rows of
+    # its further samples.
     old_clip_counts = tuple(map(old_record.manifest.block_rows, range(num_blocks)))
     new_clip_counts = tuple(
         outcomes_by_part[part]["of_clip"].null_count if part in outcomes_by_part else old_clip_counts[part]
@@ -162,9 +183,15 @@ def _make_successor_record(
         for checksum, count in {**old_record.grown_from, old_record.checksum: num_blocks}.items()
         if count <= num_compatible_blocks
     }
+
+    # The summary says how many clips each block has. With 0 further clips, it lists the count of every block
+    # explicitly.
     summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_clip_counts)
     update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
     new_record = new_record.model_copy(update=update)._with_history_from(old_record, "repair")
+
+    # Record the gaps like a takedown (a removal of footage), so that a reader that has already started can continue.
+    # `doubtful` would list the samples that may show a removed person.
     if gaps:
         new_record = new_record.model_copy(
             update={
@@ -174,6 +201,8 @@ def _make_successor_record(
                 )
             }
         )
+
+    # `in_work` returns the record of an unfinished run that adds clips, or else the record itself.
     if (pending_record := old_record.in_work(root)) is old_record:
         remove_files([root / NEXT_RECORD_NAME])  # A finished run may have left it, and it would count again.
         return new_record
@@ -204,6 +233,8 @@ def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> Non
         sample_ids = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
         if captions is not None:
             write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
+
+        # Collect the ids that these tables have for the block, but that are not among its samples now.
         for table in (
             copies.filter(pc.field("part") == part),
             *(read_measure_values(root, measure, [part]) for measure in measures),
@@ -211,6 +242,9 @@ def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> Non
             removed_ids |= set(table["clip_id"].to_pylist()) - set(sample_ids.to_pylist())
     if removed_ids:
         remove_measure_rows(root, prepared, pa.array(removed_ids))
+
+    # `write_copies` adds its file to the inventory (the list of required files) of the folder that it writes to. So the
+    # full inventory must be there first, or an almost empty one would replace it.
     if len(copies):
         write_inventory(prepared, read_inventory(root))
         write_copies(prepared, drop_copy_rows(copies, pa.array(removed_ids, pa.string())))

@@ -2,6 +2,9 @@
 
 A *rule* is a filter that compares a value, computed from measured statistics, with a threshold. The statistics are
 columns of the *ledger*, the table of per-clip results. A *stretch* is a time span with one outcome.
+
+A rule's ``value`` and ``threshold`` are both expressions of statistics and settings. Its threshold is a maximum if
+``at_most`` is set, and otherwise a minimum.
 """
 
 from collections.abc import Mapping
@@ -30,6 +33,7 @@ _LENGTH_RULES = [
 # These are not scored if the crop is searched for, because that search goes up to their limits on purpose.
 _FRAMING_RULES = ["upscale", "padding", "head_cut_off", "off_centre"]
 _MIN_REPORTED_PROXIMITY = 0.5
+"""A sample is reported as close to a threshold if its margin is at most half of the dataset's median margin."""
 
 Floats = NDArray[np.float64]
 
@@ -78,10 +82,16 @@ class LimitProximity:
                 np.broadcast_to(evaluate(expression, statistics, config), samples)
                 for expression in (rule.value, rule.threshold)
             )
+
+            # The margin is positive on the passing side. A rule that was never measured, or whose median margin is not
+            # positive, has no scale and is skipped.
             margin = threshold - value if rule.at_most else value - threshold
             finite_margins = margin[np.isfinite(margin)]
             if not len(finite_margins) or (median_margin := np.median(finite_margins)) <= 0:
                 continue
+
+            # A sample beyond the threshold is capped at 1. NaN compares as false, so an unmeasured sample keeps its
+            # earlier rule.
             proximity = np.minimum(1 - margin / median_margin, 1)
             is_nearer = proximity > nearest.share
             nearest.rule[is_nearer] = rule_index
@@ -103,6 +113,8 @@ class LimitProximity:
         limit = f"{self.threshold[row]:.3g}"
         side = "above" if rule.at_most else "below"
         comparison = f"at its limit, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
+
+        # Name the statistic only if the rule reads exactly one, which `min` takes out of the set.
         statistic_names = statistics_in(rule.value)
         return label_outcome("rejected", rule.name, self.config), f"{min(statistic_names)} is {comparison}" if len(
             statistic_names
@@ -123,6 +135,7 @@ def score_near_misses(stretches: pa.Table) -> Floats:
 
 def _list_scored_rules(config: CurationConfig) -> list[Rule]:
     """Return the rules whose proximity is meaningful under a configuration."""
+    # A minimum sharpness of 0 and a maximum occluded fraction of 1 reject nothing, so these rules are then off.
     ignored_rules = [] if config.quality.min_sharpness else ["blurred"]
     ignored_rules += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
     ignored_rules += _FRAMING_RULES if config.crop.search else []

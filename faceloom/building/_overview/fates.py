@@ -1,4 +1,12 @@
-"""Determine for each sample of a dataset whether an export contains it, and if not, why the export refused it."""
+"""Determine for each sample of a dataset whether an export contains it, and if not, why the export refused it.
+
+An *export* is a folder of clips for another trainer. For each *part* (a block of clips) that it has processed, it
+stores a *fragment* with the ``outcome`` of each sample that it has considered, and a ``message`` with the reason if
+that sample was not exported.
+
+When a reviewer cuts a new sample from a clip, the clip's other samples get new ids. The export may still have such a
+sample under its old id, which is called its *twin*.
+"""
 
 from functools import reduce
 from pathlib import Path
@@ -41,12 +49,17 @@ def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.
     )
 
     clip_ids = samples["clip_id"].combine_chunks()
+
+    # Look up each sample's outcome under the id of its twin if it has one, and otherwise under its own.
     twins = find_exported_twins(table.root, export)
     twin = pa.array(list(twins.values()), _TWIN_TYPE).take(pc.index_in(clip_ids, pa.array(list(twins), pa.string())))
     outcome_indices = pc.index_in(pc.coalesce(pc.struct_field(twin, "clip_id"), clip_ids), outcome_rows["clip_id"])
     outcome, message = (outcome_rows[name].combine_chunks().take(outcome_indices) for name in ("outcome", "message"))
 
     is_exported = pc.equal(outcome, "exported").fill_null(False)
+
+    # The export did not refuse a sample that it contains, nor one whose message gives a reason for which every reader
+    # leaves it out: dropped, replaced, of a person who was not chosen, or a near-duplicate.
     message_text = message.fill_null("")
     is_fit = reduce(pc.or_, (pc.starts_with(message_text, reason) for reason in LEFT_OUT_REASONS), is_exported)
     # A sample without an outcome was passed over by the selection if its block has been exported. Otherwise it has

@@ -1,4 +1,9 @@
-"""Decide which samples the review shows, and order them by how close they came to being rejected."""
+"""Decide which samples the review shows, and order them by how close they came to being rejected.
+
+A sample is *replaced* if its clip was processed again or removed from its list, and *taken down* if its footage or its
+person was removed on request. A sample's *proximity* (``share``) to the nearest threshold of a filter is 0 at the
+dataset's median, and 1 at the threshold.
+"""
 
 import numpy as np
 import pyarrow as pa
@@ -18,6 +23,8 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
     """Return a table with one row for each sample that has been neither replaced nor taken down.
 
     Args:
+        table: The dataset's table of samples, created with ``reviewed=False``, so that the samples which reviewers have
+            dropped are still shown.
         samples: All stored samples, from :meth:`ReviewOverview.read_samples`.
 
     Returns:
@@ -27,6 +34,9 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
     config = recorded_config(table.record.config)
     clip_id_chunks = []
     num_shown = 0
+
+    # Collect the statistics that the filters read, in arrays with room for all samples. As the table ignores reviewers,
+    # the scope "not_dropped" omits only the replaced and taken-down samples.
     statistics = {
         name: np.empty(len(samples)) for name in sorted(get_rule_statistics(config).intersection(table.schema.names))
     }
@@ -35,10 +45,14 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
             values[num_shown : num_shown + len(batch)] = np.asarray(batch[name], np.float64)
         clip_id_chunks += batch["clip_id"].chunks
         num_shown += len(batch)
+
+    # `pop` leaves no reference to the arrays here, so that they are freed after the call.
     proximity = LimitProximity.from_statistics(
         {name: statistics.pop(name)[:num_shown] for name in list(statistics)}, num_shown, config
     )
 
+    # The batches have the order of `samples`, so the proximities line up with the shown rows. The proximity is negated
+    # below, to sort the highest first.
     is_shown = np.ones(len(samples), bool)
     positions = samples.select(_POSITION_COLUMNS)
     if num_shown < len(samples):

@@ -2,6 +2,10 @@
 
 For a large dataset, they are stored in the *catalogue*, its folder of cached tables, and a build updates them in
 advance. Storing needs a *lease*, the lock that keeps other writers out.
+
+The *ranking* orders the samples by how close they came to being rejected. The *outcomes*, called ``fates`` in names,
+say whether an *export* (a folder of clips for another trainer) contains each sample. The dataset's *record* is
+``dataset.json``, and its *ledger* is the table of per-clip results.
 """
 
 import os
@@ -43,6 +47,7 @@ MAX_REVIEWED_SAMPLES = 10_000_000
 _REVISION = 2
 """Increase this when the form or the values of a table change, to invalidate the stored ones."""
 _TASK_BYTES_PER_SAMPLE = 800
+"""The memory that the task for one table reserves, per sample of the dataset."""
 
 
 class ReviewOverview:
@@ -99,6 +104,8 @@ class ReviewOverview:
         Args:
             samples: Returns the result of :meth:`read_samples`. It is called only if the ranking must be computed.
         """
+        # The record covers neither of these. The columns of measures (plug-ins that score samples) can replace the
+        # ledger's statistics, and the keys identify the footage and people that were taken down, which are not shown.
         dependencies = [
             [measure.checksum for measure in self.table.sources.measures],
             sorted(kept_out(self._dataset).keys),
@@ -107,6 +114,8 @@ class ReviewOverview:
 
     def read_export_outcomes(self, export: Path, record: ExportRecord) -> pa.Table:
         """Return whether the export contains each sample, and why not, as computed by :func:`list_export_outcomes`."""
+        # `selection` limits how many clips are exported, and `where` is a SQL condition on them. The export stores its
+        # outcomes in one file per block of clips, all in the folder of block 0's file.
         has_selection = record.selection is not None or record.where is not None
         dependencies = [has_selection, _list_file_versions(fragment_path(export, 0).parent)]
         return self._load_or_compute(
@@ -115,7 +124,10 @@ class ReviewOverview:
 
     @cached_property
     def _base(self) -> str:
-        """The checksum of the dataset's record without its list of shards."""
+        """The checksum of the dataset's record without its list of shards.
+
+        The rest still has the sha256 of every file of the ledger, so this changes when clips are added or removed.
+        """
         return self.table.record.model_copy(update={"shards": ()}).checksum
 
     def _load_or_compute(self, name: str, dependencies: object, compute: Callable[[], pa.Table]) -> pa.Table:
@@ -130,6 +142,9 @@ class ReviewOverview:
         table, metadata = read_memo(self._dataset, name)
         if metadata.get("stamp") != cache_key:
             table = compute()
+
+            # Test `is_large` again, because `compute` may have called `read_samples`, which clears it if the count is
+            # wrong.
             if self._stores and self.is_large:
                 with suppress(OSError):
                     write_memo(self._dataset, name, table, {"stamp": cache_key})
@@ -144,6 +159,7 @@ def update_overview(dataset: Path) -> None:
     """
     if MIN_CACHED_SAMPLES <= (num_samples := _count_samples(DatasetRecord.load(dataset))) <= MAX_REVIEWED_SAMPLES:
         try:
+            # The arguments are the command's name, and the portion of the dataset that is locked.
             with lease_for_writing(dataset, "build", "build"):
                 store = partial(_update_table, dataset.absolute())
                 list(
