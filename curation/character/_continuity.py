@@ -18,7 +18,7 @@ from faceloom.landmarks.record import LandmarkRecord
 
 
 class ContinuityConfig(Section):
-    """What one face cannot do between two analysed frames."""
+    """The thresholds above which a jump of the face between two analysed frames counts as a cut."""
 
     max_turn_deg: float = 25.0
     """Largest turn of the head between two analysed frames, in degrees. At 12 fps, 25 degrees are 300 per second; the fastest

@@ -187,7 +187,7 @@ def write_batches(batches: Iterable[pa.RecordBatch], path: AnyPath) -> int:
     The batches are streamed. Only their ids and source keys stay in memory.
 
     Raises:
-        UserError: If there are no rows, or if two have the same id.
+        UserError: If there are no batches, or if two rows have the same id.
     """
     path = location(path)
     identities: list[pa.RecordBatch] = []

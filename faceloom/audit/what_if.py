@@ -238,7 +238,7 @@ def _iter_ledger_batches(clip_table: ClipTable, old_config: CurationConfig, *ext
 
 @dataclass(frozen=True)
 class _WhatIfBatch:
-    """Those fields of a :class:`WhatIf` that can be computed from one batch of rows alone."""
+    """The fields of a :class:`WhatIf` that can be computed from one batch of rows alone."""
 
     before: Decisions
     now: Decisions

@@ -257,7 +257,7 @@ class Engine(Generic[ItemT, ResultT]):
             yield number, items
 
     def _check_nodes(self) -> set[str]:
-        """Run the node checks that are due, and return the ids of the nodes that may not work.
+        """Run the node checks that are due, and return the ids of the nodes that are barred or have not passed yet.
 
         Idle workers on barred nodes are killed. If a bar was lifted, workers that are still starting are restarted.
         """

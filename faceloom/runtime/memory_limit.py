@@ -35,7 +35,7 @@ def limit_memory(mib: int) -> None:
     """Raise :class:`MemoryLimitError` in the main thread whenever :func:`resident_mib` is above ``mib``.
 
     Call this from the main thread. If native code does not return to the interpreter, or a library swallows the error, the
-    process is killed after five seconds.
+    process is killed after five seconds. A Python thread does that, so it waits for native code to release the GIL.
     """
 
     def handle(_number: int, _frame: FrameType | None) -> None:

@@ -416,7 +416,10 @@ def _read_index_file(path: Path) -> pa.Table:
 
 
 def _read_volume_file(path: Path, columns: Sequence[str] | None) -> pa.Table | None:
-    """Read ``columns`` of a volume's file, or all if None. Return None if it is missing or damaged, and warn of damage."""
+    """Read ``columns`` of a volume's file, or all if None.
+
+    Return None if the file is missing, not permitted or damaged, and warn of damage.
+    """
     try:
         table = read_columns(path, columns)
         _parse_header(table)

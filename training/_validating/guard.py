@@ -41,6 +41,7 @@ class ValidationGuard:
         this.
 
         An error inside a sharded model is raised nevertheless, because the other ranks cannot be reached there.
+        With ``strict``, every error is raised.
 
         Args:
             part: What the warning calls this part of the validation.
@@ -69,6 +70,8 @@ class ValidationGuard:
 
     def sync_failures(self, fault: str | None = None) -> None:
         """Wait for all ranks, and leave the action of :meth:`attempt` with a warning if any of them has failed.
+
+        With ``strict``, this does nothing.
 
         Args:
             fault: This rank's error message, if it has failed.

@@ -11,8 +11,9 @@ A run knows its ``first`` segment (with that segment's ``period`` and its durati
 ``stop_s`` according to the playlist, and its ``joints``, the byte offsets at which its segments begin. Its ``clock_s``
 is the stated start time of raw audio segments, which have no timestamps of their own, and is otherwise 0.
 
-The joined file is a NUT container, whose tags record the gaps and a checksum of the segments. ``_PRIMING_TICKS`` (50
-ms) is the allowance for the priming samples that audio encoders put in front of a recording.
+A single run without separate audio is copied as it is. Any other joined file is a NUT container, whose tags record the
+gaps and a checksum of the segments. ``_PRIMING_TICKS`` (50 ms) is the allowance for the priming samples
+that audio encoders put in front of a recording.
 """
 
 import heapq

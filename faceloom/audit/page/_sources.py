@@ -67,7 +67,8 @@ def read_in_subprocesses(
     """Yield ``read(item)`` for each item in order, or a message if its process crashed or timed out.
 
     Args:
-        read: The function to run. It must not return None, which stands for a failed process.
+        read: The function to run. It must be picklable, and must neither raise nor return None, which stands for a
+            failed process.
         deadline_s: The time limit for each item.
         initialise: Called once in each process before it first runs ``read``.
         readers: The processes to use. By default, new ones are started, up to one per core.

@@ -104,8 +104,8 @@ class Captioned:
 def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, readings: SidecarReadCache) -> Captioned:
     """Add, change and remove the captions of a complete dataset so that they match the sidecar files.
 
-    A caption from elsewhere stays, unless the build generated it. So does the caption of a source that is no longer
-    listed, or whose file cannot be read at present.
+    Captions from ``faceloom captions`` and from a clip's labels outrank the file, which outranks a generated caption. A
+    source keeps its caption if it is no longer listed, or if its file cannot be read at present.
 
     Args:
         files: The caption file of each listed source, in :data:`CAPTION_FILES_SCHEMA`.

@@ -1,6 +1,8 @@
 """The hooks through which a trainer's module supplies behaviour that the fields of ``Loader`` and ``Target`` cannot
 express.
 
+A ``Loader`` describes what a trainer's data loader does with bad rows, such as skipping them or stopping.
+
 A *target* is a third-party trainer with one of its models. A *bucket* is a combination of size and frame count by which
 a trainer groups its clips.
 """

@@ -463,7 +463,7 @@ def _compute_shared_fractions(
     """Return the fractions of clip ``a`` and of clip ``b`` that the other also shows, counting only looks with a face.
 
     Args:
-        offset: The number of looks by which clip ``b`` is later.
+        offset: Look ``t`` of clip ``a`` shows the same moment as look ``t + offset`` of clip ``b``.
     """
     hashes_a, hashes_b = (signatures.faces[slice(*signatures.starts[clip : clip + 2])] for clip in (a, b))
     looks = np.arange(len(hashes_a))

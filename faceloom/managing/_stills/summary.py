@@ -16,7 +16,7 @@ _MAX_LISTED_RULES = 4
 
 
 def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], num_people: int) -> Iterator[str]:
-    """Yield the summary lines: how many stills there are, who has too few, and what was rejected or unreadable.
+    """Yield the summary lines: how many stills there are, how many people have too few, and what failed.
 
     Args:
         table: The contents of ``stills.parquet``, with one row per attempt. ``time_s`` is None for a photo, and

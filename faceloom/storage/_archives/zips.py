@@ -114,8 +114,10 @@ def skip_header(cursor: ArchiveCursor) -> None:
 def decompress_member(cursor: ArchiveCursor, entry: ArchiveEntry) -> Iterator[bytes]:
     """Yield the content of the compressed member whose data begins at the cursor, in chunks.
 
+    Its size and checksum are not verified, so truncated data just ends early.
+
     Raises:
-        FormatError: If the data is damaged, or would need too much memory.
+        FormatError: If the decoder rejects the data, or would need too much memory.
     """
     stop = cursor.position + entry.packed
     decoder = _make_decoder(cursor, entry)
