@@ -9,8 +9,8 @@ Most sections are defined next to the code that they configure. This module comb
 - A dataset's *record* (``dataset.json``) stores its configuration as a nested mapping, called ``tree`` here. A resumed
   run must use the same settings, even if a newer release has other defaults.
 - A *build* (``faceloom build``) is a run that starts from the packaged config ``build``, called the *recipe* here.
-- A field with ``exclude_if`` is left out of the record while it has its default, so that adding a setting does not
-  change the record of a dataset that does not use it.
+- A field with ``exclude_if`` is left out of the record while it has the value that matches earlier releases (usually
+  its default), so that adding a setting does not change the record of a dataset that does not use it.
 - A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
 """
 

@@ -164,7 +164,8 @@ def _choose_crop_around(
             otherwise be enlarged too much.
     """
     # This is the smallest height within the limit on enlargement. The epsilon keeps a rounding error from pushing an
-    # exact multiple of 4 up to the next. With ``tallest``, the height is a hard minimum, even if that needs bars.
+    # exact multiple of 4 up to the next. With ``tallest``, the crop gets this height even if that needs bars, as far as
+    # ``tallest`` and the content's height allow.
     min_upscale_height = HEIGHT / config.max_upscale - 1e-6
     min_padded_height = 0.0 if tallest is None else 4 * ceil(min_upscale_height / 4)
     tallest = np.inf if tallest is None else tallest

@@ -22,9 +22,9 @@ class SubjectCrop:
         subject: The face that the crop must show.
         around: What the crop should leave out.
         in_crop: Measure the face's size and position within the crop. It is False for a plain crop, which has no export
-            size and for which other people were not searched. The only such statistic is then ``outside_share``, the
-            fraction of frames in which the face is partly outside the usable part of the source frame. That must stay
-            so, because a change would alter which clips are kept in datasets that have already been begun.
+            size and whose neighbours are not known. ``outside_share`` is then the fraction of frames in which the face
+            is partly outside the usable part of the source frame, instead of the crop. That must stay so, because a
+            change would alter which clips are kept in datasets that have already been begun.
         composed: Also measure the crop's composition, so that the filters judge it.
     """
 

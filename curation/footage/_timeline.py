@@ -154,8 +154,8 @@ def find_recordings(packets: Iterable["av.Packet[Any]"], video_index: int) -> di
         # Frames can be reordered across a pause, but not across the boundary between two recordings.
         is_reordered = after.start <= before.stop
 
-        # A forward jump stays within the recording if it is a short loss of the signal, if frames are reordered across
-        # it, or if the audio plays on. A backward jump always begins a new recording.
+        # A forward jump stays within the recording if it is a short loss of the signal (in the first recording only),
+        # if frames are reordered across it, or if the audio plays on. A backward jump always begins a new recording.
         if after.jump > 0 and (
             is_signal_loss or is_reordered or any(track.fills_gap(before, after) for track in tracks.values())
         ):

@@ -198,7 +198,7 @@ def _decode_audio_frames(
     """
     track.codec_context.thread_count = 1
     # The clock of a broadcast wraps around every 26.5 hours. If it does so in the first minute, FFmpeg's timestamps
-    # start below 0. Such a broadcast, and a joined one, is read without seeking.
+    # start below 0. Such a broadcast is read without seeking if ``from_s`` is negative too, and a joined one always is.
     starts_before_zero = from_s < 0 and (track.start_time or 0) < 0
     try:
         if track.time_base and not ((joined or starts_before_zero) and _is_broadcast(container)):

@@ -266,8 +266,9 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
         raise UserError(f"{path} does not exist; give --table a list of clips")
     local_path = _download_if_remote(path)
 
-    # The known names only serve to find the header row, and ``path`` is the one required column. With ``by_heading``,
-    # the cells keep their headings, and ``table.others`` lists all of them except those of columns of row numbers.
+    # The known names only serve to find the header row of a text table, which must have the column ``path``. With
+    # ``by_heading``, the cells keep their headings, and ``table.others`` lists all of them except those of columns of
+    # row numbers.
     try:
         table = Table(local_path, header_names(explicit_meanings), ["path"], "--table", by_heading=True)
     except NoHeader as error:
