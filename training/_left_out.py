@@ -103,8 +103,8 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
         for record in map(DatasetRecord.load, job.data if initial_lists else ()):
             initial_checksum = find_earlier(record, initial_lists) or record.checksum
 
-            # `grown_from` maps each earlier checksum to the number of blocks that the dataset had then. Only these
-            # blocks are compared, because the run reads no others.
+            # `grown_from` maps earlier checksums to the number of blocks that the dataset had then. Only these blocks
+            # are compared, because the run reads no others.
             num_initial_blocks = record.grown_from.get(initial_checksum, record.manifest.blocks)
             newly_left_out = _collect_clip_ids(
                 current_lists.get(record.checksum, {}), num_initial_blocks

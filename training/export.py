@@ -181,7 +181,8 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
 
     if config.lora.rank:
         # Merge an adapter only into the very weights on which it was trained. Also record whether these are the
-        # release's, because such a model is animated with the smoothing of SkyReels-A1's code.
+        # release's, because such a model is animated with the smoothing of SkyReels-A1's code, unless it was trained in
+        # the landmark mode `first`.
         base_folder = find_base_model(config)
         check_base_model(base_folder, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
         record[_FROM_RELEASE_KEY] = is_based_on_release(base_folder)

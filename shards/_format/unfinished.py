@@ -44,7 +44,7 @@ class BuildJob(JobLease):
 
     The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
     being added, readers still see that version of the dataset, and need no warning. The value is None if there is no
-    such version, and :data:`_ANY_CHECKSUM` after the last steps.
+    such version or the last steps have begun, and :data:`_ANY_CHECKSUM` after them.
 
     The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
     :meth:`_inherit` if it finds the file of an unfinished job.

@@ -50,7 +50,8 @@ def resolve_loss_weight(job: Job) -> WeightConfig:
 
     A resumed run that began with the variant ``norm`` keeps it, if ``face`` comes only from a packaged configuration.
     Otherwise a changed default would count as a changed setting, and the run could not resume. The variants differ in
-    how optical flow weights the loss: ``norm`` uses the whole frame, and ``face`` only the face.
+    how optical flow weights the loss: ``norm`` uses the whole frame, and ``face`` only the face, by default with
+    larger weights.
     """
     # `model_fields_set` has only the settings that the user has set, and not those from a packaged configuration.
     weight = job.config.weight

@@ -69,7 +69,7 @@ def resolve_run_split(job: Job) -> RunSplit | None:
         else (parent_record[LEFT_OUT_KEY]["data"], parent_record[LEFT_OUT_KEY]["held_out"])
     )
 
-    # Earlier splits beside the run's folder are searched for the sides that people had. Nothing is written there.
+    # Earlier repacks beside the run's folder are searched for the sides that people had. Nothing is written there.
     new_split = split_in_place(
         job.data[dataset_index or 0], job.data, job.out.parent if job.rehearsal else job.out, fraction, parent_skipped
     )

@@ -429,7 +429,8 @@ def _check_flow_and_tokens(root: Path, dataset_record: DatasetRecord, wanted_enc
     )
     encoder = dataset_record.config.get("face", {}).get("encoder")
 
-    # An added layer of tokens always comes from SigLIP. It is ignored if the dataset's own tokens are the wanted ones.
+    # An added layer of tokens always comes from SigLIP. It need not be checked if the dataset's own kind is the wanted
+    # one.
     if encoder != wanted_encoder and has_layer(TOKENS_LAYER):
         encoder = "siglip"
     command = f"faceloom add {quote_path(root)} {FLOW_LAYER}" if is_flow_missing else f"faceloom add {quote_path(root)}"

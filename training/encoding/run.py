@@ -1,7 +1,7 @@
 """Run ``faceloom encode`` on Ray: a pool of workers encodes the samples, and their latents are added to the dataset.
 
 The latents form a *layer*, a group of sample fields with its own tars. It is written in *blocks* of consecutive clips.
-:class:`LayerRunner` locks the dataset and writes the blocks, so this module only supplies the workers. The *engine* is
+:class:`LayerRunner` locks the layer and writes the blocks, so this module only supplies the workers. The *engine* is
 the scheduler that hands them the samples.
 """
 
@@ -25,7 +25,7 @@ class EncodeRunner(LayerRunner[EncodePlan]):
     """The runner that carries out an :class:`EncodePlan`."""
 
     _command = "encode"
-    """The name of the command, for the dataset's lock, the log and the metrics."""
+    """The name of the command, for the layer's lock, the log and the metrics."""
     _remedies = _REMEDIES
 
     def _engine(self) -> Engine[BaseSample, Encoded]:
