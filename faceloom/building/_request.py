@@ -229,8 +229,8 @@ class BuildRequest:
         if config.export.seconds:  # The window (the analysed frames) of a short clip is longer than the clip.
             max_duration_s = min(max_duration_s, config.export.seconds - 0.5 / target.fps)
 
-        # Requested lengths need only fit into a window. The default length also stays within the clips that the dataset
-        # was curated for.
+        # Requested lengths need only fit into a window, or into ``window.longer_s``. The default length also stays
+        # within the clips that the dataset was curated for.
         requested_frames = self.frames or (export_record and export_record.lengths) or None
         frames = _resolve_export_lengths(
             self.target,
@@ -263,7 +263,7 @@ class BuildRequest:
                 f"{self.export} holds an export {saved_options}; move it away, or choose another --out"
             )
 
-        # Each limit must allow at least one clip of the longest length.
+        # Each time limit must allow at least one clip of the longest length.
         if selection := export_record.selection if export_record else self.selection:
             selection.check_fits_one_sample(target.written(frames[-1]) / target.fps)
         if self.voice_references:

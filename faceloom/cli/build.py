@@ -313,7 +313,7 @@ def build(
     if as_json:
         print_json(answer)
 
-    # The summary has an error if the build made no sample, or missed `--min-yield` or `--max-failed`. It is raised
-    # last, so that the JSON is printed in these cases too.
+    # The summary has an error if the build has no sample because its clips failed, or if it missed `--min-yield` or
+    # `--max-failed`. It is raised last, so that the JSON is printed in these cases too.
     if error := answer.get("error"):
         raise CheckFailed(error)

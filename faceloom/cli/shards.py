@@ -131,8 +131,8 @@ def shards_composition(
     table = SampleTable(dataset, record)
 
     # The traits are each kept sample's duration and categories, and the masks below have one entry per such sample. The
-    # scope `not_dropped` leaves out the samples that reviewers have dropped, or that were replaced by curating their
-    # clip again or by removing it from its list.
+    # scope `not_dropped` leaves out the samples that reviewers have dropped, their worse copies, and the samples that
+    # were replaced by curating their clip again or by removing it from its list.
     traits = read_traits(dataset, record)
     is_dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
     is_shown = is_allowed = mask_matching_samples(table, traits, where) & ~is_dropped

@@ -1,10 +1,10 @@
 """Format the line of a build's summary that says where its prompts came from.
 
 The column ``caption_from`` has the *source* of each caption, meaning who wrote it, and is null for a sample without
-one. Sources with the prefix ``build:`` are the build's own. ``label`` is the user's list of clips, and ``table`` and
-the plain ``measured`` come from ``faceloom captions``. Any other source is shown by its name, which is usually that of
-a model. A suffix marks the samples on which the captioning model has failed. The *trigger* is a word in every prompt
-that stands for the trained person.
+one. Sources with the prefix ``build:`` are the build's own. ``label`` is the user's list of clips, ``file`` is a text
+file beside the video, and ``table`` and the plain ``measured`` come from ``faceloom captions``. Any other source is
+shown by its name, which is usually that of a model. A suffix marks the samples on which the captioning model has
+failed. The *trigger* is a word in every prompt that stands for the trained person.
 """
 
 from collections import Counter

@@ -70,8 +70,9 @@ def count_yield(
     # tars differ from what training gets.
     tar_notes = record_contents(table, exported=request.target is not None)
 
-    # ``barred`` lists the stored samples that reviewers have dropped, or that were replaced because their clip was
-    # processed again. Only the replaced ones are described here; ``describe_drops`` covers the dropped ones.
+    # ``barred`` lists the stored samples that reviewers have dropped, their worse copies, and the samples that were
+    # replaced because their clip was processed again or is no longer listed. Only the replaced ones are described here;
+    # ``describe_drops`` covers the dropped ones.
     replaced_rows = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
     replaced_notes = (
         [f"note: exports and training leave out {describe_barred(replaced_rows)}"] if len(replaced_rows) else []

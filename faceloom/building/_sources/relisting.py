@@ -7,10 +7,11 @@ Users also pass lists of only new rows, which must not remove the earlier ones. 
 ``sources.parquet`` which list had all its clips, and only that list *owns* them and can take them out. A file that
 shares no row with its last version counts as another list.
 
-In ``sources.parquet``, ``source`` is the hash of a source's name, and ``list`` the hash of the owning list's path, or
-null if no owner was recorded. ``missing`` marks a file that is gone, and ``path`` is null unless the file has moved. A
-clip's *labels* are its licence, the name of its person, and the user's further columns. ``--restore`` makes the samples
-of a video count again after its file was overwritten. A *takedown* removes footage for good.
+In ``sources.parquet``, ``source`` is the hash of a source's name, and ``list`` the hash of the owning list's path. It
+is 0 if no list owns the source, and null if no owner was recorded. ``missing`` marks a file that is gone, and ``path``
+is null unless the file has moved. A clip's *labels* are its licence, the name of its person, and the user's further
+columns. ``--restore`` makes the samples of a video count again after its file was overwritten. A *takedown* removes
+footage for good.
 """
 
 from collections.abc import Iterator
