@@ -388,7 +388,7 @@ def prepare(
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
 
-    # Taking references from any part needs the dataset's table of people, which says who is in each sample.
+    # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.
     records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
     record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
     record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})

@@ -167,7 +167,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         # Hand the captions that the user had edited on to the clips that a reviewer's cut has put in their place.
         restore_recut_texts(plan.dataset, plan.out, plan.target)
 
-        # An export that was begun without skeletons has one black video in place of every pose video.
+        # If the export was begun without skeletons and the model requires pose videos, one black video stands in for
+        # all of them.
         if plan.target.black:
             write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
         if plan.record._gets_stills:

@@ -49,8 +49,9 @@ def number(text: str, *, comma_is_decimal: bool) -> float:
     """
     normalised_text = ungroup(unicodedata.normalize("NFKC", text))
 
-    # Decide what the separators mean. Two kinds of separator, or a repeated one, mark thousands. A single comma before
-    # three digits is ambiguous, unless the number begins with 0. Any other single comma is a decimal comma.
+    # Decide what the separators mean. Two kinds of separator, or a repeated one, mark thousands. A single comma as in
+    # 1,500 is ambiguous, unless `comma_is_decimal` is set or the number begins with 0. Any other single comma is a
+    # decimal comma.
     grouped_match = _GROUPED.fullmatch(normalised_text)
     if grouped_match and (
         grouped_match[2] or normalised_text.count(grouped_match[1]) > 1

@@ -12,9 +12,9 @@ may come from such footage. A clip that is *set aside* is left out but keeps its
 
 The plan's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
 (``review``), or everything (``all``). The scope ``run`` is used by the *run*, which cuts the clips, between its rounds.
-The plan's ``parts`` are those that have a fragment, and ``lacking`` are those in which a clip must still be cut. A
-*reference* is an image or a voice of a clip's person, and to *mend* a clip is to give it new ones. A *still* is a
-single training image.
+The plan's ``parts`` are those that have a fragment and are not stale, and ``lacking`` are those in which a clip must
+still be cut or mended. A *reference* is an image or a voice of a clip's person, and to *mend* a clip is to give it new
+ones. A *still* is a single training image.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -146,7 +146,7 @@ class _UpdateWriter:
             recover_dirty_files(out, target)
             roll_back_interrupted_prompts(out, target)
 
-        # No run follows the scopes "takedowns" and "review", so they write the lists of an incomplete export
+        # A run need not follow the scopes "takedowns" and "review", so they write the lists of an incomplete export
         # themselves.
         if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
             self._begin_change()

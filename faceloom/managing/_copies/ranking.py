@@ -5,7 +5,7 @@ sources that are nearly equal in the earlier ones. A *track* is one face, tracke
 
 Of a track, ``face_px`` is the height of the face (0 if unknown), ``pictures_per_s`` the frame rate without repeated
 frames, and ``looks`` the duration, in steps of a fixed length. Its *clarity*, ``clear_px``, is the detail that the
-picture really has, in pixels, discounted for compression. It is None if that was not measured.
+face really has, in pixels, discounted for compression. It is None if that was not measured.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

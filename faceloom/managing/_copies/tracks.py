@@ -86,7 +86,7 @@ class SignatureTrack:
     sharpness: float
     clear_px: float | None = None
     """The mean of the samples' ``picture_clear_px``, or None if that was not measured. It is the detail that the
-    picture really has, in pixels, discounted for compression.
+    face really has, in pixels, discounted for compression.
     """
 
 

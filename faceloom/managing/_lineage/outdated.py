@@ -34,7 +34,7 @@ def describe_outdated(root: Path) -> str | None:
     except UNREADABLE as error:
         return f"note: the repack {root} may be outdated: {error}"
 
-    # The build is the only original that is not itself a repack.
+    # ``repacked`` is False for the build, and also for a copy of it that ``apply`` has made.
     if all(original.repacked for original in originals.values()):
         return (
             f"note: the build of {root} was not found, so this repack may be outdated, and takedowns may miss this run"

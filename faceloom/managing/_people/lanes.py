@@ -61,7 +61,8 @@ LANES_SCHEMA = pa.schema(
 )
 """The row of a lane. ``person_id`` is null unless the user's list of clips names this very face. ``aside`` marks a
 poster or a mirror image. ``track`` is the id that the lane's samples share, or null if it has none. ``frames`` is the
-number of frames that were embedded, and ``best_s`` and ``best_box`` are the time and the face box of the best one.
+number of embedded frames that show the lane's usual face, and ``best_s`` and ``best_box`` are the time and the face box
+of the best one.
 """
 REPLACED_IN_COLUMN = "replaced_in"
 """A further column that exists if any row was replaced. It has the number of the revision (a run that processed clips

@@ -265,8 +265,8 @@ class StillChecker:
             *(overlay.box for overlay in overlays.sure),
         ]
         if self._search is not None and overlays.doubtful:
-            # The search works on a downscaled batch of frames, so pass the image twice, and scale the lines of the
-            # second back up.
+            # Pass the image twice, because the search shrinks the first frame of a batch further than the second. Scale
+            # the lines of the second back up to the source's pixels.
             ((_, scale, views),) = self._search.iter_frame_batches([picture] * 2, [[face, *candidate.others]] * 2)
             text_lines = (scale_box(bound_line(line), scale) for line in self._search.find_lines(views)[1])
             sure_boxes += [

@@ -83,7 +83,8 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         lease = lease_for_writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
         self._name, self._folder = _find_model(model)
-        # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is enough.
+        # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is
+        # enough.
         self._watch._needs = [NodeRequirement.from_path("folder", root)]
         self._prompt = prompt
         self._actor_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
