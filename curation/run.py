@@ -162,7 +162,7 @@ class Runner:
             from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 
             _remove_unfinished_blocks(plan.out)
-        # This run adds to a complete dataset, so its record (the dataset's description) goes into a separate file. The
+        # If this run adds to a complete dataset, its record (the dataset's description) goes into a separate file. The
         # old record stays in force, and may list blocks that are written again. Delete the cached tables of those.
         if plan.record_name != RECORD_NAME:
             remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)

@@ -125,9 +125,10 @@ def _find_turns(
     for reach_s, min_similarity in _TURN_TESTS:
         reach = round(reach_s * fps)
 
-        # A turn lies on a frame (gap 0) or between two (gap 1). For all positions at once, compare the frame ``step``
-        # after the turn with the one ``step`` before it. Steps start beyond the interval over which motion is measured,
-        # and are about 1/15 s apart.
+        # A descriptor describes the change from the previous frame. So ``gap`` is 0 if the last image is shown twice at
+        # the turn, and 1 if it is shown once. For all positions at once, compare the frame ``step`` after the turn with
+        # the one ``step`` before it. Steps start at the interval over which motion is measured, and are about 1/15 s
+        # apart.
         for gap in (0, 1) if (num_positions := len(forward) - 2 * reach) > 0 else ():
             steps = range(round(_MOTION_STEP_S * fps), reach, max(1, round(fps / 15)))
             similarities = [

@@ -1,6 +1,6 @@
 """The table of a dataset's samples, which the review page shows as clips.
 
-The other parts of the review identify a sample by its row number in this table. It has fewer rows than the dataset
+The other parts of the review identify a sample by its row number in this table. It may have fewer rows than the dataset
 stores: a sample is omitted if it was *replaced* (its footage was processed again) or *taken down* (removed on request).
 """
 

@@ -221,7 +221,8 @@ def _explain_rejected_photo(photo: StillRow, faces: Sequence[StillRow], attempts
         faces: The lanes in the photo, with the chosen ones first.
         attempts: The rows of ``stills.parquet`` for those lanes that were tried.
     """
-    # The ledger gives a photo that shows a face the rule ``photo``. Any other entry is itself the reason.
+    # The ledger gives a photo that shows a face the rule ``photo``, unless it is a duplicate. Any other entry is itself
+    # the reason.
     if photo["rule"] != PHOTO_RULE:
         return str(photo.get("message") or label_outcome(photo["outcome"], photo["rule"])).removeprefix(
             f"{photo['path']} "

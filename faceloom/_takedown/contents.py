@@ -111,8 +111,8 @@ def find_aliased_rows(rows: pa.Table, taken_down: KeptOut) -> pa.Table:
     """Return the rows whose video has had a part taken down under another name. Nothing says which of them show that
     part.
     """
-    # A ``partial`` key marks a video of which a part was removed. ``is_alias`` is true if the keys do not know that
-    # video under the row's name.
+    # A ``partial`` key marks a video of which a part was removed. For such a video, ``is_alias`` is true if the keys do
+    # not know it under the row's name, unless that source is itself barred.
     checksums = rows["file_checksum"].unique().drop_null()
     rows = rows.filter(pc.is_in(rows["file_checksum"], checksums.filter(taken_down.among("partial", checksums))))
     alias_flags = map(

@@ -50,7 +50,7 @@ def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
 
     Args:
         survey: The state of the dataset's files. Its ``committed`` blocks have a fragment. The ``unchanged`` ones among
-            them are trusted, because the time at which their fragment changed shows that nobody has restored it.
+            them are trusted, because their fragment is no newer than the record, or a run has added them since.
     """
     root = survey.root
     remedy = f"see what is damaged: faceloom verify {quote_path(survey.root)}"

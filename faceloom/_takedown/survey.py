@@ -103,7 +103,8 @@ class TakedownSurvey:
         The set is empty for a folder about which nothing is known.
         """
         # ``shards repack`` and ``faceloom apply`` (which sets ``redecided_from``) copy the signatures (fingerprints of
-        # the clips) under the part numbers of the original dataset, so they need not match this dataset's fragments.
+        # the clips) file by file from the original dataset, so their part numbers need not match this dataset's
+        # fragments.
         is_copied = self.record.repacked or "redecided_from" in self.record.config
         if folder == _TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
             return self._find_parts_written_in_order(_read_part_times(self.root / folder))
