@@ -254,7 +254,7 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
         remedies = dict(_REMEDIES)
 
         # ``loss.error`` names how the last worker was lost, and ``loss.told`` is its message. An out-of-memory message
-        # ends with the settings that need less memory, which become the advice.
+        # ends with its own advice, such as settings that need less memory.
         if loss.error == OutOfMemoryError.__name__:
             remedies[loss.error] = OutOfMemoryError(loss.told).remedy
         return self._make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))

@@ -86,8 +86,9 @@ def analyse_photo(
     )
     (faces,) = store.get(CENSUS_TABLE, [PHOTO_RULE, model_keys, settings], scan).faces
 
-    # Store the photo as a part with one frame, as for a video. Its nominal duration is not 0, because an empty time
-    # span would match nothing. ``PHOTO_RULE``, the word "photo", takes the place of the frame times in both keys.
+    # Store the photo as a part with one frame, as for a video. The frame rate makes that frame last
+    # ``PHOTO_DURATION_S``, which is not 0, because an empty time span would match nothing. ``PHOTO_RULE``, the word
+    # "photo", takes the place of the frame times in both keys.
     part = SourceSegment(
         probed,
         Sampling(np.zeros(1, np.int64), probed.pts_s, 1 / PHOTO_DURATION_S, 0.0),

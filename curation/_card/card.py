@@ -333,8 +333,8 @@ def _count_outcomes(
     rule_counts: Counter[tuple[str, str]] = Counter()
     seen_clip_ids: set[str] = set()
 
-    # The added column ``saved`` marks a clip's own row if a further window of the clip is kept, and ``further`` marks
-    # the row of any further window.
+    # The added column ``saved`` marks a clip's own row if a further window of the clip has a track and is kept, except
+    # in a repacked dataset. ``further`` marks the row of any further window.
     for table in ledger:
         table = table.append_column(
             "saved", pa.repeat(False, len(table)) if record.repacked else _find_clips_with_kept_windows(table)

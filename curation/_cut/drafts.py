@@ -342,7 +342,8 @@ def _assemble_draft(
         if boxes:
             meta[f"{kind}_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
 
-    # This is the source's rate of distinct frames, without repeated ones. It is infinite if it was not measured.
+    # This is the source's rate of distinct frames, without repeated ones. It is infinite if it is unknown, or if
+    # ``quality.judge_exports`` is off.
     if np.isfinite(full_window._pictures_per_s):
         meta["pictures_per_s"] = round(full_window._pictures_per_s, 3)
 

@@ -119,7 +119,7 @@ def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationCon
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
 
     # These are the things that the crop should leave out. ``large`` holds the heads of the neighbours that it must not
-    # show. A field is None if that kind of thing was not searched for.
+    # show. If a kind of thing was not searched for, its field is None, except that ``signs`` is then empty.
     surroundings = trial.around
     return Candidate(
         *trial.window,

@@ -6,9 +6,9 @@ lane's analysed frames that becomes a sample. The automatically chosen windows a
 replaces them.
 
 The analysis of a lane stops as soon as a rule (filter) fails. ``lane.ended`` is then that rule, ``lane.cause`` holds
-its statistics, and ``lane.followed``, the tracked face, may be None. A cut there must therefore have the face tracked
-first. A lane whose ``number`` is None is a time span in which no person is known. ``lane.face`` and ``cut.crop`` are
-boxes ``(x0, y0, x1, y1)`` in fractions of the frame.
+those of its statistics that ``lane.statistics`` lacks, and ``lane.followed``, the tracked face, may be None. A cut
+there must therefore have the face tracked first. A lane whose ``number`` is None is a time span in which no person is
+known. ``lane.face`` and ``cut.crop`` are boxes ``(x0, y0, x1, y1)`` in fractions of the frame.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -83,8 +83,9 @@ def frame_subject(
         crop_seed: Seeds the random choices in the crop of a training sample.
         export: Used in place of ``config.export``, so that the caller can restrict the sizes.
     """
-    # The rules measure the face's position within the crop, except for the default crop, where they measure it within
-    # the source frame. With automatic framing, they also judge the composition (the last argument of ``SubjectCrop``).
+    # The rules measure the face's position within the crop and, with automatic framing, also judge the composition (the
+    # last argument of ``SubjectCrop``). For the default crop, they measure the position within the source frame, and
+    # ignore the composition.
     in_crop = surroundings.large is not None or bool(export.sizes)
     crop = choose_subject_crop(crop_seed, subject, surroundings, export, config)
     framed = SubjectCrop(crop, subject, surroundings, in_crop, in_crop and export.framing == "auto")
