@@ -8,5 +8,6 @@ the record through ``backend.py``, and draw it with ``drawing.py``.
 if __name__ == "landmarks":  # The package was imported by its former name, without ``faceloom.``.
     from faceloom._compat.names import answer
 
-    # Install an import hook that gives ``landmarks.X`` the same module object as ``faceloom.landmarks.X``.
+    # Register this package with Faceloom's import hook, which then gives ``landmarks.X`` the same module object as
+    # ``faceloom.landmarks.X``.
     __path__ = answer(__name__, __file__)

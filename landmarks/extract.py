@@ -48,8 +48,9 @@ def extract(
     for frame_index, frame in enumerate(frames):
         height, width = frame.shape[:2]
 
-        # Try the cheapest search first: the face mesh at the last detection, then the detector around the last box, and
-        # then the whole frame. The first two return None if they lose the face.
+        # Try the cheapest search first: with ``_in_place``, the face mesh at the last detection; then the detector
+        # around the last box; and then the whole frame, unless ``_correct`` chooses. The first two return None if they
+        # lose the face.
         face = landmarker._track_without_detector(frame, face) if face and _in_place else None
         face = face or (landmarker.follow(frame, last_box) if last_box else None)
         face = _correct(frame_index, frame, face) if _correct else face or next(iter(faces_of(frame, landmarker)), None)

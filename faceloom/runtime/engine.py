@@ -24,8 +24,9 @@ disk there is *parked* until it is clear whether to retry it.
 Each :class:`Pool` holds its workers in one of these states: ``starting``, ``idle``, ``busy``, or *in doubt* after a
 broken connection (``unheard`` until Ray is asked whether the worker is alive, and ``doubted`` until it answers). Its
 ``living`` counts the idle and busy workers, ``size`` all of them, and ``target`` the desired number. When a call has
-ended, the engine hands the worker back with ``keep`` (it stays, unless the pool has too many), ``release`` (it stays,
-unless its result or its age calls for a new one) or ``replace`` (it is killed, and the job that is passed is retried).
+ended, the engine hands the worker back with ``keep`` (it stays, unless the pool has too many or must vacate its node),
+``release`` (it is kept, unless its result or the number of its jobs calls for a new one) or ``replace`` (it is killed,
+and the job that is passed is retried).
 
 A job's ``case`` is the record of its item within its block, and holds the results and payloads by part. A job is
 ``stale`` if its item was restarted meanwhile, which makes its result useless.

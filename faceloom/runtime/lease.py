@@ -234,8 +234,8 @@ class Lease:
             with exclusively(self.path) as is_locked:
                 self._renewed = clock()
 
-                # Only the takeover of an expired lease is a conditional write. It needs the file's ETag, which must be
-                # read before the content.
+                # Of the takeovers, only that of an expired lease is a conditional write (on S3). It needs the file's
+                # ETag, which must be read before the content.
                 version = (
                     _read_version(self.path) if watched_content and clock() - watch_began_at >= self._expiry_s else None
                 )

@@ -110,7 +110,7 @@ class Watch:
         if (progress := self._progress) is None:
             return {}
 
-        # `decided` counts the items that have an outcome. The unary plus drops outcomes whose count is not positive.
+        # `decided` counts the finished items. The unary plus drops outcomes whose count is not positive.
         return {"done": progress.decided, "total": progress.clips, "outcomes": dict(+progress.outcomes)}
 
     def spent(self, step_s: Mapping[str, float]) -> None:

@@ -216,8 +216,8 @@ class StorageRequest:
         if _is_throttled(error) or _lacks_credentials(error):
             return True
 
-        # A failed write or listing counts as an outage. A read may fail for one object alone, so ask for a made-up key
-        # beside it. A working storage answers "not found", which is no sign of an outage.
+        # A transient failure of a write or a listing counts as an outage. A read may fail for one object alone, so ask
+        # for a made-up key beside it. A working storage answers "not found", which is no sign of an outage.
         if is_transient(error):
             probe_key = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
             return self.name not in _READ_METHODS or (

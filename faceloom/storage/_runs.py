@@ -105,7 +105,7 @@ class DriverRun:
                 self._gave_up = str(timeout_error)
                 self.stopped.set()
 
-        # A run that was stopped without giving up has been interrupted by Ctrl-C, or has ended.
+        # A run that was stopped without giving up has been interrupted by Ctrl-C or SIGTERM, or has ended.
         if self.stopped.is_set():
             raise _GaveUp(self._gave_up) if self._gave_up else KeyboardInterrupt
 

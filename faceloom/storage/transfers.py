@@ -5,7 +5,8 @@ that still fails is repeated here from its beginning, in the same way for every 
 :class:`StorageConfig` says.
 
 A *run*, which is a long command with a driver process and its workers, also waits out *outages*, in which a whole
-object store fails. See :mod:`faceloom.storage._runs`. It waits only for a storage that has worked before.
+object store fails. See :mod:`faceloom.storage._runs`. It waits only for a storage that has worked before, or that
+throttles a worker.
 
 An error is *transient* if trying again may help, and *refused* if access is denied or there are no credentials. A
 *member* is a file inside a zip, tar or Parquet file. A *source* is an input video, and a *clip* is a time span of one.

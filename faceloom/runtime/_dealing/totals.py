@@ -14,7 +14,7 @@ from faceloom.runtime.progress import Progress
 def add_report_counts(total: Progress, previous_report: TurnReport | None, report: TurnReport) -> None:
     """Add to ``total`` what one node engine has counted since its previous report, or since its start if there is none."""
     # A report's progress is cumulative since the engine started, while `committed` lists only the blocks of one turn.
-    # `decided` counts the items that have an outcome.
+    # `decided` counts the finished items.
     old_progress = previous_report.progress if previous_report else Progress(0)
     new_progress = report.progress
     total.decided += new_progress.decided - old_progress.decided

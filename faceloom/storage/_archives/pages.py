@@ -177,7 +177,8 @@ class ParquetPageReader:
         size = 0
 
         # ``offset`` counts compressed bytes, and ``size`` the output. A tag's low two bits are its type, and the other
-        # six encode the length. A copy takes 2, 3 or 5 bytes with its tag, depending on the type.
+        # six encode the length (in type 1, only three do). A copy takes 2, 3 or 5 bytes with its tag, depending on
+        # the type.
         while size < SNAPPY_BLOCK_BYTES and offset < len(data):
             length, tag_type = divmod(data[offset], 4)
             if tag_type:  # A copy of earlier output. Type 0 is a literal.
