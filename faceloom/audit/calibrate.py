@@ -166,7 +166,7 @@ def calibrate(
         return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_NO_VARIATION_MESSAGE)
 
     # Without a quantile, propose limits from the reviews and from the noise. In a spot check, a reviewer marks randomly
-    # drawn samples, and those marks count as decisions to keep or drop.
+    # drawn samples and rejected moments, and those marks count as decisions to keep or drop.
     decisions = merge_spot_check_marks(read_decisions(dataset))
     is_kept = pc.equal(rows["outcome"], "kept").to_numpy()
     marks, missing_notes = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)

@@ -8,9 +8,9 @@ This module also selects the rejected footage that :mod:`faceloom.audit.rejected
 row of the *ledger* (the table of per-clip results), or a rejected *stretch*, which is a time span of a clip with one
 outcome.
 
-A *source key* is the name of a clip's video. The *flow mask* marks the cells of each latent frame that move more than
-that frame's mean, and the SkyReels-A1 paper weights the loss by it. A short sample is padded by repeating its last
-frame, and ``n_valid`` in its metadata counts the frames without that padding.
+A *source key* is the name of a clip's video. The *flow mask* holds the motion of the pixels that move more than their
+frame's mean, averaged onto the grid of the latents. The SkyReels-A1 paper weights the loss by it. A short sample is
+padded by repeating its last frame, and ``n_valid`` in its metadata counts the frames without that padding.
 """
 
 import sys

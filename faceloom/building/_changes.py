@@ -6,8 +6,8 @@ an *override* is one ``key=value`` argument of ``--set``. A *measure* is a plug-
 either comes with Faceloom or is the user's own code.
 
 A *former setting* (:data:`FORMER_SETTINGS`) is the value that a setting had in an earlier release. A build that was
-begun with it keeps it, and ``--reuse`` passes it on where another value would force work to be repeated. A *target* is
-the trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
+begun with it keeps it, and ``--reuse`` passes some of them on, so that the earlier work stays usable. A *target* is the
+trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
 """
 
 import json

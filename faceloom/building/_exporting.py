@@ -6,9 +6,10 @@ parts) of consecutive clips. A *recut* is a change that a reviewer made to where
 neighbouring samples, too. A *twin* is such a sample that the export still has under its old id.
 
 An export has a *record* with its options. The record's ``dataset`` is the *checksum* of the dataset as the export knows
-it. That checksum changes whenever the dataset does, for example when it grows or footage is taken down. Each block of
-the export has a table of *outcomes*, which says whether each clip was exported, was left out or failed. A *packed*
-export stores its clips in tars. A *paired* target learns from pairs of videos, which the file of ``--pairs`` lists.
+it. That checksum changes when the dataset grows or loses footage, but not when a caption or a drop is stored. Each
+block of the export has a table of *outcomes*, which says whether each clip was exported, was left out or failed. A
+*packed* export stores its clips in tars. A *paired* target learns from pairs of videos, which the file of ``--pairs``
+lists.
 """
 
 from collections import Counter

@@ -54,7 +54,7 @@ def pick_random_clips(dataset: Path, parts: Sequence[int], max_footage_s: float)
         pc.count(rows["duration_s"]).as_py() for rows in durations_by_part.values()
     )
     # Use enough points that no block is asked for more footage than it has, but so few that each gives at least a clip.
-    # With the factor 4, a point stands for at most a quarter of an average block.
+    # With the factor 4, a point stands for at most a quarter of an average block, unless that is less than a clip.
     num_points = math.ceil(
         min(max(_MIN_DRAW_POINTS, 4 * max_footage_s * len(parts) / total_s), max_footage_s / mean_clip_s)
     )

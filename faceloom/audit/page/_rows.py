@@ -86,8 +86,8 @@ class PageRowSampler:
         for name, column in columns.items():
             self._columns.setdefault(name, []).append(column)
 
-        # A statistic counts as needed if rules read it and no kept row lacks it. A row without one was not fully
-        # measured.
+        # A statistic counts as needed if rules read it and no kept row lacks it. A row that lacks any of these was not
+        # fully measured.
         if (is_kept := decisions.outcome == KEPT).any():
             self._needed_statistics.intersection_update(needed_statistics(statistics, is_kept, self._config))
 

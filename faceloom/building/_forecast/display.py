@@ -124,7 +124,7 @@ def _estimate_run_size(
     num_blocks: float = plan.blocks_left
 
     # ``clip_s`` is the mean duration of the files that were read, or 0 if there are none. Hypothetical footage has no
-    # stored durations, so all its files count as unread.
+    # stored durations, so all its files count as unread, unless their number is unknown.
     if hours:
         num_files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
         num_unread = num_files if footage.clip_s else 0

@@ -106,7 +106,7 @@ def count_whisper_operations(model: str, tokens: float) -> OperationCounts:
     """
     width, num_encoder_layers, num_decoder_layers = WHISPER_DIMENSIONS[model]
 
-    # The encoder runs once, and each decoder layer projects its output to keys and values once.
+    # The encoder runs once, and each decoder layer projects the encoder's output to keys and values once.
     fixed_flop = (
         num_encoder_layers * _count_layer_flop(_AUDIO_STEPS, width, 4 * width)
         + num_decoder_layers * 4 * _AUDIO_STEPS * width**2

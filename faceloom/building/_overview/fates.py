@@ -58,8 +58,8 @@ def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.
 
     is_exported = pc.equal(outcome, "exported").fill_null(False)
 
-    # The export did not refuse a sample that it contains, nor one whose message gives a reason for which every reader
-    # leaves it out: dropped, replaced, of a person who was not chosen, or a near-duplicate.
+    # The export did not refuse a sample that it contains, nor one whose message gives a reason for which training
+    # leaves it out too: dropped, replaced, of a person who was not chosen, or a near-duplicate.
     message_text = message.fill_null("")
     is_fit = reduce(pc.or_, (pc.starts_with(message_text, reason) for reason in LEFT_OUT_REASONS), is_exported)
     # A sample without an outcome was passed over by the selection if its block has been exported. Otherwise it has

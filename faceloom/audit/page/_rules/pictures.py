@@ -5,9 +5,10 @@ with one outcome. Kept stretches are shown from their stored samples, and reject
 videos. :mod:`faceloom.audit.page._rules.moments` chooses the frames, partly from the stored *analysis* of a clip's
 shots, faces and landmarks.
 
-A rule's ``scope`` is the step after which it is evaluated: ``probe`` reads only the file's metadata, and ``window``
-judges one range of frames that could become a sample. The *curve* ``WINDOWS`` means that a rule has no per-frame
-values. A *moment* is the one or two frames to show. If its ``shows`` is ``any`` or ``unknown``, the frame is arbitrary.
+A rule's ``scope`` is the step after which it is evaluated: ``probe`` checks the file itself, such as its length or
+damage, and ``window`` judges one range of frames that could become a sample. The *curve* ``WINDOWS`` means that a rule
+has no per-frame values. A *moment* is the one or two frames to show. If its ``shows`` is ``any`` or ``unknown``, the
+frame is arbitrary.
 """
 
 import base64
@@ -131,7 +132,7 @@ def add_rule_thumbnails(
             stretch.update(_make_sample_thumbnails(field_reader, finder, rule, near))
             continue
 
-        # A rule on the file's metadata has no frame to look for. Without a result, the empty times allow any frame of
+        # A rule on the file itself has no frame to look for. Without a result, the empty times allow any frame of
         # the stretch.
         located = finder.search_analysis(rule, stretch, near.row) if rule and rule.scope != "probe" else None
         located = located or LocatedMoment(guess_moment(rule, 0), (), (stretch["face"],))
