@@ -41,7 +41,13 @@ from faceloom.shards.schema import _TOKENS_FROM_KEY
 from faceloom.shards.video import decode_video
 from faceloom.weights.node_models import bring_to_node
 
-_HEAD = '''"""Measured costs and yields, as ``python -m bench.forecast`` prints them."""
+_HEAD = '''"""Measured costs and yields, as ``python -m bench.forecast`` prints them.
+
+They are the basis of the forecast of ``build --plan``. ``dataset`` is a build of the paper's dataset, and
+``for_trainer`` one that exports clips for another trainer. Fields that end in ``_s`` are CPU seconds per unit of work,
+and ``kept`` is the fraction of the footage that became samples. :mod:`faceloom.building._forecast.costs` states the
+unit of each field.
+"""
 
 from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
 '''
