@@ -60,7 +60,7 @@ def write(root, part, describe=None):
     blanks = (blank_sample(row.clip) for row in rows)
     samples = (each | made | FILES | {"meta.json": each["meta.json"] | made["meta.json"]} for each in blanks)
     encoded = [{name: encode_field(name, value) for name, value in each.items()} for each in samples]
-    settings = {"texts": {WORDS_COLUMN: ""}, "describe": describe}
+    settings = {"text_columns": {WORDS_COLUMN: ""}, "describe": describe}
     return writing.write_block._function(str(root), part, rows, encoded, "run", StorageConfig(), **settings)
 
 

@@ -131,7 +131,9 @@ def commit(made, root, share=None):
     decisions = [replace(made.decisions[0], _analysis=made.analysis), *made.decisions[1:]]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run.ray, "get", lambda value: value)
-        run.write_block._function(str(root), 0, decisions, made.samples, "run", CurationConfig().storage, share=share)
+        run.write_block._function(
+            str(root), 0, decisions, made.samples, "run", CurationConfig().storage, add_tokens=share
+        )
     record_of(1, fingerprints=made.fingerprints, shards=(read_layer_file(root, 0),)).save(root)
 
 
