@@ -73,7 +73,8 @@ class AnalysisStore:
     Args:
         source: Identifies the bytes of the clip's file. If it is None, caching is off and every result is computed.
         earlier: The tables that an earlier build stored for this clip.
-        footage: Whether the video is available. If not, a missing result raises :class:`NotAnalysed`.
+        footage: Whether the video is available. If not, a missing result raises :class:`NotAnalysed`, unless caching is
+            off.
 
     Attributes:
         compact: Whether results are rounded and compressed. It starts as in the earlier build, and may be changed only
@@ -115,7 +116,7 @@ class AnalysisStore:
             usable: Says whether a cached result may be used. If not, it is computed again.
 
         Raises:
-            NotAnalysed: If the result must be computed, but there is no footage.
+            NotAnalysed: If caching is on and the result must be computed, but there is no footage.
         """
         if self.source is None:
             return self.record_result(table, inputs, compute())
