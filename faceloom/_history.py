@@ -15,7 +15,7 @@ predicts the effect of other settings. A *packaged config* is a YAML file that s
 from dataclasses import dataclass
 from typing import Literal
 
-CURRENT_FIX_LEVEL = 1
+CURRENT_FIX_LEVEL = 2
 """The value of ``history.fixes`` for a new build.
 
 After a release, the first fix whose code checks this setting increments it. Further fixes share the new value.
