@@ -1,0 +1,94 @@
+"""Define when two rows mean the same *source* (a video or photo), and how a source is named to the user.
+
+A file's name does not identify it, because many corpora have a ``001.mp4``. A source's identity has three parts, which
+are columns of the *ledger* (the table of per-clip results):
+
+- ``dataset`` names the corpus that the source comes from. By default, this is the last folder of the footage's path.
+- ``source_key`` is its name within that corpus.
+- ``file_checksum`` identifies its bytes.
+
+One build never gives two sources the same dataset and key, so ``dataset/key`` is enough there. Two builds may, for
+example those of ``jan/videos`` and ``feb/videos``. Their clips then have equal ids too, since an id is a hash of names
+and times. Code that compares builds must therefore use :func:`identify_sources`, and never names or ids alone.
+"""
+
+from collections.abc import Iterable
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+NAME_COLUMNS = ("dataset", "source_key")
+"""The columns that identify a source within one build."""
+IDENTITY_COLUMNS = (*NAME_COLUMNS, "file_checksum")
+"""The columns that identify a source across builds."""
+
+
+def qualify_keys(rows: pa.Table, column: str = "source_key") -> pa.Array:
+    """Return ``dataset/key`` for each row, or null if it has no key.
+
+    Args:
+        column: The column with the keys. ``duplicate_of`` holds keys too.
+    """
+    return pc.binary_join_element_wise(_read_texts(rows, "dataset").fill_null(""), _read_texts(rows, column), "/")
+
+
+def identify_sources(rows: pa.Table) -> pa.Array:
+    """Return a text for each row that is equal for two rows exactly if they have the same source, even across builds.
+
+    A separate audio file is not part of the identity. Ledgers of early versions have no checksums, and nothing shows
+    that such a row differs from others of its name, so it counts as the first of them that has a checksum. For that
+    reason, pass the rows of all builds in one table.
+    """
+    names = qualify_keys(rows)
+    checksums = pc.list_element(pc.split_pattern(_read_texts(rows, "file_checksum"), "+"), 0)
+    if checksums.null_count:
+        is_known = checksums.is_valid()
+        namesake_checksums = checksums.filter(is_known).take(pc.index_in(names, names.filter(is_known)))
+        checksums = pc.coalesce(checksums, namesake_checksums)
+    return pc.binary_join_element_wise(names, checksums.fill_null(""), "\0")
+
+
+def format_sources(rows: pa.Table, among: pa.Table | None = None) -> pa.Array:
+    """Return the name to print for each row's source: its key, or ``dataset/key`` if another dataset has that key too.
+
+    Args:
+        among: Rows of all sources that a name could be mistaken for, which usually are those of the whole build. The
+            default is ``rows``.
+    """
+    keys = _read_texts(rows, "source_key")
+    sources = pa.concat_tables(_select_names(table) for table in (rows, among) if table is not None)
+    sources = sources.filter(pc.is_in(sources["source_key"], keys))
+    counts = sources.group_by("source_key").aggregate([("dataset", "count_distinct")])
+    ambiguous_keys = counts["source_key"].filter(pc.greater(counts["dataset_count_distinct"], 1))
+    return pc.if_else(pc.is_in(keys, ambiguous_keys), qualify_keys(rows), keys)
+
+
+def list_possible_keys(names: Iterable[str]) -> list[str]:
+    """Return every key that a source with one of the user's ``names`` may have, for lookups in an index of keys.
+
+    Both datasets and keys may contain slashes, so these are the names themselves and whatever follows each slash. Narrow
+    the rows that are found with :func:`match_source_name`.
+    """
+    return list(dict.fromkeys(name.split("/", count)[-1] for name in names for count in range(name.count("/") + 1)))
+
+
+def match_source_name(rows: pa.Table, name: str) -> pa.Array:
+    """Return a mask of the rows whose key is ``name`` or, if there are none, whose ``dataset/key`` is.
+
+    A bare key may match the sources of several datasets. A caller that needs one source should then refuse, and offer
+    the names from :func:`format_sources`.
+    """
+    has_key = pc.equal(_read_texts(rows, "source_key"), name).fill_null(False)
+    return has_key if has_key.true_count else pc.equal(qualify_keys(rows), name).fill_null(False)
+
+
+def _select_names(rows: pa.Table) -> pa.Table:
+    """Return the :data:`NAME_COLUMNS` of ``rows`` as strings."""
+    return pa.table({name: _read_texts(rows, name) for name in NAME_COLUMNS})
+
+
+def _read_texts(rows: pa.Table, column: str) -> pa.Array:
+    """Return a column as one array of strings, or nulls if the version that wrote the rows did not have it."""
+    if column not in rows.column_names:
+        return pa.nulls(len(rows), pa.string())
+    return rows[column].cast(pa.string()).combine_chunks()
