@@ -22,6 +22,8 @@ NAME_COLUMNS = ("dataset", "source_key")
 IDENTITY_COLUMNS = (*NAME_COLUMNS, "file_checksum")
 """The columns that identify a source across builds."""
 
+_Texts = pa.Array | pa.ChunkedArray
+
 
 def qualify_keys(rows: pa.Table, column: str = "source_key") -> pa.Array:
     """Return ``dataset/key`` for each row, or null if it has no key.
@@ -35,12 +37,20 @@ def qualify_keys(rows: pa.Table, column: str = "source_key") -> pa.Array:
 def identify_sources(rows: pa.Table) -> pa.Array:
     """Return a text for each row that is equal for two rows exactly if they have the same source, even across builds.
 
-    A separate audio file is not part of the identity. Ledgers of early versions have no checksums, and nothing shows
-    that such a row differs from others of its name, so it counts as the first of them that has a checksum. For that
-    reason, pass the rows of all builds in one table.
+    Pass the rows of all builds in one table, for the reason that :func:`pair_with_checksums` gives.
     """
-    names = qualify_keys(rows)
-    checksums = pc.list_element(pc.split_pattern(_read_texts(rows, "file_checksum"), "+"), 0)
+    return pair_with_checksums(qualify_keys(rows), _read_texts(rows, "file_checksum"))
+
+
+def pair_with_checksums(names: _Texts, checksums: _Texts) -> pa.Array:
+    """Make the names of sources, or the ids of their clips, unique across builds by appending each source's checksum.
+
+    A separate audio file is not part of the identity. Ledgers of early versions have no checksums, and nothing shows
+    that such a row differs from others of its name, so it gets the first checksum that one of them has. The results of
+    separate calls are therefore not comparable.
+    """
+    names = _to_array(names)
+    checksums = pc.list_element(pc.split_pattern(_to_array(checksums), "+"), 0)  # The audio file follows the "+".
     if checksums.null_count:
         is_known = checksums.is_valid()
         namesake_checksums = checksums.filter(is_known).take(pc.index_in(names, names.filter(is_known)))
@@ -91,4 +101,9 @@ def _read_texts(rows: pa.Table, column: str) -> pa.Array:
     """Return a column as one array of strings, or nulls if the version that wrote the rows did not have it."""
     if column not in rows.column_names:
         return pa.nulls(len(rows), pa.string())
-    return rows[column].cast(pa.string()).combine_chunks()
+    return _to_array(rows[column])
+
+
+def _to_array(texts: _Texts) -> pa.Array:
+    """Return ``texts`` as one contiguous array of strings."""
+    return (texts.combine_chunks() if isinstance(texts, pa.ChunkedArray) else texts).cast(pa.string())

@@ -3,7 +3,7 @@
 :func:`faceloom.managing.relations.relate` computes the table. This module is separate so that reading it needs no SciPy.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pyarrow as pa
@@ -29,6 +29,10 @@ clips that may show the same person or share a source.
 """
 COLUMNS = ("copy_of", "person_group")
 """The columns that are joined to the ledger, the table of per-clip results."""
+CHECKSUM_COLUMNS = ("file_checksum", "copy_of_checksum")
+"""Two further columns, with the checksums of the videos that ``clip_id`` and ``copy_of`` come from. They are needed
+because two builds may give one id to clips of different videos. Earlier versions did not write them.
+"""
 
 
 def read_relations_table(root: Path) -> pa.Table | None:
@@ -59,6 +63,12 @@ def iter_relation_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
 def _make_damage_error(root: Path, error: Exception) -> UserError:
     """Create the error for an unreadable ``relations.parquet``, with the command that makes it again."""
     return UserError(f"{root / RELATIONS_NAME} cannot be read ({error}); run: faceloom {COPIES_REPAIR_COMMAND} {root}")
+
+
+def concat_relations(tables: Iterable[pa.Table]) -> pa.Table:
+    """Concatenate any number of relation tables. The result has :data:`CHECKSUM_COLUMNS`, which are null if unknown."""
+    schema = pa.schema([*SCHEMA, *((name, pa.string()) for name in CHECKSUM_COLUMNS)])
+    return pa.concat_tables([schema.empty_table(), *tables], promote_options="default")
 
 
 def related(rows: pa.Table, relations: pa.Table) -> pa.Table:
