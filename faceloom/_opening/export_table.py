@@ -22,7 +22,7 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.shards._format.clip_shards import ClipShape, ClipShard, ClipShardList
 from faceloom.shards._format.finding import is_build
-from faceloom.shards._side_tables.measures import mentions_columns
+from faceloom.shards._side_tables.measures import list_sql_words, mentions_columns
 from faceloom.shards.index import read_field, read_index
 from faceloom.storage._threads import map_ahead
 from faceloom.storage._whole_files import read_bytes
@@ -60,6 +60,8 @@ class ExportTable:
         dataset = SampleTable(self._root.parent / DATASET_FOLDER) if is_build(self._root.parent) else None
         export_columns = dict.fromkeys([*_CONTENTS_SCHEMA.names, *self.meta_keys])
         known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
+        if dataset:
+            dataset.require_complete_measures({*columns, *list_sql_words(where or "")} - known_columns.keys())
         hint = f"{self._root} has the columns {', '.join(export_columns)}, and inside its build those of the dataset"
         if unknown_columns := [name for name in columns if name not in known_columns]:
             raise UserError(f"there is no column {unknown_columns[0]!r}; {hint}")

@@ -118,6 +118,8 @@ def captions(
                 replace=replace,
                 report=lambda num_done, num_parts: status.update(f"writing captions: {num_done} of {num_parts} parts"),
             )
+        if table_match:
+            table_match.use.save(dataset)
 
     # Samples without a caption are counted under the empty name.
     num_missing = counts_by_source.pop("")

@@ -33,6 +33,7 @@ from faceloom.shards._side_tables.relations import RELATIONS_NAME, read_relation
 from faceloom.shards._side_tables.sides import SIDES_NAME, read_split_sides
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards._side_tables.sources import SOURCES_NAME, read_sources
+from faceloom.shards._side_tables.table_uses import TABLES_FOLDER, read_table_uses
 from faceloom.shards._side_tables.worse_copies import COPIES_NAME, COPIES_REPAIR_COMMAND, read_copies
 from faceloom.shards.dataset import (
     _LENGTHS_NAME,
@@ -228,6 +229,8 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(SOURCES_NAME, checking.make_read_check(read_sources), NOTHING, erasing.erase_sources, "remade"),
     # Where the exports, repacks and runs that were made from the dataset lie, so that a takedown finds them.
     DatasetFileKind(DERIVATIVES_FOLDER, checking.make_read_check(read_derivatives), NOTHING, NOTHING, "remade"),
+    # The paths and options of the user's tables, from which messages give the command that applies one again.
+    DatasetFileKind(TABLES_FOLDER, checking.make_read_check(read_table_uses), NOTHING, NOTHING, "inherited"),
     # Who was on which side of a train/validation split. It holds only hashes, so a takedown has nothing to erase.
     DatasetFileKind(SIDES_NAME, checking.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
     # These exist only while a command runs, or after it was killed. In order: the record of a run that adds clips, the

@@ -190,9 +190,13 @@ class SampleTable:
         or outdated.
         """
         names = set(map(str.lower, columns))
+
+        # SQL also reads the blocks that an unfinished run has added, and only that run's record counts them.
+        is_growing = len(self.sources.parts) > self.record.manifest.blocks
+        record = self.record.in_work(self.root) if is_growing else self.record
         for measure in self.sources.measures:
             if names & {column.name.lower() for column in measure.columns} and (
-                message := measure.explain_unusable(self.record)
+                message := measure.explain_unusable(record, self.root)
             ):
                 raise UserError(message)
 

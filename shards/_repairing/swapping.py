@@ -26,7 +26,7 @@ from faceloom.shards._repairing.damage import has_intact_fragment
 from faceloom.shards._repairing.gaps import find_gaps, prepare_layer_with_gaps
 from faceloom.shards._side_tables.analysis import remove_analysis
 from faceloom.shards._side_tables.captions import StoredCaptions, captions_file
-from faceloom.shards._side_tables.measures import read_measure_values, read_measures, remove_measure_rows
+from faceloom.shards._side_tables.measures import find_measure, read_measure_values, read_measures, remove_measure_rows
 from faceloom.shards._side_tables.worse_copies import drop_copy_rows, read_copies, write_copies
 from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
@@ -106,6 +106,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
                 prepared
             )
         _prepare_tables(root, outcomes_by_changed_part)
+        _prepare_measures(root, record, new_record, outcomes_by_changed_part)
         remove_volumes(root, outcomes_by_changed_part)
     for part in outcomes_by_changed_part:
         remove_analysis(root, part)
@@ -217,15 +218,13 @@ def _make_successor_record(
 
 
 def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> None:
-    """Write the captions, added columns and near-duplicates into ``next/``, without the samples that the changed blocks
-    have lost.
+    """Write the captions and near-duplicates into ``next/``, without the samples that the changed blocks have lost.
 
     Args:
         outcomes_by_part: The new ledger rows of each changed block.
     """
     prepared = root / NEXT_FOLDER
     copies = read_copies(root)
-    measures = read_measures(root)
     removed_ids = set[str]()
     for (part, rows), captions in zip(
         outcomes_by_part.items(), StoredCaptions(root).read(list(outcomes_by_part)), strict=True
@@ -234,17 +233,52 @@ def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> Non
         if captions is not None:
             write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
 
-        # Collect the ids that these tables have for the block, but that are not among its samples now.
-        for table in (
-            copies.filter(pc.field("part") == part),
-            *(read_measure_values(root, measure, [part]) for measure in measures),
-        ):
-            removed_ids |= set(table["clip_id"].to_pylist()) - set(sample_ids.to_pylist())
-    if removed_ids:
-        remove_measure_rows(root, prepared, pa.array(removed_ids))
+        copy_ids = copies.filter(pc.field("part") == part)["clip_id"]
+        removed_ids |= set(copy_ids.to_pylist()) - set(sample_ids.to_pylist())
 
     # `write_copies` adds its file to the inventory (the list of required files) of the folder that it writes to. So the
     # full inventory must be there first, or an almost empty one would replace it.
     if len(copies):
         write_inventory(prepared, read_inventory(root))
         write_copies(prepared, drop_copy_rows(copies, pa.array(removed_ids, pa.string())))
+
+
+def _prepare_measures(
+    root: Path, old_record: DatasetRecord, new_record: DatasetRecord, outcomes_by_part: Mapping[int, pa.Table]
+) -> None:
+    """Write the added columns into ``next/``, without the clips that the changed blocks have lost.
+
+    A measure has values only for samples. An imported table also describes rejected clips, by which ``with_copies``
+    finds their copies. It must be joined again unless the repair is known to have made no new clip or sample.
+
+    Args:
+        outcomes_by_part: The new ledger rows of each changed block.
+    """
+    if not (measures := read_measures(root)):
+        return
+    prepared = root / NEXT_FOLDER
+    clip_ids = {clip_id for rows in outcomes_by_part.values() for clip_id in rows["clip_id"].to_pylist()}
+    sample_ids = set().union(*map(_collect_sample_ids, outcomes_by_part.values()))
+    may_have_new_rows = any(_may_have_new_rows(root, old_record, part, rows) for part, rows in outcomes_by_part.items())
+    for measure in measures:
+        is_table = measure.declaration is None
+        stored_ids = set(read_measure_values(root, measure, list(outcomes_by_part))["clip_id"].to_pylist())
+        if removed_ids := stored_ids - (clip_ids if is_table else sample_ids):
+            remove_measure_rows(root, prepared, pa.array(removed_ids), only=measure.name)
+        if is_table and not may_have_new_rows and not measure.explain_unusable(old_record):
+            latest_measure = find_measure(prepared, measure.name) or measure
+            latest_measure.model_copy(update={"base": new_record.checksum}).save(prepared)
+
+
+def _may_have_new_rows(root: Path, record: DatasetRecord, part: int, new_rows: pa.Table) -> bool:
+    """Return whether a repaired block has a clip or a sample that it lacked before, or its old ledger rows are lost."""
+    if not has_intact_fragment(root, record, part):
+        return True
+    old_rows = next(read_ledger_files([ledger_path(root, part)], ["clip_id", "outcome"], "run the same command again"))
+    new_ids = set(new_rows["clip_id"].to_pylist()) - set(old_rows["clip_id"].to_pylist())
+    return bool(new_ids or _collect_sample_ids(new_rows) - _collect_sample_ids(old_rows))
+
+
+def _collect_sample_ids(rows: pa.Table) -> set[str]:
+    """Return the ids of the ledger rows that have a sample."""
+    return set(rows["clip_id"].filter(pc.equal(rows["outcome"], "kept")).to_pylist())

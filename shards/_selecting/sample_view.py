@@ -3,7 +3,6 @@
 A *scope* says which samples a reader gets, and a *measure* is a plug-in that adds columns of per-sample results.
 """
 
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,7 +13,7 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._contents.columns import LEFT_OUT_COLUMN, PROMPT
 from faceloom.shards._contents.table import SampleTable, Scope
 from faceloom.shards._side_tables import people
-from faceloom.shards._side_tables.measures import mentions_columns
+from faceloom.shards._side_tables.measures import list_sql_words, mentions_columns
 from faceloom.shards._side_tables.people_of_samples import has_people
 
 
@@ -62,9 +61,10 @@ def list_visible_columns(table: SampleTable, sql: str = "") -> list[str]:
     out exist only if the text names them. The columns about people exist only once people have been identified.
 
     Raises:
-        UserError: If the text names a column of an unfinished measure.
+        UserError: If the text names a column of a measure or joined table that is unfinished or outdated.
     """
-    table.require_complete_measures(re.findall(r"\w+", sql))  # a condition would drop every sample that lacks its value
+    # A condition on such a column would misjudge the samples that lack a value.
+    table.require_complete_measures(list_sql_words(sql))
     hidden_columns = {name for name in (LEFT_OUT_COLUMN, PROMPT) if not mentions_columns(sql, [name])}
     hidden_columns.update(() if has_people(table.root) else people.COLUMNS)
 

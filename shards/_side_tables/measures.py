@@ -40,6 +40,7 @@ from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.record import Record, SealedRecord
 from faceloom.shards._format.spreading import map_small_files
 from faceloom.shards._format.tar_check import Problem
+from faceloom.shards._side_tables.table_uses import format_join_command
 from faceloom.shards._side_tables.vectors import VECTOR_FIELD, score_vectors
 from faceloom.shards.dataset import DatasetRecord, ledger_path, part_name
 from faceloom.storage._whole_files import (
@@ -61,6 +62,8 @@ SEARCH_MEASURE = "search"
 Kind = Literal["number", "integer", "boolean", "text"]
 _ARROW_TYPES = {"number": pa.float64(), "integer": pa.int64(), "boolean": pa.bool_(), "text": pa.string()}
 _PART_FILE_PATTERN = re.compile(r"part-\d+\.parquet")
+_SQL_QUOTATION_PATTERN = re.compile(r"""'[^']*'|--.*|("[^"]*")""")
+"""Matches a string or a comment in SQL. It also matches a quoted name, in group 1, because that may contain either."""
 _Name = Annotated[str, StringConstraints(pattern=r"^\w+$")]
 """The name of a measure or column. It is restricted because names become paths and SQL, and a dataset may come from
 anywhere.
@@ -204,11 +207,27 @@ class MeasureRecord(SealedRecord):
         """Return whether the values were made for the dataset ``base``, or for it before clips were added or removed."""
         return self.base in (base.checksum, *base.continues)
 
-    def explain_unusable(self, base: DatasetRecord) -> str | None:
+    def is_outdated_table(self, base: DatasetRecord) -> bool:
+        """Return whether this is a complete imported table, and the dataset ``base`` may have clips that it has not seen.
+
+        Such clips have null values even if the table names them, so a condition that is meant to keep them out would
+        let them through. They appear when footage is added, changed or cut again, and may appear in a repair.
+        """
+        if self.declaration is not None or not self.complete:
+            return False
+        if not self.matches_dataset(base) or len(self.parts) < base.manifest.blocks:
+            return True
+
+        # Each change appends to both `continues` and `history`, but the oldest versions kept no history.
+        num_later_changes = (base.checksum, *reversed(base.continues)).index(self.base)
+        return any(change.cause == "repair" for change in base.history[::-1][:num_later_changes])
+
+    def explain_unusable(self, base: DatasetRecord, root: Path | None = None) -> str | None:
         """Return why the columns cannot be used with the dataset ``base``, and what to do about it. Return None if they
         can.
 
-        An imported table only has to be complete, because it need not have a row for every sample.
+        Args:
+            root: The dataset's folder. With it, the advice for an outdated table is a whole command.
         """
         name = f"{MEASURES_FOLDER}/{self.name}"
         resume_advice = "run the same `faceloom measure` command again"
@@ -219,9 +238,12 @@ class MeasureRecord(SealedRecord):
             resume_advice = replace_advice = f"run `faceloom add DATASET {SEARCH_MEASURE}` again"
         if not self.complete:
             return f"{name} is unfinished; {resume_advice}"
-        if self.declaration is not None and not self.matches_dataset(base):
+        if self.is_outdated_table(base):
+            advice = f"run: {format_join_command(root, self.name)}" if root else replace_advice
+            return f"{name} was joined before clips were added or processed again, so it may miss some; {advice}"
+        if not self.matches_dataset(base):
             return f"{name} was measured before the dataset was curated again; {replace_advice}"
-        if self.declaration is not None and len(self.parts) < base.manifest.blocks:
+        if len(self.parts) < base.manifest.blocks:
             return f"{name} lacks the samples that were added to the dataset since; {resume_advice}"
         return None
 
@@ -270,6 +292,11 @@ def read_measures(root: Path, but: str | None = None) -> list[MeasureRecord]:
 def mentions_columns(sql: str, columns: Sequence[str]) -> bool:
     """Return whether ``sql`` contains the name of one of ``columns`` as a word, in any letter case, and so may read it."""
     return not set(re.findall(r"\w+", sql.lower())).isdisjoint(map(str.lower, columns))
+
+
+def list_sql_words(sql: str) -> list[str]:
+    """Return the words of ``sql`` that may be names of columns, which are those outside its strings and comments."""
+    return re.findall(r"\w+", _SQL_QUOTATION_PATTERN.sub(r" \1 ", sql))
 
 
 def read_measure_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None = None) -> pa.Table:
@@ -442,7 +469,9 @@ def write_parts(
     return record.seal(root, base)
 
 
-def remove_measure_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] = ()) -> None:
+def remove_measure_rows(
+    root: Path, into: Path, gone: pa.Array, others: Container[int] = (), only: str | None = None
+) -> None:
     """Write each file of the measures of ``root`` that changes when some clips are removed, below ``into`` and under
     the same name.
 
@@ -452,8 +481,9 @@ def remove_measure_rows(root: Path, into: Path, gone: pa.Array, others: Containe
         gone: The ids of the clips to remove.
         others: Parts of the ledger that have none of these clips. Their files are skipped if the measure is complete
             and was made for this dataset.
+        only: The name of the one measure to change, or None for all.
     """
-    for name in sorted(file_names(root / MEASURES_FOLDER)):
+    for name in [only] if only else sorted(file_names(root / MEASURES_FOLDER)):
         folder = root / MEASURES_FOLDER / name
         record = find_measure(root, name)
         remove_temporaries(folder)
@@ -492,7 +522,9 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
         if record is None:
             yield Problem(file, None, f"unexpected: it has no {RECORD_NAME}; {_format_restart_advice(folder)}")
             continue
-        if message := record.explain_unusable(base):
+
+        # An outdated table is not damaged, and whatever reads its columns refuses them.
+        if not record.is_outdated_table(base) and (message := record.explain_unusable(base)):
             yield Problem(f"{file}/{RECORD_NAME}", None, message)
         stored_names = file_names(folder) - {RECORD_NAME}
         num_parts = len(record.parts) if record.complete else base.manifest.blocks

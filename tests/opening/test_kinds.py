@@ -53,6 +53,7 @@ MAY_BE_DELETED = {
     "sides.parquet",
     "catalogue",
     "derivatives",
+    "tables",
     *OF_KILLED_RUNS,
 }
 UNCHECKED = {"README.md", *OF_KILLED_RUNS} - {"dataset.next.json"}

@@ -202,14 +202,13 @@ def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
     themselves.
     """
     # Skip the transcripts if this build has a later step that adds them. A measure without a ``declaration`` was
-    # imported from a table, and one that ``has_vectors`` holds the search vectors.
+    # imported from a table, which a later step reports, and one that ``has_vectors`` holds the search vectors.
     measures = read_measures(dataset, but=TRANSCRIPT_MEASURE if LateTranscripts.split_off(request)[1] else None)
     format_rerun_advice = "run the same `{}` command again".format
-    table_advice = "add their rows, and run `faceloom measure --table` again"
     advice_by_name = {
-        f"the measure {measure.name}": format_rerun_advice("faceloom measure") if measure.declaration else table_advice
+        f"the measure {measure.name}": format_rerun_advice("faceloom measure")
         for measure in measures
-        if not measure.has_vectors
+        if measure.declaration and not measure.has_vectors
     }
     advice_by_name |= {
         f"the layer {name}": format_rerun_advice(layer_command(dataset, name)) for name in layer_names(dataset)

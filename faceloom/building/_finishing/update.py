@@ -22,6 +22,7 @@ from faceloom.building._exporting import ExportSummary, finish_export
 from faceloom.building._finishing.copies import mark_worse_copies
 from faceloom.building._finishing.people import run_people_step
 from faceloom.building._finishing.searching import embed_new_samples
+from faceloom.building._finishing.tables import check_tables
 from faceloom.building._job import record_review_update
 from faceloom.building._neighbours.run import SidecarFiles
 from faceloom.building._person.choosing import choose_people
@@ -106,6 +107,7 @@ def run_finishing_steps(
             steps.run(BuildStep.SEARCH, embed_new_samples, dataset, reused, config, step_console, request.address)
         )
         file_notes = steps.run(BuildStep.NEIGHBOURS, _read_neighbours, dataset, config, setup)
+        print_lines(check_tables(dataset, reused))
 
     # This runs even without new samples, because a review may have ended before a merge of two people took effect.
     people = steps.run(BuildStep.PEOPLE, run_people_step, dataset, "build" if setup else "export", reused)

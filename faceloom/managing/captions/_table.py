@@ -7,7 +7,7 @@ file. It is *outranked* for a sample that keeps a caption from another source, s
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -25,6 +25,7 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX
 from faceloom.shards._decisions.sample_captions import CAPTION_FROM_REVIEW
 from faceloom.shards._side_tables.captions import StoredCaptions
+from faceloom.shards._side_tables.table_uses import TableUse
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -36,12 +37,14 @@ class CaptionTableMatch:
         entries: The table's row for each sample that has one, by clip id.
         before: The captions that were stored for those samples at the time of matching, by clip id.
         notes: Notes for the user on the rows and columns that are not used.
+        use: The record to save once the captions are stored. By it, a build finds captions for later samples.
     """
 
     dataset: Path
     entries: dict[str, UserTableRow]
     before: dict[str, str]
     notes: list[str]
+    use: TableUse
 
     @property
     def texts(self) -> dict[str, str]:
@@ -134,17 +137,22 @@ def read_caption_table(path: Path) -> tuple[list[UserTableRow], list[str]]:
 
 
 def match_caption_table(
-    path: Path, dataset: Path, read: tuple[list[UserTableRow], list[str]] | None = None
+    path: Path,
+    dataset: Path,
+    read: tuple[list[UserTableRow], list[str]] | None = None,
+    parts: Sequence[int] | None = None,
 ) -> CaptionTableMatch:
     """Match the rows of a table of captions to the samples of a complete dataset.
 
     Args:
         read: The result of :func:`read_caption_table`, if the table was already read.
+        parts: The parts (groups of clips) to consider, or None for all.
 
     Raises:
         UserError: If the table is invalid or contradicts itself, or if the dataset is not complete.
     """
-    parts = range(DatasetRecord.load_complete(dataset).manifest.blocks)
+    num_blocks = DatasetRecord.load_complete(dataset).manifest.blocks
+    parts = range(num_blocks) if parts is None else parts
     entries, notes = read or read_caption_table(path)
 
     # The first of the columns that matching needs is `clip_id`, which `read` adds itself. `entry_of` has, for each
@@ -170,9 +178,9 @@ def match_caption_table(
     }
     stored_tables = (table.to_pydict() for table in StoredCaptions(dataset).read(parts) if table is not None)
     stored_captions = (pair for table in stored_tables for pair in zip(table["clip_id"], table["caption"], strict=True))
-    return CaptionTableMatch(
-        dataset, entry_by_clip, {clip_id: text for clip_id, text in stored_captions if clip_id in entry_by_clip}, notes
-    )
+    previous_captions = {clip_id: text for clip_id, text in stored_captions if clip_id in entry_by_clip}
+    use = TableUse(command="captions", path=str(path.absolute()), blocks=num_blocks)
+    return CaptionTableMatch(dataset, entry_by_clip, previous_captions, notes, use)
 
 
 def _format_row_count(count: int) -> str:

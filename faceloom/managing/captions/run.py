@@ -57,6 +57,8 @@ def give_captions(
         work = DatasetCaptioning(root, source.name, source.question, replace=replace)
         _request_captions(source, work, lease, report)
         counts = work.finish()
+        if table_match:
+            table_match.use.save(root)
 
     # The second result of `summarise_effect` holds notes on the rows of the table that have no effect on training.
     for note in table_match.summarise_effect()[1] if table_match else ():

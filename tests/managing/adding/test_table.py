@@ -71,6 +71,10 @@ def clips_of(root):
     return set(pq.read_table(root / "ledger")["clip_id"].to_pylist())
 
 
+def tree_without(root, *folders):
+    return {name: digest for name, digest in tree(root).items() if not name.startswith(folders)}
+
+
 def test_the_columns_join_the_ledger_and_nothing_else_changes(dataset, scores, run):
     before = tree(dataset)
     assert run("measure", dataset, "--table", scores, "--plan")[0] == 0
@@ -81,13 +85,13 @@ def test_the_columns_join_the_ledger_and_nothing_else_changes(dataset, scores, r
         "rows about clips that were not kept: 1",
     ]
     assert ask(dataset, ASKED).rows == EXPECTED
-    assert {name: digest for name, digest in tree(dataset).items() if not name.startswith("measures/")} == before
+    assert tree_without(dataset, "measures/", "tables/") == before
     assert verify(dataset) == []
 
 
 @pytest.mark.parametrize("form", ["semicolons", "xlsx", "jsonl", "parquet", "by key"])
 def test_every_form_of_the_table_stores_the_same_bytes(scored, tmp_path, form):
-    before, path = tree(scored), tmp_path / "other"
+    before, path = tree_without(scored, "tables/"), tmp_path / "other"
     objects = [dict(zip(HEADINGS, row, strict=True)) for row in ROWS]
     if form == "semicolons":
         words = {None: "", True: "WAHR", False: "FALSCH"}
@@ -108,7 +112,7 @@ def test_every_form_of_the_table_stores_the_same_bytes(scored, tmp_path, form):
     else:
         path.write_text(json.dumps({row.pop("clip_id"): row for row in objects}))
     join_table(scored, path, name="scores", replace=True)
-    assert tree(scored) == before
+    assert tree_without(scored, "tables/") == before
 
 
 @pytest.mark.parametrize(

@@ -48,6 +48,7 @@ from faceloom.shards._side_tables.measures import (
     write_parts,
 )
 from faceloom.shards._side_tables.receipts import COLUMNS, kept_out
+from faceloom.shards._side_tables.table_uses import TableUse
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
 _MAX_CATEGORIES = 100
@@ -106,7 +107,7 @@ def join_table(
             rows.
         texts: The headings of the columns that stay text, whatever they look like.
         skip_unknown: Ignore the rows whose names match nothing in the dataset.
-        replace: Overwrite other values that are stored under this name.
+        replace: Overwrite other values that are stored under this name. It is not needed to add the values of new clips.
         plan: Only check the table, and store nothing.
 
     Raises:
@@ -169,11 +170,23 @@ def join_table(
         values = pa.table(
             [ledger["clip_id"].filter(pa.array(has_row)), *matched_values.columns], schema=record.arrow_schema
         )
-        has_changed = _has_other_values(root, record, values, replace=replace)
+        has_changed = _has_other_values(root, base, record, values, replace=replace)
         if not plan:
             lease.check()
             try:
                 begin_measure(root, record, keep=False)
+                options = (
+                    *(word for column in columns for word in ("--column", column)),
+                    *(word for text in texts for word in ("--text", text)),
+                    *["--skip-unknown"] * skip_unknown,
+                )
+                TableUse(
+                    command="measure",
+                    path=str(path.absolute()),
+                    blocks=base.manifest.blocks,
+                    name=name,
+                    options=options,
+                ).save(root)
                 record = write_parts(
                     root, base, record, values, [rows["clip_id"].combine_chunks() for rows in remaining_fragments]
                 )
@@ -348,21 +361,26 @@ def _refuse_unmatched_rows(
         raise make_error(miss, f"is not a clip or video of {root}{takedown_remark}{count_remark}; {remedy}")
 
 
-def _has_other_values(root: Path, record: MeasureRecord, values: pa.Table, *, replace: bool) -> bool:
+def _has_other_values(
+    root: Path, base: DatasetRecord, record: MeasureRecord, values: pa.Table, *, replace: bool
+) -> bool:
     """Return whether different or unreadable values are stored under the record's name. An unfinished import does not
     count.
 
-    Without ``replace``, raise :class:`UserError` instead of returning True.
+    Without ``replace``, raise :class:`UserError` instead of returning True, unless the stored table is outdated and all
+    its values stay.
     """
     try:
         stored_record = find_measure(root, record.name)
         if stored_record is None or (stored_record.declaration is None and not stored_record.complete):
             return False
-        has_same_columns = stored_record.declaration is None and stored_record.columns == record.columns
-        if has_same_columns and read_measure_values(root, stored_record).sort_by("clip_id").equals(
-            values.sort_by("clip_id")
-        ):
-            return False
+        if stored_record.declaration is None and stored_record.columns == record.columns:
+            stored_values = read_measure_values(root, stored_record).sort_by("clip_id")
+            compared_values = values
+            if stored_record.is_outdated_table(base):
+                compared_values = values.filter(pc.is_in(values["clip_id"], stored_values["clip_id"]))
+            if stored_values.equals(compared_values.sort_by("clip_id")):
+                return len(values) > len(stored_values)
         raise UserError(
             f"{root} has other values in {MEASURES_FOLDER}/{record.name} "
             f"({', '.join(column.name for column in stored_record.columns)}); add --replace, or choose another --name"
