@@ -58,6 +58,7 @@ from faceloom.curation.measure.hands import Hands
 from faceloom.curation.measure.occlusion import OcclusionConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
+from faceloom.curation.motion._geometry import HeadGeometry, choose_head_geometry
 from faceloom.curation.motion._motion import MotionConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import LandmarksConfig
@@ -208,6 +209,11 @@ class CurationConfig(Section):
         """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
         # `character.each` follows every person in the picture, and then chooses windows as `window.tile` does.
         return self.window.tile or self.character.each
+
+    @property
+    def _head_geometry(self) -> HeadGeometry:
+        """How head pose and shape are derived from landmarks, everywhere in this dataset."""
+        return choose_head_geometry(self.history.fixes)
 
     @property
     def _has_expression_strength(self) -> bool:

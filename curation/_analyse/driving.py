@@ -11,6 +11,7 @@ apart. ``landmarker.follow`` searches for a face only around a box.
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
@@ -24,10 +25,10 @@ from faceloom.curation.character._character import Cast, _assign_roles
 from faceloom.curation.character._continuity import ContinuityConfig, at_breaks, leaps, view
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.character._rejoining import group_faces_by_person
+from faceloom.landmarks._as_seen import fit_as_seen
 from faceloom.landmarks.angles import geodesic_deg
 from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face, landmark_box, landmarker_file
 from faceloom.landmarks.mediapipe_backend import _measure_centred_faces
 from faceloom.landmarks.record import LandmarkRecord
@@ -169,8 +170,8 @@ class DrivingFaceSelector:
         # Besides the detected cuts, two things count. The first is a *leap*: a change of pose, expression or head shape
         # that is too large for one frame, while the image also changes unusually much. The shape is measured on
         # ``canonical.basis``, the points that no expression moves.
-        rigid = metric_landmarks(record.points, record.width, record.height, canonical, only=canonical.basis).points
-        is_leap = leaps(record, rigid, np.arange(rigid.shape[1]), config)
+        pose, rigid = fit_as_seen(record.points, record.width, record.height, canonical, only=canonical.basis)
+        is_leap = leaps(replace(record, pose=pose), rigid, np.arange(rigid.shape[1]), config)
         breaks = np.flatnonzero(
             at_breaks(is_leap, np.array(self._changes), np.stack(self._thumbnails), self._cuts, config)
         )

@@ -15,7 +15,8 @@ from faceloom.curation._analyse.census import Census
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._recognition import Embedder
 from faceloom.curation.crop._neighbours import boxes_to_array
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
+from faceloom.curation.motion._geometry import HeadGeometry
+from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
 
 FRAMES = 7
@@ -99,7 +100,7 @@ class LaneEmbedding:
 
 
 def select_best_observations(
-    census: Census, canonical: CanonicalFace, max_observations: int = FRAMES
+    census: Census, canonical: CanonicalFace, geometry: HeadGeometry, max_observations: int = FRAMES
 ) -> list[FaceObservation]:
     """Split the census frames that show the main face into consecutive groups, and return the best observation of each.
 
@@ -110,7 +111,7 @@ def select_best_observations(
     ]
     points = np.array([face.points for _, face in timed_faces])
     heights_px = face_height_px(points, *census.size).tolist()
-    turns_deg = measure_head_turns_deg(points, census.size, canonical).tolist()
+    turns_deg = geometry.measure_turns_deg(points, census.size, canonical).tolist()
     observations = [
         FaceObservation(time_s, face, height, turn)
         for (time_s, face), height, turn in zip(timed_faces, heights_px, turns_deg, strict=True)
@@ -119,26 +120,6 @@ def select_best_observations(
     return [
         max((observations[index] for index in group), key=lambda observation: observation.worth) for group in groups
     ]
-
-
-def measure_head_turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFace) -> np.ndarray:
-    """Return the angle between each face's forward direction and its line to the camera, ``[N]``.
-
-    Args:
-        points: The faces' landmarks, ``[N, 478, 3]``.
-        size: The width and height of the image.
-    """
-    # Only the pose is needed, so a single landmark is asked for. The pose is in camera space: its third column is the
-    # face's forward direction, and its fourth is the face's position.
-    pose = metric_landmarks(points, *size, canonical, only=[0]).pose.astype(np.float64)
-    face_directions = pose[:, :3, 2]
-    face_positions = pose[:, :3, 3]
-    cosines = (
-        -(face_directions * face_positions).sum(axis=1)
-        / np.linalg.norm(face_directions, axis=1)
-        / np.linalg.norm(face_positions, axis=1)
-    )
-    return np.asarray(np.degrees(np.arccos(cosines.clip(-1, 1))))
 
 
 def embed_lanes(

@@ -54,7 +54,7 @@ from faceloom.curation._analyse.tables import (
     WATERMARKS_TABLE,
 )
 from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._analyse.track import TRACK_BYTES, Sightings, sight
+from faceloom.curation._analyse.track import TRACK_BYTES, Sightings, refit_sightings, sight
 from faceloom.curation._clock import StepClock
 from faceloom.curation._frames.changes import ChangeFinder, FrameChanges
 from faceloom.curation._frames.regions import crop_to_region, is_inside, to_frame_coordinates, to_region_coordinates
@@ -83,6 +83,8 @@ from faceloom.curation.character._silhouettes import keep_lasting_silhouettes
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._shared_reader import SharedReader
 from faceloom.curation.model_files import _needs_overlay_probe, _overlay_weights, _silhouette_weights, census_weights
+from faceloom.curation.motion._geometry import NOMINAL_CAMERA
+from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -369,11 +371,20 @@ class SegmentReader:
                 self._size,
                 model,
                 Embedder.sha256_of(model),
+                *self._config._head_geometry.tags.values(),
             ]
             try:
                 return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embed_all_lanes()[index])
             except NotAnalysed:
-                return None
+                # Another head geometry prefers other frames of the lane, but they show the same person.
+                return next(
+                    (
+                        row
+                        for row in self.store.list_earlier_results(LANE_EMBEDDINGS_TABLE)
+                        if (row.network, row.lane, row.t0_s, *row.face) == (model, lane.lane, lane.t0_s, *lane.face)
+                    ),
+                    None,
+                )
 
         return [get_embedding(index) for index in range(len(lanes))]
 
@@ -583,11 +594,19 @@ class SegmentReader:
         return ShotOverlays(sure, doubtful + to_frame_coordinates(dark_foregrounds, search_region))
 
     def track_face(
-        self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
+        self,
+        sampling: Sampling,
+        cast: Cast,
+        canonical: CanonicalFace,
+        *,
+        one_shot: bool,
+        panel: Region | None = None,
+        recognise: bool = True,
     ) -> Sightings:
         """Track the main face of ``cast`` through the frames of ``sampling`` with :func:`sight`, and drop the false cuts.
 
         Args:
+            canonical: The reference face mesh to which poses are fitted.
             one_shot: The frames are known to be one shot, so do not search for cuts and dissolves.
             panel: The face's panel, to which poses and image changes then refer.
             recognise: Also compute the embeddings of ``identity_check.model``, if one is set.
@@ -612,7 +631,7 @@ class SegmentReader:
                 sampling.fps,
                 cast,
                 tools.finder,
-                tools.canonical,
+                canonical,
                 self._size,
                 config,
                 one_shot,
@@ -633,9 +652,33 @@ class SegmentReader:
             "panel": panel,
         }
         with self._clock.step("landmarks"):
-            sightings = self.store.get(TRACKS_TABLE, inputs, run_tracker)
+            sightings = self._get_sightings(inputs, run_tracker, canonical, panel)
         false_cuts = self._find_false_cuts(sightings.cuts, sampling, panel)
         return replace(sightings, cuts=[cut for cut in sightings.cuts if cut not in false_cuts])
+
+    def _get_sightings(
+        self,
+        inputs: dict[str, Any],
+        run_tracker: Callable[[], Sightings],
+        canonical: CanonicalFace,
+        panel: Region | None,
+    ) -> Sightings:
+        """Return the stored sightings for ``inputs``, or else those of ``run_tracker``, in this build's head geometry.
+
+        If an earlier build has stored them in the former geometry, only their poses and rigid points are fitted again.
+        """
+        geometry = self._config._head_geometry
+        if geometry is NOMINAL_CAMERA:
+            return self.store.get(TRACKS_TABLE, inputs, run_tracker)
+
+        refit = partial(refit_sightings, panel=panel, canonical=canonical, geometry=geometry)
+        tagged_inputs = {**inputs, **geometry.tags}
+        self.store.adopt(TRACKS_TABLE, tagged_inputs, inputs, refit)
+
+        # Stored landmarks may be rounded. New ones are rounded before their fit too, so that reuse changes no byte.
+        return self.store.get(
+            TRACKS_TABLE, tagged_inputs, lambda: refit(self.store.round_result(TRACKS_TABLE, run_tracker()))
+        )
 
     def _find_false_cuts(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
         """Return the cuts, as frames of ``sampling``, that optical flow does not confirm.

@@ -117,7 +117,9 @@ def create_onlooker_tracks(
             sampling, indices=sampling.indices[visible_frames], times_s=sampling.times_s[visible_frames]
         )
         with suppress(NotAnalysed):  # Without this track, the results of the measures that need it are guessed.
-            record = footage.track_face(onlooker_sampling, onlooker_cast, one_shot=True, recognise=False).record
+            record = footage.track_face(
+                onlooker_sampling, onlooker_cast, canonical, one_shot=True, recognise=False
+            ).record
             return Shot(probed, onlooker_sampling.times_s, sampling.fps, record, canonical)
         return None
 

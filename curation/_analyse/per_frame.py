@@ -17,14 +17,7 @@ from faceloom.curation._quality.exposure import measure_clipping, measure_colour
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._identity import manners, shift_between_halves_cm, similarity_to, usual_embedding
 from faceloom.curation.crop._crop import CropWindow
-from faceloom.landmarks.geometry import (
-    MESH_POINTS,
-    CanonicalFace,
-    _fit_metric_face,
-    _mean_depth,
-    metric_landmarks,
-    pieces,
-)
+from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace, _fit_metric_face, _mean_depth, pieces
 from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.mouth import _distance, mouth_aspect_ratio
 from faceloom.landmarks.topology import INNER_LIP_MIDDLES
@@ -92,9 +85,8 @@ class PerFrameValues:
     def lip_gaps_cm(self) -> np.ndarray:
         """The gap between the lips as the camera of the whole frame sees it, ``[T]``."""
         record = self._record
-        lips = metric_landmarks(
-            record.points, record.width, record.height, self._canonical, only=INNER_LIP_MIDDLES
-        ).points
+        size = record.width, record.height
+        lips = self._track._geometry.fit(record.points, size, self._canonical, only=INNER_LIP_MIDDLES).points
         return _distance(lips, 0, 1)
 
     @cached_property
@@ -109,9 +101,12 @@ class PerFrameValues:
     def estimate_pose_in_crop(self, crop: CropWindow, window: Span) -> tuple[np.ndarray, np.ndarray]:
         """Return a window's head poses ``[n, 4, 4]`` and lip gaps ``[n]`` in cm, as seen in ``crop``.
 
-        They are fitted for a camera that is aimed at the crop's centre. To the camera of the whole frame, a face at the
-        side of that frame seems to be turned by 12°.
+        If the track's geometry depends on the face's position, they are fitted again for a camera that is aimed at the
+        crop's centre. To the nominal camera of the whole frame, a face at its side seems to be turned by 12°.
         """
+        if not self._track._geometry.depends_on_position:
+            return self._record.pose[slice(*window)], self.lip_gaps_cm[slice(*window)]
+
         centre = (crop.x + crop.w / 2, crop.y + crop.h / 2)
         start, stop = window
         fit = self._fit
@@ -146,7 +141,7 @@ class PerFrameValues:
         }
 
     def _fit_poses(self, centre: tuple[float, float], start: int, stop: int) -> _PoseFit:
-        """Fit the poses and lip gaps of the frames ``start`` to ``stop``, for a camera that is aimed at ``centre``."""
+        """Fit the poses and lip gaps of the frames ``start`` to ``stop``, for a nominal camera aimed at ``centre``."""
         width = self._record.width
         height = self._record.height
         (_, _, w, h) = self._content

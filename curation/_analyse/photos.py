@@ -15,7 +15,6 @@ from faceloom.curation._analyse.embeddings import (
     LaneEmbedding,
     LaneObservations,
     embed_lanes,
-    measure_head_turns_deg,
     normalise_box,
 )
 from faceloom.curation._analyse.looks import CensusFrames
@@ -62,6 +61,7 @@ def analyse_photo(
     if clip.duplicate_of:
         return []
     size = probed.width, probed.height
+    geometry = config._head_geometry
     small_probe = shrink_photo(probed)
     scale = small_probe.width / probed.width
     read_small_image = cache(partial(read_photo, probed.path, (small_probe.width, small_probe.height)))
@@ -72,7 +72,7 @@ def analyse_photo(
 
     def embed(lane_number: int, face: Face, embedder: Embedder) -> LaneEmbedding:
         height_px = scale * float(face_height_px(face.points, *size))
-        turn_deg = float(measure_head_turns_deg(face.points[None], size, tools.canonical)[0])
+        turn_deg = float(geometry.measure_turns_deg(face.points[None], size, tools.canonical)[0])
         observation = FaceObservation(0.0, replace(face, box=_scale_box(face.box, scale)), height_px, turn_deg)
         lane = LaneObservations(lane_number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [observation])
         return embed_lanes([lane], [(0.0, read_small_image())], embedder, 0.0)[0]
@@ -104,7 +104,13 @@ def analyse_photo(
     # The embeddings are computed only to be saved in the store.
     if (embedder := tools._embedder) is not None:
         for lane_number, face in enumerate(faces):
-            inputs = [lane_number, face.points, embedder.name, Embedder.sha256_of(embedder.name)]
+            inputs = [
+                lane_number,
+                face.points,
+                embedder.name,
+                Embedder.sha256_of(embedder.name),
+                *geometry.tags.values(),
+            ]
             store.get(LANE_EMBEDDINGS_TABLE, inputs, partial(embed, lane_number, face, embedder))
     return [normalise_box(face.box, size) for face in faces]
 

@@ -79,7 +79,7 @@ class AnalysisStore:
     Attributes:
         compact: Whether results are rounded and compressed. It starts as in the earlier build, and may be changed only
             before the first request.
-        reused: The number of results that :meth:`get` took from the earlier build.
+        reused: The number of results that :meth:`get` and :meth:`adopt` took from the earlier build.
         computed: The number of results that :meth:`get` had to compute while caching was on.
     """
 
@@ -100,6 +100,7 @@ class AnalysisStore:
         self._recorded_rows: dict[str, dict[str, pa.Table]] = {}
         """The rows to save with this build, by table name and key."""
         self._decoded_earlier: dict[str, list[Any]] = {}
+        self._adopted: dict[str, list[Any]] = {}
 
     def get(
         self,
@@ -139,16 +140,43 @@ class AnalysisStore:
 
         Call this directly for a result that is cheap to get from the footage, but that a reader without footage needs.
         """
-        result = self._round_result(table, result)
+        result = self.round_result(table, result)
         if self.source is not None:
             key = self._compute_key(table, inputs, self.compact)
             self._recorded_rows.setdefault(table.name, {})[key] = self._encode_row(table, key, result)
         return result
 
+    def round_result(self, table: AnalysisTable[T], result: T) -> T:
+        """Round ``result`` if this store is compact and the table defines a rounding."""
+        return table.round(result) if self.compact and table.round else result
+
     def peek(self, table: AnalysisTable[T], inputs: object) -> T | None:
         """Return the earlier build's result for ``inputs``, or None. The result is not recorded for saving."""
         row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self.compact))
         return None if row is None else table.decode(_read_row(row))
+
+    def adopt(
+        self, table: AnalysisTable[T], inputs: object, former_inputs: object, convert: Callable[[T], T] | None = None
+    ) -> None:
+        """Record a result that the earlier build stored under a former key, so that :meth:`get` finds it for ``inputs``.
+
+        Nothing happens if there is no such result, or if there already is one for ``inputs``.
+
+        Args:
+            former_inputs: The inputs by which an earlier release knew the result.
+            convert: Brings the result up to date without the footage. By default, it is taken as it is.
+        """
+        key = self._compute_key(table, inputs, self.compact)
+        if key in self._recorded_rows.get(table.name, {}) or (table.name, key) in self._earlier_row_indices:
+            return
+        if (result := self.peek(table, former_inputs)) is not None:
+            self.record_result(table, inputs, convert(result) if convert else result)
+            self._adopted.setdefault(table.name, []).append(result)
+            self.reused += 1
+
+    def list_adopted_results(self, table: AnalysisTable[T]) -> list[T]:
+        """Return the results of one kind that :meth:`adopt` has taken so far, as they were before their conversion."""
+        return self._adopted.get(table.name, [])
 
     def list_earlier_results(self, table: AnalysisTable[T]) -> list[T]:
         """Return all results of one kind that the earlier build has stored, whatever their inputs were."""
@@ -165,6 +193,7 @@ class AnalysisStore:
         self._earlier_row_indices = {}
         self._recorded_rows = {}
         self._decoded_earlier = {}
+        self._adopted = {}
         self.reused = self.computed = 0
 
     def to_tables(self) -> dict[str, pa.Table]:
@@ -185,13 +214,9 @@ class AnalysisStore:
 
         # The earlier build wrote the other format, so pack or unpack the row.
         if table.packed and _is_packed(row) != self.compact:
-            return self._encode_row(table, key, self._round_result(table, table.decode(_read_row(row))))
+            return self._encode_row(table, key, self.round_result(table, table.decode(_read_row(row))))
         # Apply the schema again, because Parquet renames the items of lists, which would change the new file's bytes.
         return pa.table(row.columns, schema=table.compact_schema if self.compact else table.schema)
-
-    def _round_result(self, table: AnalysisTable[T], result: T) -> T:
-        """Round ``result`` if this store is compact and the table defines a rounding."""
-        return table.round(result) if self.compact and table.round else result
 
     def _encode_row(self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
         """Convert a result to an Arrow table with one row, with its large arrays compressed if this store is compact."""

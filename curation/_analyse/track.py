@@ -9,7 +9,7 @@ The *census* is the earlier face detection on sparse frames, and its *cast* says
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import cv2
 import numpy as np
@@ -26,7 +26,8 @@ from faceloom.curation.character._likeness import face_hash
 from faceloom.curation.character._recognition import Recogniser
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, pieces
+from faceloom.curation.motion._geometry import NOMINAL_CAMERA, HeadGeometry
+from faceloom.landmarks.geometry import CanonicalFace, pieces
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S
@@ -78,6 +79,8 @@ class Track:
     """How much the area around the face differs from the previous frame, ``[T]``. Infinite if that frame has no face."""
     _views: np.ndarray | None = None
     """A tiny grey image of each frame, ``[T, 18, 32]``."""
+    _geometry: HeadGeometry = NOMINAL_CAMERA
+    """The geometry with which the poses and the rigid points were fitted."""
 
 
 @dataclass(frozen=True)
@@ -214,18 +217,7 @@ def sight(
             if recogniser is not None and i % embedding_stride == 0:
                 embeddings[i] = recogniser.embed(frame, face)
 
-    # Fit the head poses in chunks, because the intermediate results are large.
-    pose = np.empty((num_frames, 4, 4), np.float32)
-    rigid = np.empty((num_frames, len(canonical.basis), 3), np.float32)
-    for chunk in pieces(num_frames):
-        chunk_points = points[chunk]
-
-        # Convert the landmarks from fractions of the frame to fractions of the panel.
-        if panel is not None:
-            chunk_points = ((chunk_points * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
-        fitted = metric_landmarks(chunk_points, w, h, canonical, only=canonical.basis)
-        pose[chunk], rigid[chunk] = fitted
-
+    pose, rigid = _fit_heads(points, size, panel, canonical, config._head_geometry)
     face_found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, face_found, width, height)
     is_dissolve = dissolve_finder.frames() if not one_shot else np.zeros(num_frames, bool)
@@ -246,6 +238,19 @@ def sight(
         embeddings,
         hashes,
     )
+
+
+def refit_sightings(
+    sightings: Sightings, panel: Region | None, canonical: CanonicalFace, geometry: HeadGeometry
+) -> Sightings:
+    """Return the sightings with their poses and rigid points fitted anew to their landmarks. This needs no pixels.
+
+    Args:
+        panel: The face's rectangle of a split screen, as in :func:`sight`.
+    """
+    record = sightings.record
+    pose, rigid = _fit_heads(record.points, (record.width, record.height), panel, canonical, geometry)
+    return replace(sightings, record=replace(record, pose=pose), rigid=rigid)
 
 
 def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
@@ -282,7 +287,28 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         leap_marks(face_movements, seen.change, seen.views, seen.cuts, starts, config.continuity),
         seen.face_change,
         seen.views,
+        config._head_geometry,
     )
+
+
+def _fit_heads(
+    points: np.ndarray, size: tuple[int, int], panel: Region | None, canonical: CanonicalFace, geometry: HeadGeometry
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return the head poses ``[T, 4, 4]`` and the rigid points ``[T, B, 3]``, for the camera of the panel or the frame."""
+    width, height = size
+    x, y, w, h = panel or (0, 0, *size)
+    pose = np.empty((len(points), 4, 4), np.float32)
+    rigid = np.empty((len(points), len(canonical.basis), 3), np.float32)
+
+    # Work in chunks, because the intermediate results are large.
+    for chunk in pieces(len(points)):
+        chunk_points = points[chunk]
+
+        # Convert the landmarks from fractions of the frame to fractions of the panel.
+        if panel is not None:
+            chunk_points = ((chunk_points * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
+        pose[chunk], rigid[chunk] = geometry.fit(chunk_points, (w, h), canonical, only=canonical.basis)
+    return pose, rigid
 
 
 def _search(

@@ -62,7 +62,9 @@ def analyse_as_single_lane(analyser: SegmentAnalyser, all_statistics: bool = Fal
 
     # Track the main face of the census. If the dataset promises a single shot, no cuts are looked for. Otherwise,
     # `_split_at_edits` also splits the track at the edits that the changes between source frames reveal.
-    sightings = analyser.footage.track_face(sampling, census.cast, one_shot=analyser.clip.single_shot is True)
+    sightings = analyser.footage.track_face(
+        sampling, census.cast, analyser.canonical, one_shot=analyser.clip.single_shot is True
+    )
     with analyser.clock.step("landmarks"):
         track = track_of(sightings, analyser.canonical, config)
     followed = analyser._split_at_edits(

@@ -23,7 +23,7 @@ from faceloom.curation.crop._framed import SubjectCrop
 from faceloom.curation.crop._neighbours import boxes_to_array
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.angles import head_pose_deg
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
+from faceloom.landmarks.geometry import CanonicalFace
 
 _OPTIMISTIC_ADJUSTMENTS = {
     "face_height_px": (1.05, 0.0),
@@ -134,14 +134,9 @@ def _estimate_crop_statistics(
     subject = surroundings.make_subject(boxes_to_array([face.box for face in faces]), face_px, census.content)
 
     def measure_crop(crop: CropWindow) -> dict[str, float]:
-        # Estimate the head pose for a camera that looks at the centre of the crop. The points are fractions of the
-        # frame's size, with z in units of its width. Convert them to pixels, move the crop's centre to the middle, and
-        # divide by the size of the content (the frame without its bars, or the person's panel of a split screen). Only
-        # the pose is needed, so ``only`` asks for a single landmark.
-        width, height = census.size
-        _, _, w, h = census.content
-        centred = (points * [width, height, width] - [crop.x + crop.w / 2, crop.y + crop.h / 2, 0]) / [w, h, w]
-        pose = metric_landmarks(centred + np.array([0.5, 0.5, 0]), w, h, canonical, only=[0]).pose
+        # The content is the frame without its bars, or the person's panel of a split screen.
+        centre = crop.x + crop.w / 2, crop.y + crop.h / 2
+        pose = config._head_geometry.fit_poses_in_crop(points, census.size, canonical, centre, census.content[2:])
         num_outliers = math.ceil(len(census_indices) / 20)  # This many frames may lie above the 95th percentile.
         yaw_deg = np.sort(np.abs(head_pose_deg(pose)[:, 0])).tolist()
         yaw_statistics = {"yaw_p95_deg": yaw_deg[-1 - num_outliers], "yaw_p10_deg": yaw_deg[0]}

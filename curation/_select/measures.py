@@ -20,6 +20,7 @@ import pyarrow as pa
 from faceloom.config import leaves, values
 from faceloom.curation._analyse.onlookers import OtherPeople
 from faceloom.curation._analyse.store import AnalysisStore, AnalysisTable, NotAnalysed, Row, hash_inputs
+from faceloom.curation._analyse.tables import TRACKS_TABLE
 from faceloom.curation._audio.said import TimedWord
 from faceloom.curation._audio.transcribing import TranscriptionTools
 from faceloom.curation._audio.whisper import WhisperResult
@@ -202,8 +203,15 @@ class StoredMeasure:
                 None if window.text_boxes is previous_boxes else window.text_boxes,
             )
 
+        # The key covers the head poses, so it changes when an earlier build's track is fitted in a newer geometry. A
+        # user's measure may read the poses, but Faceloom's own do not, so their results stay valid.
+        inputs = [self.kind.identity, self._get_window_key(window, _hash_shot)]
+        if self.kind.is_ours and self.store.list_adopted_results(TRACKS_TABLE):
+            former_inputs = [self.kind.identity, self._get_window_key(window, self._hash_shot_before_refit)]
+            self.store.adopt(MEASURES_TABLE, inputs, former_inputs)
+
         try:
-            result = self.store.get(MEASURES_TABLE, [self.kind.identity, self._get_window_key(window)], compute_result)
+            result = self.store.get(MEASURES_TABLE, inputs, compute_result)
         except NotAnalysed:
             if self.kind.decides:
                 self.unseen.append(UnmeasuredSpan(self.name, t0_s, t1_s))
@@ -257,12 +265,12 @@ class StoredMeasure:
         # ``transcribe``.
         return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=transcribe)))
 
-    def _get_window_key(self, window: SourceWindow) -> list[object]:
+    def _get_window_key(self, window: SourceWindow, hash_shot: Callable[[Shot], str]) -> list[object]:
         """Return the properties of ``window`` that this measure's result depends on, for use in the cache key.
 
         The crop is left out for measures that ignore it, so that their results can be reused for every size and framing.
         """
-        frames_key = [_hash_shot(window.shot), window.start, window.length]
+        frames_key = [hash_shot(window.shot), window.start, window.length]
 
         # These measures depend on neither the crop nor the audio. ``picture`` also depends on the face's panel, its
         # rectangle in a split screen.
@@ -279,7 +287,7 @@ class StoredMeasure:
 
         # The remaining measures may read the other people's landmarks. All but ``text`` and ``words`` also depend on
         # where the voice is read from.
-        audio_key = [*frames_key, [*map(_hash_shot, window.others)]]
+        audio_key = [*frames_key, [*map(hash_shot, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):
             audio_key += _get_voice_source_key(window.shot)
         if self.kind.is_ours and self.name in ("sound", "speaker", "acoustics"):
@@ -288,6 +296,17 @@ class StoredMeasure:
         # Any other measure, such as a user's, may also read the crop, the durations of the exported clip and of a
         # longer window around this one, and the delay that corrects the lip sync.
         return [*audio_key, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
+
+    def _hash_shot_before_refit(self, shot: Shot) -> str:
+        """Return the hash that a shot had with the earlier build's head poses, or "" if that build did not track it."""
+        if "_former_digest" not in shot.memo:
+            shot.memo["_former_digest"] = ""
+            for sightings in self.store.list_adopted_results(TRACKS_TABLE):
+                start = int(np.searchsorted(sightings.times_s, shot.times_s[0]))
+                record = sightings.record.frames(slice(start, start + len(shot.record)))
+                if np.array_equal(record.points, shot.record.points, equal_nan=True):
+                    shot.memo["_former_digest"] = _hash_shot(replace(shot, record=record, memo={}))
+        return str(shot.memo["_former_digest"])
 
     @cached_property
     def _earlier(self) -> list[StoredMeasureResult]:

@@ -103,9 +103,7 @@ class WindowTrial:
 
     @property
     def pose(self) -> np.ndarray:
-        """The head pose in each frame, ``[T, 4, 4]``. If the rules judge the crop, the camera is taken to look at its
-        centre.
-        """
+        """The head pose in each frame as seen in the judged region, ``[T, 4, 4]``."""
         return self._head[0]
 
     @property
@@ -233,9 +231,10 @@ class WindowTrial:
 
         # Either measure the noise from the jitter of ``rigid``, the landmarks that no expression moves, or guess it
         # from the face's height and the colours of its skin.
+        geometry = clip.track._geometry
         if self._config.motion.measure_noise:
-            return keep_own_motion(statistics, pose, measure_jitter_cm(clip.track.rigid[frames]))
-        return own_motion(statistics, pose, self._framed.subject.face_px, clip.track.skin[frames])
+            return keep_own_motion(statistics, pose, measure_jitter_cm(clip.track.rigid[frames]), geometry)
+        return own_motion(statistics, pose, self._framed.subject.face_px, clip.track.skin[frames], geometry)
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:

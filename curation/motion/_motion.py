@@ -13,6 +13,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation.motion._geometry import NOMINAL_CAMERA, HeadGeometry
 from faceloom.landmarks._ranks import median, percentile
 from faceloom.landmarks.angles import angular_speed_deg_s, geodesic_range_deg, head_pose_deg
 from faceloom.landmarks.mouth import expression_activity, jaw_open, lip_gap_cm, mouth_aspect_ratio
@@ -176,7 +177,13 @@ def statistics_of_motion(
     return statistics
 
 
-def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float, skin: np.ndarray) -> dict[str, float]:
+def own_motion(
+    statistics: Mapping[str, float],
+    pose: np.ndarray,
+    face_px: float,
+    skin: np.ndarray,
+    _geometry: HeadGeometry = NOMINAL_CAMERA,
+) -> dict[str, float]:
     """Return the motion statistics without the camera's motion, and with a guess of the landmarks' noise subtracted.
 
     The noise is guessed from the face's size and brightness, and is subtracted from the head range and the expression
@@ -187,8 +194,9 @@ def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float
         pose: The head's pose matrices, ``[T, 4, 4]``.
         face_px: The height of the face in source px.
         skin: RGB samples of the skin, ``[T, P, 3]``, with NaN in frames without a face.
+        _geometry: The geometry with which the poses were fitted.
     """
-    corrected = _remove_camera_motion(statistics, pose)
+    corrected = _remove_camera_motion(statistics, pose, _geometry)
     if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
         skin_level = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
 
@@ -201,7 +209,9 @@ def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float
     return corrected | {"motion_score": motion_score(corrected)}
 
 
-def keep_own_motion(statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float) -> dict[str, float]:
+def keep_own_motion(
+    statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float, _geometry: HeadGeometry = NOMINAL_CAMERA
+) -> dict[str, float]:
     """Return the motion statistics without the camera's motion, and with 0 for motion that noise alone explains.
 
     The head range and the expression activity are set to 0 only if the lips are still. Motion above the noise counts in
@@ -211,8 +221,9 @@ def keep_own_motion(statistics: Mapping[str, float], pose: np.ndarray, jitter_cm
         statistics: The result of :func:`statistics_of_motion`.
         pose: The head's pose matrices, ``[T, 4, 4]``.
         jitter_cm: The result of :func:`measure_jitter_cm`.
+        _geometry: The geometry with which the poses were fitted.
     """
-    corrected = _remove_camera_motion(statistics, pose)
+    corrected = _remove_camera_motion(statistics, pose, _geometry)
     if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
         corrected |= {
             name: 0.0 for name, noise_per_cm in _NOISE_PER_CM.items() if corrected[name] <= noise_per_cm * jitter_cm
@@ -248,29 +259,17 @@ def measure_jitter_cm(rigid: np.ndarray) -> float:
     return median(np.linalg.norm(np.diff(rigid, 2, axis=0), axis=2).ravel())
 
 
-def _remove_camera_motion(statistics: Mapping[str, float], pose: np.ndarray) -> dict[str, float]:
+def _remove_camera_motion(
+    statistics: Mapping[str, float], pose: np.ndarray, geometry: HeadGeometry
+) -> dict[str, float]:
     """Return a copy of ``statistics`` whose ``head_range_deg`` excludes what a pan or a roll of the camera explains."""
-    turn_deg = max(map(_percentile_range, head_pose_deg(_to_face_centred_camera(pose)).T[:2]))
+    turn_deg = max(map(_percentile_range, head_pose_deg(geometry.remove_pan(pose)).T[:2]))
     tilt_deg = min(statistics["roll_range_deg"], _MAX_ROLL_PER_TURN * turn_deg)
 
     # A face that neither speaks nor blinks may be a photo, so its tilt does not count at all.
     if statistics["lip_gap_range_cm"] < _STILL_LIPS_CM:
         tilt_deg *= statistics["expression_activity"] >= _STILL_EXPRESSION
     return {**statistics, "head_range_deg": max(0.0, turn_deg, tilt_deg)}
-
-
-def _to_face_centred_camera(pose: np.ndarray) -> np.ndarray:
-    """Return ``pose`` ``[T, 4, 4]`` with its rotations relative to a camera that always points at the face.
-
-    Relative to the real camera's axis, a face seems to turn during a pan.
-    """
-    # Build that camera's axes. Its z axis points from the face to the camera, and its x axis stays level.
-    back = -pose[:, :3, 3] / np.linalg.norm(pose[:, :3, 3], axis=1, keepdims=True)
-    right = np.cross([0.0, 1.0, 0.0], back)
-    right /= np.linalg.norm(right, axis=1, keepdims=True)
-    centred_pose = pose.astype(np.float64)
-    centred_pose[:, :3, :3] = np.stack([right, np.cross(back, right), back], axis=1) @ pose[:, :3, :3]
-    return centred_pose
 
 
 def pose_ratio(pose: np.ndarray) -> np.ndarray:

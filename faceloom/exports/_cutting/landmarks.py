@@ -19,12 +19,13 @@ from av.video.reformatter import VideoReformatter
 from faceloom.curation._frames.spans import runs_of
 from faceloom.curation.crop._planes import Picture
 from faceloom.curation.footage.mp4 import Mp4Writer
+from faceloom.curation.motion._geometry import get_sample_geometry
 from faceloom.exports._cutting.takes import ClipCutSpec
 from faceloom.exports._cutting.timeline import UnfitError
 from faceloom.exports.faces import _mesh_boxes
 from faceloom.exports.targets import Part
 from faceloom.landmarks._control import draw_control
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
+from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Landmarker
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord, interpolate_missing
 from faceloom.storage._whole_files import replacement, write_atomic
@@ -131,10 +132,10 @@ class ClipFaceTracker:
         if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept._cut:
             raise UnfitError(f"its face is not found for over {_MAX_GAP_S} s, so it would lack landmarks")
 
-        # Only the head pose is needed, so `only=[]` asks for no metric landmarks.
+        # The poses follow the same convention as those of the dataset's sample.
         pose = np.tile(np.eye(4, dtype=np.float32), (num_frames, 1, 1))
         if self._in_full:
-            pose[has_face] = metric_landmarks(points[has_face], *size, self._canonical, only=[]).pose
+            pose[has_face] = get_sample_geometry(self._take.meta).fit(points[has_face], size, self._canonical).pose
         return interpolate_missing(LandmarkRecord(points, blendshapes, pose, has_face, *size), max_gap_frames)
 
 

@@ -11,12 +11,12 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.embeddings import measure_head_turns_deg
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._dlib_resnet import DLIB_FILE
 from faceloom.curation.character._faces import FULL_RANGE_FILE, CensusConfig, FaceFinder
 from faceloom.curation.character._recognition import Embedder
 from faceloom.curation.footage.given_files import Picture, read_image
+from faceloom.curation.motion._geometry import HeadGeometry
 from faceloom.errors import UserError
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face
@@ -81,8 +81,8 @@ def needs_download(model: str) -> bool:
     return bool(to_fetch(_list_needed_weights(model)))
 
 
-def read_photos(paths: Sequence[Path], model: str) -> tuple[list[EmbeddedPhoto], float]:
-    """Embed the face in each photo with the recognition ``model``.
+def read_photos(paths: Sequence[Path], model: str, geometry: HeadGeometry) -> tuple[list[EmbeddedPhoto], float]:
+    """Embed the face in each photo with the recognition ``model``, and measure its turn with ``geometry``.
 
     Returns:
         The photos, and the distance beyond which two photos show different people.
@@ -112,7 +112,7 @@ def read_photos(paths: Sequence[Path], model: str) -> tuple[list[EmbeddedPhoto],
                 embedding = embedder.embed(image, face)
                 if not np.isfinite(embedding).all():
                     raise UserError(f"{path}: too little of the face is in the picture; give another photo")
-                (turn_deg,) = measure_head_turns_deg(
+                (turn_deg,) = geometry.measure_turns_deg(
                     face.points[None], (image.shape[1], image.shape[0]), canonical_face
                 ).tolist()
                 photos.append(EmbeddedPhoto(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding, turn_deg))

@@ -50,7 +50,7 @@ from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.angles import head_pose_deg
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
+from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, INNER_LIP_MIDDLES, SMILE_BLENDSHAPES
 from faceloom.managing._stills.stored_rows import read_clip_analyses
@@ -263,7 +263,7 @@ class StillCandidateFinder:
 
         It has no time, as suits a photo. For a video frame, the caller fills in the remaining fields.
         """
-        pose = metric_landmarks(face.points[None], *census_frames.size, self.canonical, only=[0]).pose
+        pose = self.config._head_geometry.fit(face.points[None], census_frames.size, self.canonical).pose
         height_px = float(face_height_px(face.points, *census_frames.size))
         lips = face.points[INNER_LIP_MIDDLES, :2] * census_frames.size
         statistics = {

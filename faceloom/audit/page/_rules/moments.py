@@ -47,7 +47,6 @@ from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
-from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.managing._stills.stored_rows import read_clip_analyses
 from faceloom.shards._contents.clips import PART_COLUMN, ClipTable
@@ -169,12 +168,14 @@ class MomentFinder:
         # Depending on the settings, the pose was evaluated in the whole frame or in the crop. Compute both, and take
         # the one that comes closer to the recorded value.
         x, y, w, h = meta["crop_xywh"]
-        size = meta["source_wh"]
+        width, height = meta["source_wh"]
+        _, _, filmed_width, filmed_height = meta.get("panel_xywh", (0, 0, width, height))
+        centre = x + w / 2, y + h / 2
         poses = [pose]
         with suppress(UserError):  # The landmarker's model file may be missing.
             poses.append(
-                self._estimate_centred_poses(
-                    points, (x + w / 2, y + h / 2), size, meta.get("panel_xywh", (0, 0, *size))
+                self._config._head_geometry.fit_poses_in_crop(
+                    points, (width, height), _load_canonical_face(), centre, (filmed_width, filmed_height)
                 )
             )
         curves = [_compute_pose_curve(rule, candidate_pose, meta["fps"]) for candidate_pose in poses]
@@ -228,27 +229,6 @@ class MomentFinder:
         return LocatedMoment(
             moment, tuple(times_s), tuple(faces), crop, lane.followed is not None, occlusion_candidates
         )
-
-    def _estimate_centred_poses(
-        self, points: Floats, centre: tuple[float, float], size: NormalisedBox, picture: NormalisedBox
-    ) -> Floats:
-        """Return the head poses ``[T, 4, 4]`` for a camera aimed at ``centre``, as in
-        :meth:`PerFrame.estimate_pose_in_crop`.
-
-        Args:
-            points: The landmarks, normalised to the frame, ``[T, 478, 3]``.
-            centre: A position in the frame, in pixels.
-            size: The width and height of the frame, in pixels.
-            picture: ``(x, y, w, h)`` in pixels of the region that counts as the camera's image, such as one panel of a
-                split screen.
-        """
-        width, height = size
-        w, h = int(picture[2]), int(picture[3])
-
-        # Move `centre` to the middle of the image, and normalise to that image's size. Depth is scaled like x. Only the
-        # pose is needed, so a single landmark is requested, which is faster.
-        centred = (points * [width, height, width] - [*centre, 0]) / [w, h, w] + [0.5, 0.5, 0]
-        return np.asarray(metric_landmarks(centred, w, h, _load_canonical_face(), only=[0]).pose)
 
     def _read_shots(self, clip_id: str, part: int) -> list[Sequence[AnalysedLane]]:
         """Read the stored analysis of a clip in the block numbered ``part``, and return the lanes of each of its shots."""
