@@ -284,6 +284,7 @@ def _assemble_draft(
         "crop_mode": crop.mode,
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
+        **config._head_geometry.tags,
         "audio": audio_status,
         **window._hearing.to_meta(),
     }

@@ -51,6 +51,7 @@ from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 from faceloom.curation.measure.sound import SOUND_RATE
+from faceloom.curation.motion._geometry import get_sample_geometry
 from faceloom.exports._checking.repeats import (
     RepeatedFrameMonitor,
     describe_too_few_frames,
@@ -550,6 +551,7 @@ class ClipCutter:
             **({"thickness": target._thickness} if target._thickness else {}),
             **({"even_steps": True} if self._interpolates_frames else {}),
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept._cut)]} if self._measured else {}),
+            **(get_sample_geometry(spec.meta).tags if "landmarks" in parts else {}),
         }
         paths: dict[str, Path] = {part: self._output_path(part, spec.kept) for part in parts}
         return copy_or_write(
