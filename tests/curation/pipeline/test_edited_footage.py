@@ -209,7 +209,8 @@ def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(to
 
     store = AnalysisStore(clip.clip_id, "source", fresh.to_tables() | earlier.to_tables())
     assert ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path)).chosen
-    assert store.computed == was_found
+    # The lane's embedding is always computed again, because it depends on the head geometry.
+    assert store.computed == was_found + 1
     assert store.to_tables()["watermarks"] == fresh.to_tables()["watermarks"]
 
 
