@@ -84,6 +84,8 @@ class DatasetErasure:
     """Given the name of a folder, returns the parts whose tables in it are known to hold only that part's own clips.
     Such a table need not be read unless its part is in ``parts``.
     """
+    lane_tracks: Sequence[str] = ()
+    """The tracks of the removed lanes. Those of an emptied block have no ledger row."""
 
     @cached_property
     def removed_ids(self) -> pa.Array:
@@ -92,12 +94,12 @@ class DatasetErasure:
 
     @cached_property
     def with_tracks(self) -> pa.Array:
-        """The ids of the removed rows, followed by the ids of their tracks or clips.
+        """The ids of the removed rows, followed by the ids of their tracks or clips, and those of the lanes' tracks.
 
         Signatures and relations are stored under the id of a track's or clip's first row, which a repacked dataset may
         lack.
         """
-        return pa.concat_arrays([self.removed_ids, get_track_ids(self.rows)])
+        return pa.concat_arrays([self.removed_ids, get_track_ids(self.rows), pa.array(self.lane_tracks, pa.string())])
 
 
 def erase_relations(erasure: DatasetErasure, name: str) -> None:
