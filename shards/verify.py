@@ -22,12 +22,14 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.host._commands import format_command
 from faceloom.host._files import FILE_BROWSER_FILES
 from faceloom.shards._contents.kinds import DATASET_FILE_KINDS, SHARDS_CARD_NAME
 from faceloom.shards._contents.presence import find_lost_files
 from faceloom.shards._format.catalogue_files import check_catalogue
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import LostFile
+from faceloom.shards._format.layer_files import list_stored_layers
 from faceloom.shards._format.spreading import map_large_parts
 from faceloom.shards._format.tar_check import Problem, cannot_read, check_tar
 from faceloom.shards._side_tables.analysis_check import check_analysis
@@ -54,6 +56,8 @@ from faceloom.shards.layers import (
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
 from faceloom.storage._whole_files import is_temporary, map_parts, read_bytes
 from faceloom.storage.location import AnyPath
+
+_UNEXPECTED_MESSAGE = "unexpected file: neither listed nor committed by a ledger fragment"
 
 
 def verify(dataset_dir: AnyPath) -> list[Problem]:
@@ -363,7 +367,8 @@ def _check_stray_files(
 ) -> Iterator[Problem]:
     """Yield a problem for each leftover of an interrupted write, and for each unexpected file among the tars and ledgers.
 
-    A folder that cannot be listed is reported too, unless the dataset has no blocks.
+    The files of a layer without a record are named as its orphans. A folder that cannot be listed is reported too,
+    unless the dataset has no blocks.
     """
     known_paths = base.list_known_files(num_blocks).union(*(layer.list_known_files(num_blocks) for layer in layers))
 
@@ -371,6 +376,7 @@ def _check_stray_files(
     known_paths.add(root / SHARD_FOLDER / SHARDS_CARD_NAME)
     # If the record of a layer cannot be trusted, its files are not known, so none of them can be called unexpected.
     untrusted_layers = set(layer_names(root)) - {layer.name for layer in layers}
+    orphans = _list_orphans(root)
     folders = [root / SHARD_FOLDER, root / LEDGER_FOLDER]
     if _exists(root / LAYERS_FOLDER):
         known_paths |= {layer_record_path(root, name) for name in layer_names(root)}
@@ -392,7 +398,24 @@ def _check_stray_files(
                 message = f"left by an interrupted write; {base.remedy}, or delete it"
                 yield Problem(file, None, message)
             elif folder != root and path not in known_paths and _parse_layer_name(path) not in untrusted_layers:
-                yield Problem(file, None, "unexpected file: neither listed nor committed by a ledger fragment")
+                layer = path.name if folder.name == LAYERS_FOLDER else _parse_layer_name(path)
+                yield Problem(file, None, _describe_orphan(root, layer) if layer in orphans else _UNEXPECTED_MESSAGE)
+
+
+def _list_orphans(root: Path) -> set[str]:
+    """Return the names of the layers that have files, but no record."""
+    try:
+        return set(list_stored_layers(root)) - set(layer_names(root))
+    except OSError:  # The search for unexpected files reports the folder that cannot be listed.
+        return set()
+
+
+def _describe_orphan(root: Path, layer: str) -> str:
+    """Return the message for a file of a layer that has no record."""
+    return (
+        f"orphan of the layer {layer}, which has no record; run the same `{layer_command(root, layer)}` command again, "
+        f"or delete the layer: {format_command('verify', root, '--forget', f'{LAYERS_FOLDER}/{layer}')}"
+    )
 
 
 def _parse_layer_name(path: Path) -> str:

@@ -15,7 +15,7 @@ Other terms:
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -103,6 +103,8 @@ class Found:
     """The keys for this dataset's receipt. If None, those of :class:`Findings` are used."""
     _runs: tuple[str, ...] = ()
     """The training runs that used the removed samples, for the receipt, as the names of their files in ``derivatives/``."""
+    _stray_parts: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    """The parts (blocks of clips) that each layer loses whole, because its record does not account for their samples."""
 
     @property
     def decisions(self) -> int:

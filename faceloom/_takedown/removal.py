@@ -27,7 +27,7 @@ record therefore keeps its earlier checksums in ``continues``, so that what was 
 
 import os
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -46,6 +46,7 @@ from faceloom._takedown.analysis import (
 )
 from faceloom._takedown.decisions import RemainingDecisions
 from faceloom._takedown.lanes import LostLanes, StoredLane, group_lanes_by_clip
+from faceloom._takedown.layer_parts import find_stray_parts, load_usable_layers
 from faceloom._takedown.parts import PartWriter
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
@@ -58,6 +59,7 @@ from faceloom.shards._decisions.places import iter_ledger_fragments, read_sample
 from faceloom.shards._decisions.stills import read_stills, remove_unlisted_images, write_stills
 from faceloom.shards._format.catalogue_files import erase_blocks, remove_stale_volumes
 from faceloom.shards._format.inventory import read_inventory, write_inventory
+from faceloom.shards._format.layer_files import remove_layer_parts
 from faceloom.shards._format.spreading import count_shard_bytes, map_large_parts, map_small_files
 from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, captions_file
@@ -77,7 +79,7 @@ from faceloom.shards.dataset import (
     ledger_path,
 )
 from faceloom.shards.index import DamageError
-from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._replacing import NEXT_FOLDER
 from faceloom.storage._whole_files import (
@@ -117,8 +119,8 @@ def remove_clips(
         lanes: Lanes to remove too. If one has samples, these must be among the rows.
         doubtful: Lanes that stay, but lose the embedding of a second face in them. See :class:`LostLanes`.
         reviewed: What stays of the reviewers' decisions.
-        survey: Says which files need not be searched. If it is passed, :func:`remove_strays` must have run already.
-            Otherwise that is called here, and no file is trusted.
+        survey: Says which files need not be searched. If it is passed, :func:`remove_strays` and
+            :func:`remove_stray_parts` must have run already. Otherwise they are called here, and no file is trusted.
         withheld: Lanes that stay, but whose samples are also skipped by readers that have already started.
 
     Raises:
@@ -126,6 +128,7 @@ def remove_clips(
     """
     if survey is None:
         remove_strays(root, survey := TakedownSurvey(root, thorough=True))
+        remove_stray_parts(root, find_stray_parts(survey, rows))
     with _convert_to_user_errors(root):
         return _DatasetRemoval(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
 
@@ -230,6 +233,13 @@ def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
                 write_table(root / captions_file(part), remaining_captions)
 
 
+def remove_stray_parts(root: Path, parts_by_layer: Mapping[str, Collection[int]]) -> None:
+    """Delete the parts of layers that :func:`find_stray_parts` has found."""
+    with _convert_to_user_errors(root):
+        for layer, parts in parts_by_layer.items():
+            remove_layer_parts(root, layer, parts)
+
+
 def _filter_stray_captions(root: Path, part: int) -> pa.Table | None:
     """Return the captions of ``part`` without those whose clip is not in its ledger fragment, or None if there are none
     such.
@@ -315,6 +325,7 @@ class _DatasetRemoval:
         for lane in lanes:
             self._affected_clips_by_part.setdefault(lane.part, set()).add(lane.clip_id)
         self._lanes_by_clip = group_lanes_by_clip(lanes)
+        self._lane_tracks = [lane.track for lane in lanes if lane.track]
         self._removed_ids_by_part: defaultdict[int, list[str]] = defaultdict(list)
         for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
             self._removed_ids_by_part[part].append(clip)
@@ -340,9 +351,9 @@ class _DatasetRemoval:
         """
         record = self._record
 
-        # ``may_lag`` also accepts a layer that was made from an earlier version of the dataset. A layer's ``base`` is
-        # the checksum of that version.
-        layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
+        # The other layers have already lost the affected parts whole. A layer's ``base`` is the checksum of the version
+        # of the dataset that it was made from.
+        layers = load_usable_layers(self._root, record)
         changes_by_layer = self._write_parts(layers)
         update = {
             **changes_by_layer[BASE_LAYER].get_record_updates(record),
@@ -511,6 +522,7 @@ class _DatasetRemoval:
             decisions,
             parts,
             find_trusted_parts,
+            self._lane_tracks,
         )
 
         # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.

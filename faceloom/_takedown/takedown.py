@@ -38,8 +38,15 @@ from faceloom._takedown.choosing import TakedownSelection
 from faceloom._takedown.contents import recover_content_keys
 from faceloom._takedown.decisions import find_remaining_decisions
 from faceloom._takedown.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, DoubtfulTrack, find_doubtful_tracks
+from faceloom._takedown.emptied import (
+    choose_leftover_lanes,
+    close_leftover_sources,
+    find_leftover_source,
+    read_leftover_lanes,
+)
 from faceloom._takedown.findings import Findings, Found, FoundSource, Request
 from faceloom._takedown.identity import spare_colliding_tracks
+from faceloom._takedown.layer_parts import find_stray_parts
 from faceloom._takedown.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
 from faceloom._takedown.people_shown import TrackSummary, list_source_tracks
 from faceloom._takedown.recognised import (
@@ -50,7 +57,14 @@ from faceloom._takedown.recognised import (
     recognise_people,
     to_stored_lanes,
 )
-from faceloom._takedown.removal import remove_analysed, remove_clips, remove_stray_stills, remove_strays, rename_groups
+from faceloom._takedown.removal import (
+    remove_analysed,
+    remove_clips,
+    remove_stray_parts,
+    remove_stray_stills,
+    remove_strays,
+    rename_groups,
+)
 from faceloom._takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom._takedown.unsearched import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
@@ -189,6 +203,20 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     _choose_copies(selection, roots)
     people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher)
     selection.add_replaced()
+
+    # A source whose block was emptied has no ledger row, and is known only by its lanes.
+    leftovers_by_dataset = [
+        read_leftover_lanes(survey, ledger["part"].filter(pc.equal(ledger["root"], dataset_index)))
+        for dataset_index, survey in enumerate(surveys)
+    ]
+    leftover_keys = set[str]().union(
+        *map(close_leftover_sources, leftovers_by_dataset, (recognised.lanes_to_remove for recognised in people))
+    )
+    for name in request.sources:
+        phrase = f"the source {name!r}"
+        if phrase in missing and (source := find_leftover_source(chain(*leftovers_by_dataset), name)):
+            missing.remove(phrase)
+            leftover_keys.add(key_of("source", source))
     if missing and not same_request_receipts and (all(finished_flags) or not len(ledger)):
         raise _make_missing_error(surveys, ledger, request, missing)
 
@@ -201,7 +229,10 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     remaining_by_dataset = [selection.get_remaining_rows(dataset_index) for dataset_index in range(len(roots))]
     doubts_by_dataset = _plan_doubts(roots, people, remaining_by_dataset, earlier_keys)
     keys = selection.collect_keys(request).union(
-        selection.collect_content_keys(surveys), taken_before.keys, *(recognised.keys for recognised in people)
+        selection.collect_content_keys(surveys),
+        leftover_keys,
+        taken_before.keys,
+        *(recognised.keys for recognised in people),
     )
 
     # Add the marks. A ``beside`` key remembers a track whose crop may include the person, which cannot be worked out
@@ -224,6 +255,9 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
 
         dataset_removed_rows = removed_rows.filter(in_dataset)
         lanes = tuple(people[dataset_index].lanes_to_remove)
+        lanes += tuple(
+            lane for lane in choose_leftover_lanes(leftovers_by_dataset[dataset_index], keys) if lane not in lanes
+        )
         doubts = doubts_by_dataset[dataset_index]
 
         # Disable the keys of track ids that mean another track, which stays, in this dataset. ``drops`` are new review
@@ -237,7 +271,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
 
         # Collect the footage that could not be searched, now or by the takedowns that this one continues.
         gaps = tuple(find_alias_gaps(remaining_rows, KeptOut(keys), taken_down))
-        if (request.persons or lanes) and any(map(has_face_embeddings, records)):
+        if (request.persons or people[dataset_index].lanes_to_remove) and any(map(has_face_embeddings, records)):
             gaps += tuple(
                 find_search_gaps(
                     root, remaining_rows, people[dataset_index].people, finished=finished_flags[dataset_index]
@@ -260,6 +294,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
             reviewed=reviewed,
             survey=survey,
             _keys=dataset_keys,
+            _stray_parts=find_stray_parts(survey, dataset_removed_rows),
         )
         findings_by_dataset.append(dataset_found._with_gaps(gaps))
     return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts)
@@ -525,9 +560,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
 
     If it is interrupted, each dataset is left either as it was or as it will be, and the same request continues the work.
 
-    Every dataset, even one that gets no receipt, also loses the data that belongs to no ledger row, the analysis that
-    cannot be trusted, and the stills whose lanes are gone. Groups of people that are named after a removed clip are
-    renamed.
+    Every dataset, even one that gets no receipt, also loses the data that belongs to no ledger row, the analysis and
+    the parts of layers that cannot be trusted, and the stills whose lanes are gone. Groups of people that are named
+    after a removed clip are renamed.
 
     Args:
         reason: The user's reason, which is stored in the receipts.
@@ -545,6 +580,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         dataset_findings.rows.filter(pc.field("why") != "same person") for dataset_findings in findings.found
     )
     removed_tracks = {clip for rows in ungrouped_rows for clip in get_track_ids(rows).to_pylist()}
+    removed_tracks.update(
+        lane.track for dataset_findings in findings.found for lane in dataset_findings.lanes if lane.track
+    )
     for dataset_findings in findings.found:
         rename_groups(dataset_findings.root, removed_tracks)
 
@@ -573,6 +611,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             receipt = receipt.model_copy(update={"when": later_time.strftime(_TIME_FORMAT)})
 
         remove_strays(dataset_findings.root, dataset_findings.survey)
+        remove_stray_parts(dataset_findings.root, dataset_findings._stray_parts)
 
         # There are three cases that need a receipt. The dataset loses rows or lanes, or has tracks to withhold. Or it
         # loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the footage out

@@ -217,6 +217,11 @@ def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_
             f"  also covers the stored analysis of {pluralize(findings.analysed_clips, 'clip')}, "
             "with everybody else in them"
         )
+    for layer, parts in findings._stray_parts.items():
+        yield (
+            f"  also covers {pluralize(len(parts), 'whole shard')} of the layer {layer}, "
+            "whose record is missing, unusable or out of date"
+        )
     if findings.decisions:
         yield f"  also covers {pluralize(findings.decisions, 'decision')} of reviewers"
     yield from (f"  also covers {path}" for path in _list_covered_outputs(takedown_plan, findings))

@@ -21,6 +21,7 @@ from faceloom.runtime._job import job_path, remove_ended_job
 from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._format.inventory import remove_from_inventory
+from faceloom.shards._format.layer_files import list_stored_layers
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.unfinished import BUILD_JOB_NAME
@@ -75,9 +76,8 @@ def discard_layer_or_measure(root: Path, name: str) -> None:
     """
     DatasetRecord.load(root)  # This raises if the folder is not a dataset.
     folder, _, item_name = name.partition("/")
-    existing_names = sorted(
-        {file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")}
-    )
+    stored_names = {file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")}
+    existing_names = sorted(stored_names.union(list_stored_layers(root) if folder == LAYERS_FOLDER else ()))
 
     # A job file may be all that is left of a layer, and is then still removed. The job file of the build itself is not
     # a layer's.
@@ -159,6 +159,9 @@ def _remove_unfinished_blocks(root: Path) -> None:
         not record.repacked and len(committed_stems[BASE_LAYER]) < len(record.ledger)
     )
 
+    for name in file_names(root / LAYERS_FOLDER):
+        remove_temporaries(root / LAYERS_FOLDER / name)
+
     # `by_block` marks the folders that have a file for each block.
     folders = {kind.name for kind in DATASET_FILE_KINDS if kind.by_block} & file_names(root)
     for folder in (root, *(root / name for name in sorted(folders))):
@@ -169,7 +172,7 @@ def _remove_unfinished_blocks(root: Path) -> None:
             # A file beside the ledger, such as signatures/part-00042.parquet, belongs to the base.
             layer = suffixes.rpartition(".")[0] if is_shard_folder else BASE_LAYER
 
-            # The default spares the tars of a layer that has no record.
+            # The default spares the tars of a layer that has no record, from which that record can be made again.
             if stem.startswith("part-") and stem not in committed_stems.get(layer, {stem}):
                 remove_from_inventory(root, [f"{folder.name}/{name}"])
                 remove_files([folder / name])

@@ -1,21 +1,50 @@
-"""Check at the end of a takedown (a removal of footage or of a person) that no tar holds more than the dataset lists."""
+"""Check at the end of a takedown (a removal of footage or of a person) that no tar holds more than the dataset lists.
 
+A *layer* is a group of sample fields with its own tars, and its *record* lists them.
+"""
+
+import tarfile
+from collections.abc import Iterator
 from pathlib import Path
 
+from faceloom._takedown.layer_parts import load_usable_layers
+from faceloom.exports._clip_ids import ClipIds
+from faceloom.host._commands import quote_path
+from faceloom.shards._decisions.places import iter_ledger_fragments
+from faceloom.shards._format.layer_files import list_stored_layers, parse_shard_name
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.layers import LayerRecord, layer_names
+from faceloom.shards.schema import BASE_LAYER, CLIP_ID
 from faceloom.storage._whole_files import file_sizes
 
 
-def find_oversized_tars(root: Path) -> list[str]:
-    """Return the recorded paths of the tars, in any layer (group of fields), that are larger than their record says.
+def describe_unexplained_tars(root: Path) -> Iterator[str]:
+    """Yield a message, with the remedy, for each tar in the dataset's ``shards/`` that may hold removed samples.
 
-    This happens when an older backup has brought back a tar from before a takedown.
+    Such a tar is larger than its record says, as when an older backup has brought it back. Or it is the user's own,
+    such as a renamed copy, and has a member with the id of a clip that the dataset lacks. A takedown changes neither.
     """
     base = DatasetRecord.load(root)
     sizes = file_sizes(root / SHARD_FOLDER)
+    for record in (base, *load_usable_layers(root, base)):
+        for tar in record.shards:
+            if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes:
+                yield f"{tar.file} holds more than its rows; see: faceloom verify {quote_path(root)}"
 
-    # ``may_lag`` also accepts a layer that was made from an earlier version of the dataset.
-    layers = (LayerRecord.load(root, name, base, may_lag=True) for name in layer_names(root))
-    listed_tars = (*base.shards, *(tar for layer in layers for tar in layer.shards))
-    return [tar.file for tar in listed_tars if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes]
+    layers = {BASE_LAYER, *list_stored_layers(root, sizes)}
+    own_names = {name for name in sizes if (parsed := parse_shard_name(name)) and parsed[0] in layers}
+    if other_names := sorted(name for name in sizes.keys() - own_names if ".tar" in name or ".tgz" in name):
+        fragments = iter_ledger_fragments(root, ["clip_id"])
+        clip_ids = ClipIds(clip_id for _, rows in fragments for clip_id in rows["clip_id"].to_pylist())
+        for name in other_names:
+            if any(key not in clip_ids for key in _iter_clip_ids(root / SHARD_FOLDER / name)):
+                yield f"{SHARD_FOLDER}/{name} is no file of the dataset, and holds samples that were removed; delete it"
+
+
+def _iter_clip_ids(path: Path) -> Iterator[str]:
+    """Yield the clip ids with which the names of a tar's members begin, as far as the file can be read as a tar."""
+    try:
+        with path.open("rb") as stream, tarfile.open(fileobj=stream) as members:
+            keys = (member.name.rpartition("/")[2].partition(".")[0] for member in members)
+            yield from filter(CLIP_ID.fullmatch, keys)
+    except (tarfile.TarError, EOFError, IsADirectoryError):
+        return

@@ -28,18 +28,18 @@ from functools import cache
 from pathlib import Path
 
 from faceloom._takedown.beside import BuildOutputs
-from faceloom._takedown.derivatives.checking import find_oversized_tars
+from faceloom._takedown.derivatives.checking import describe_unexplained_tars
 from faceloom._takedown.derivatives.finding import LocatedDerivative
 from faceloom._takedown.derivatives.reach import TakedownReach
 from faceloom._takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom._takedown.takedown import Found, Request, find, surely_lacks, take_down
 from faceloom.errors import UserError
 from faceloom.exports._record import read_record
-from faceloom.host._commands import quote_path
 from faceloom.host._plural import pluralize
 from faceloom.managing._lineage.recording import adopt_derivatives
 from faceloom.shards._side_tables.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import layer_command
 from faceloom.storage._archives.index import remove_indexes
 from faceloom.storage._whole_files import remove_files, resolve
 
@@ -192,7 +192,7 @@ class TakedownPlan:
                 raise UserError(
                     f"{error}\nthe takedown is incomplete: only {', '.join(map(str, cleaned_datasets))} has its receipt"
                 ) from None
-            lines = self._clear_outputs(self._found_by_dataset)
+            lines = [*self._describe_deleted_parts(), *self._clear_outputs(self._found_by_dataset)]
         try:
             for file in self.videos:
                 remove_files([file])
@@ -203,6 +203,17 @@ class TakedownPlan:
         _remove_archive_indexes()
         self.unexplained = dict(self._find_unexplained())
         return dict(self._finalise_receipts()) | receipts, lines
+
+    def _describe_deleted_parts(self) -> Iterator[str]:
+        """Yield a line for each layer (group of sample fields) that has lost whole parts, with the command that makes
+        them again.
+        """
+        for root, dataset_findings in self._found_by_dataset.items():
+            for layer, parts in dataset_findings._stray_parts.items():
+                yield (
+                    f"{root}: {pluralize(len(parts), 'shard')} of the layer {layer} deleted; to compute the other "
+                    f"samples again, run the same `{layer_command(root, layer)}` command again"
+                )
 
     def _list_outputs(self) -> list[BuildOutputs]:
         """Return the outputs of each dataset's build, followed by each other reached export with the dataset that it
@@ -230,13 +241,13 @@ class TakedownPlan:
         ]
 
     def _find_unexplained(self) -> Iterator[tuple[Path, str]]:
-        """Yield each dataset with an oversized tar and each export with unexplained files, together with a message.
+        """Yield each dataset with an unexplained tar and each export with unexplained files, together with a message.
 
         Exports are skipped if the user has passed ``--checked``.
         """
         for root in self._found_by_dataset:
-            if tars := find_oversized_tars(root):
-                yield root, f"{tars[0]} holds more than its rows; see: faceloom verify {quote_path(root)}"
+            if message := next(describe_unexplained_tars(root), None):
+                yield root, message
         for output in self.outputs:
             if output.export and output.unexplained and not self._is_checked:
                 files = (
