@@ -23,7 +23,7 @@ no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be 
 import sys
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -336,7 +336,7 @@ def prepare(
     """Validate the options and the dataset, begin the export in ``out``, and return the plan for the remaining work.
 
     An existing export is first updated with the dataset's takedowns, left-out clips and captions. It loses the clips that
-    the dataset no longer has.
+    the dataset no longer has. Takedowns are applied even if the call is refused.
 
     Args:
         trainer: The name that ``--for`` takes.
@@ -360,44 +360,47 @@ def prepare(
     dataset = find_dataset(dataset)
     out = location(out)
     pairs = None if pairs is None else location(pairs)
-    control = parse_control(control)
-    target = add_control_videos(trainer, target_of(trainer, fps), control)
-    refuse_unpaired(trainer, target, pairs)
-    base = DatasetRecord.load_complete(dataset)
-    drivers = Drivers(pairs) if target.paired and pairs is not None else None
-    config = recorded_config(base.config)
-    if voice_references:
-        validate_voice_references(trainer, dataset, config)
-    if silent_share is not None:
-        validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
+    with _apply_takedowns_on_refusal(dataset, out):
+        control = parse_control(control)
+        target = add_control_videos(trainer, target_of(trainer, fps), control)
+        refuse_unpaired(trainer, target, pairs)
+        base = DatasetRecord.load_complete(dataset)
+        drivers = Drivers(pairs) if target.paired and pairs is not None else None
+        config = recorded_config(base.config)
+        if voice_references:
+            validate_voice_references(trainer, dataset, config)
+        if silent_share is not None:
+            validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
 
-    lengths = _resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
-    if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
-        # Released versions exported only the longest length for DiffSynth-Studio, and such an export must resume.
-        lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
-    crops = resolve_export_crops(target, size, framing, config.export, lengths)
-    if crops is not None:
-        target._trainer.validate_buckets(lengths, crops.sizes)
-    if not caption.strip():
-        raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
+        lengths = _resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
+        if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
+            # Released versions exported only the longest length for DiffSynth-Studio, and such an export must resume.
+            lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
+        crops = resolve_export_crops(target, size, framing, config.export, lengths)
+        if crops is not None:
+            target._trainer.validate_buckets(lengths, crops.sizes)
+        if not caption.strip():
+            raise UserError(
+                "--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text"
+            )
 
-    record = ExportRecord(
-        dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
-    )._with_dataset_state(base)
-    record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
-    record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
-    record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
+        record = ExportRecord(
+            dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
+        )._with_dataset_state(base)
+        record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
+        record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
+        record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
 
-    # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.
-    records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
-    record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
-    record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
-    record = record.model_copy(update={"licences": target._packed, "revision": target._revision})
-    if "control" in target.parts:
-        record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
-    if drivers is not None:
-        record = record.model_copy(update={"pairs": drivers.fingerprint})
-    return _make_plan(dataset, base, out, record, drivers, retry=True)
+        # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.
+        records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
+        record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
+        record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
+        record = record.model_copy(update={"licences": target._packed, "revision": target._revision})
+        if "control" in target.parts:
+            record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
+        if drivers is not None:
+            record = record.model_copy(update={"pairs": drivers.fingerprint})
+        return _make_plan(dataset, base, out, record, drivers, retry=True)
 
 
 def _plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
@@ -405,9 +408,44 @@ def _plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
 
     The plan has no video pairs, so it cannot cut clips for a model that needs them. Failed clips are not retried.
     """
-    base = DatasetRecord.load_complete(dataset)
-    record = read_record(out).model_copy(update={"dataset": base.checksum, "complete": False})
-    return _make_plan(dataset, base, out, record, None)
+    with _apply_takedowns_on_refusal(dataset, out):
+        base = DatasetRecord.load_complete(dataset)
+        record = read_record(out).model_copy(update={"dataset": base.checksum, "complete": False})
+        return _make_plan(dataset, base, out, record, None)
+
+
+@contextmanager
+def _apply_takedowns_on_refusal(dataset: Path, out: Path) -> Iterator[None]:
+    """Apply the takedowns that the export ``out`` has missed if the ``with`` block raises :class:`UserError`.
+
+    A refusal, for example of other options or because the dataset has lost a file, must not keep removed footage in the
+    export. The error is raised again. If the takedowns cannot be applied either, its message says so.
+    """
+    try:
+        yield
+    except UserError as refusal:
+        if _has_missed_takedowns(dataset, out):
+            try:
+                with Lease(lease_path(out), "export"):
+                    _sync_with_dataset(dataset, out, "takedowns")
+            except (UserError, OSError):
+                raise UserError(f"{refusal}\nuntil then, {out} may still hold footage that was taken down") from None
+        raise
+
+
+def _has_missed_takedowns(dataset: Path, out: Path) -> bool:
+    """Return whether ``out`` is an export of the dataset that has not followed all its takedowns.
+
+    The result is False if either cannot be read, or if the export has blocks that the dataset lacks. The dataset may
+    then be an older backup, and an update would remove all clips of these blocks.
+    """
+    try:
+        record = read_record(out)
+        base = DatasetRecord.load(dataset)
+        num_takedowns = len(read_receipts(dataset))
+    except (UserError, OSError):
+        return False
+    return record.takedowns < num_takedowns and record._is_from_dataset(base) and not record._find_stale_parts(base)
 
 
 def _make_plan(
