@@ -377,7 +377,15 @@ def _prepare_plan(
     # The blocks do not match this manifest if the dataset grew and then lost its record. Plan again, as an addition.
     if old_record is None and new_clips is None and committed_blocks and not _has_planned_blocks(plan):
         return _prepare_plan(
-            config, manifest_path, out, limit, all_statistics, reading=reading, revision=revision, continues=True
+            config,
+            manifest_path,
+            out,
+            limit,
+            all_statistics,
+            reading=reading,
+            inherited=inherited,
+            revision=revision,
+            continues=True,
         )
     return replace(plan, _lacking=missing_model_messages)
 
