@@ -13,7 +13,6 @@ curation.
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from itertools import product
 from pathlib import Path
 
 import pyarrow as pa
@@ -21,6 +20,7 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.catalogue import remove_volumes
 from faceloom.shards._format.inventory import read_inventory, write_inventory
+from faceloom.shards._format.layer_files import list_stored_layers, remove_layer_parts
 from faceloom.shards._format.ledger_reading import read_ledger_files
 from faceloom.shards._repairing.damage import has_intact_fragment
 from faceloom.shards._repairing.gaps import find_gaps, prepare_layer_with_gaps
@@ -35,13 +35,11 @@ from faceloom.shards.dataset import (
     ManifestSummary,
     _RewrittenPart,
     _TakedownEntry,
-    index_path,
     ledger_path,
     part_name,
-    tar_path,
 )
 from faceloom.shards.index import read_layer_file
-from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
+from faceloom.shards.layers import LayerRecord
 from faceloom.storage._replacing import NEXT_FOLDER
 from faceloom.storage._whole_files import files_below, read_bytes, remove_files, write_table
 
@@ -132,17 +130,16 @@ def _prepare_layers(
     """
     layers = []
     rewritten_parts = []
-    for name in layer_names(root):
+    # A layer without a record loses its parts too, because the command that makes it again would take them as done.
+    for name in list_stored_layers(root):
         if len(gaps) == len(parts) and (result := prepare_layer_with_gaps(root, record, name, gaps)):
             layers.append(result[0])
             rewritten_parts += result[1]
             continue
 
-        # Also delete what a failed rewrite has left in `next/`. The fragment goes first, because its presence says that
-        # the part is done.
-        for folder, part in product((root / NEXT_FOLDER, root), parts):
-            remove_files([layer_ledger_path(folder, name, part)])
-            remove_files([tar_path(folder, part, name), index_path(folder, part, name)])
+        # Also delete what a failed rewrite has left in `next/`.
+        for folder in (root / NEXT_FOLDER, root):
+            remove_layer_parts(folder, name, parts)
     return layers, rewritten_parts
 
 
