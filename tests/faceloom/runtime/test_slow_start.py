@@ -1,7 +1,10 @@
 """Ray on a machine so busy that its agents take as long to start as the test likes."""
 
+import gc
 import os
 import socket
+from contextlib import suppress
+from unittest.mock import Mock
 
 import ray
 
@@ -48,9 +51,54 @@ def test_the_settings_of_the_user_win_and_nothing_stays_changed(monkeypatch):
     assert (dict(os.environ), ray._private.services.start_raylet) == before
 
 
-def test_no_agent_gets_a_port_that_is_taken(monkeypatch):
-    with socket.socket() as taken:
-        taken.bind(("", 0))
-        taken.listen()
+def start_fake_raylet(monkeypatch, folder, **given_ports):
+    """Start a raylet that is no process, and return it. Its ``ports`` are those that its agents were given."""
+
+    def start_raylet(
+        session_dir,
+        node_id,
+        metrics_agent_port=0,
+        metrics_export_port=0,
+        runtime_env_agent_port=0,
+        dashboard_agent_listen_port=0,
+    ):
+        ports = {metrics_agent_port, metrics_export_port, runtime_env_agent_port, dashboard_agent_listen_port}
+        return Mock(ports=ports - {0})
+
+    monkeypatch.setattr(ray._private.services, "start_raylet", start_raylet)
+    with slow_start.extend_startup_timeouts():
+        return ray._private.services.start_raylet(str(folder), ray.NodeID.from_random().hex(), **given_ports)
+
+
+def is_free(port):
+    with suppress(OSError), socket.socket() as other:
+        other.bind(("", port))
+        return True
+    return False
+
+
+def test_no_agent_gets_a_port_that_is_taken(monkeypatch, tmp_path):
+    with socket.create_server(("", 0)) as taken:
         monkeypatch.setattr(slow_start, "_PORTS", [taken.getsockname()[1]])
-        assert slow_start._find_free_ports(4) == set()
+        assert start_fake_raylet(monkeypatch, tmp_path).ports == set()
+
+
+def test_the_ports_of_a_node_are_kept_for_its_agents_until_it_is_gone(monkeypatch, tmp_path):
+    monkeypatch.setattr(ray._raylet, "persist_port", Mock(), raising=False)
+    raylet = start_fake_raylet(monkeypatch, tmp_path)
+    ports = raylet.ports
+    assert len(ports) == 4
+    assert not any(map(is_free, ports))
+    monkeypatch.setattr(slow_start, "_PORTS", list(ports))
+    assert start_fake_raylet(monkeypatch, tmp_path).ports == set(), "a second node took them"
+    del raylet
+    gc.collect()
+    assert all(map(is_free, ports))
+
+
+def test_ports_that_ray_has_chosen_are_kept_too(monkeypatch, tmp_path):
+    monkeypatch.delattr(ray._raylet, "persist_port", raising=False)
+    with socket.create_server(("", 0)) as probe:
+        port = probe.getsockname()[1]
+    raylet = start_fake_raylet(monkeypatch, tmp_path, runtime_env_agent_port=port)
+    assert (raylet.ports, is_free(port)) == ({port}, False)
