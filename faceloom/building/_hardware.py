@@ -23,6 +23,7 @@ from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
 from faceloom.runtime._nodes import foreseen
+from faceloom.runtime._nodes.losses import list_lost_gpu_nodes
 from faceloom.runtime.workers import fits
 
 _WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
@@ -53,10 +54,12 @@ class ClusterHardware:
     Attributes:
         nodes: Ray's resources of each node that has CPUs for workers. ``memory`` is in bytes.
         gpus: The details of this machine's GPUs, if the cluster is this machine alone.
+        lost_gpu_hosts: The nodes with GPUs that the cluster has lost, if it has no GPU left.
     """
 
     nodes: Sequence[Mapping[str, float]]
     gpus: Sequence[machine.Gpu] = ()
+    lost_gpu_hosts: Sequence[str] = ()
 
     @classmethod
     def from_cluster(cls, address: str | None, *, checked: bool = False) -> "ClusterHardware":
@@ -68,7 +71,9 @@ class ClusterHardware:
         """
         live_nodes = [*foreseen.predict_node_resources(address), *(() if checked else foreseen.list_barred_resources())]
         local_gpus = machine.gpus() if len(live_nodes) == 1 and live_nodes[0].get("GPU") else ()
-        return cls([node for node in live_nodes if node.get("CPU")], local_gpus)
+        has_gpus = any(node.get("GPU") for node in live_nodes)
+        lost_gpu_hosts = () if has_gpus else sorted({node.label for node in list_lost_gpu_nodes()})
+        return cls([node for node in live_nodes if node.get("CPU")], local_gpus, lost_gpu_hosts)
 
     def total(self, resource: str) -> float:
         """Return the sum of a Ray resource, such as ``"CPU"``, over all nodes."""
@@ -110,14 +115,28 @@ def uses_gpus(config: CurationConfig, hardware: ClusterHardware) -> bool:
     return can_use_gpu and bool(hardware.total("GPU"))
 
 
+def _refuse_lost_gpus(config: CurationConfig, hardware: ClusterHardware) -> None:
+    """Raise :class:`UserError` if a new dataset would get the settings for CPUs only because GPU nodes were lost."""
+    with_gpu = ClusterHardware([{"GPU": 1.0}])
+    if hardware.lost_gpu_hosts and uses_gpus(config, with_gpu) and not uses_gpus(config, hardware):
+        raise UserError(
+            f"the cluster has lost all its GPUs with {', '.join(hardware.lost_gpu_hosts)}, and the dataset would keep the "
+            "cheaper settings for CPUs for good; start Ray there again, or accept them with --set run.flow.gpus=0"
+        )
+
+
 def choose_flow_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
     """Return the default flow settings of a new dataset.
 
     Without GPUs, they are the cheaper ones of the packaged config ``build``. But a user who chooses a scale or a number
     of iterations there gets the large RAFT on every frame, and the other settings of the config ``cpu``.
+
+    Raises:
+        UserError: If the flow would run on GPUs, but all nodes that had any were lost.
     """
     if config.flow.model == "none":
         return {}
+    _refuse_lost_gpus(config, hardware)
     if uses_gpus(config, hardware):
         return {"flow": GPU_FLOW_SETTINGS}
     has_user_quality = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
@@ -129,7 +148,11 @@ def choose_face_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     """Return the default face token settings of a new dataset.
 
     On CPUs, SigLIP runs once per shot, because running it for each sample would take half of the build's time.
+
+    Raises:
+        UserError: If the flow pool would run on GPUs, but all nodes that had any were lost.
     """
+    _refuse_lost_gpus(config, hardware)
     return {"face": {"per": "shot"}} if config.face.encoder == "siglip" and not uses_gpus(config, hardware) else {}
 
 

@@ -6,6 +6,7 @@ from collections import defaultdict
 import ray
 from ray._private.resource_and_label_spec import ResourceAndLabelSpec
 
+from faceloom.runtime._nodes.losses import wait_for_lost_gpu_nodes
 from faceloom.runtime._nodes.node_size import find_limits_ray_misses
 from faceloom.runtime._nodes.placing import Resources, list_checked_nodes, list_nodes
 from faceloom.runtime._nodes.roster import check_nodes, list_barred_nodes
@@ -23,6 +24,10 @@ def predict_node_resources(address: str | None) -> list[Resources]:
 
         # Wait for each node to show that it has this process's code and can see the required files.
         check_nodes(wait=True)
+
+        # Settings depend on whether there are GPUs, so give the only nodes with GPUs time to restart if they just died.
+        if wait_for_lost_gpu_nodes():
+            check_nodes(wait=True)
         return list(list_checked_nodes().values())
     # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.
     limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `_memory`

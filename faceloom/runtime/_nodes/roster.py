@@ -45,6 +45,7 @@ from faceloom.host._waiting import set_wait_reason
 from faceloom.runtime._nodes import check
 from faceloom.runtime._nodes.bars import BarredNodes
 from faceloom.runtime._nodes.check import NodeFault, PathSnapshot
+from faceloom.runtime._nodes.losses import report_lost_nodes
 from faceloom.runtime._nodes.needs import NodeRequirement, RequirementScope, find_scope
 from faceloom.runtime.ray_errors import reason
 from faceloom.storage import _board
@@ -92,6 +93,11 @@ def check_nodes(*pools: Resources, wait: bool = False, wait_s: float | None = No
     """
     with _lock:
         return roster.update(pools, wait, wait_s) if (roster := _find_roster()) else set()
+
+
+def watch_nodes() -> None:
+    """Start to report lost nodes now. Otherwise, that begins with the first check of the current scope."""
+    _find_roster()
 
 
 def record_work_started() -> None:
@@ -195,6 +201,7 @@ def _find_roster() -> "_NodeRoster | None":
     """Return the current scope's roster, creating it if necessary, or None if this process checks no nodes.
 
     Nodes are checked only by a driver that is within a requirement scope and has joined a cluster that it did not start.
+    From then on, it also reports the nodes that are lost.
     """
     scope = find_scope()
     node = global_worker.node
@@ -207,6 +214,7 @@ def _find_roster() -> "_NodeRoster | None":
         if scope.roster is None or scope.roster.job != job_id:
             scope.roster = _NodeRoster(scope, job_id)
             scope.at_end.callback(scope.roster.close)
+            scope.at_end.enter_context(report_lost_nodes())
         roster: _NodeRoster = scope.roster
     return roster
 
@@ -248,7 +256,7 @@ class _NodeRoster:
         - ``(node, *files)``: the node was lost while it was examined for these files.
         - A tuple of files: an item was redone because one of them seemed to be missing.
         - ``(node, need)``: the driver itself no longer matched its snapshot of that need.
-        - ``"slow"``: the warning about a slow check was logged.
+        - ``(node, "slow")``: the warning about the node's slow check was logged.
         """
 
     def update(self, pools: Sequence[Resources], wait: bool, wait_s: float | None) -> set[str]:
@@ -491,7 +499,7 @@ class _NodeRoster:
     def _handle_unanswered_check(self, node: str, cause: str) -> None:
         """Warn once if a check is slow, and bar the node if it has not answered for too long."""
         silent_s = time.monotonic() - self._silent_since.setdefault(node, time.monotonic())
-        if silent_s >= _SLOW_CHECK_S and node not in self.bars and not self._record_problem("slow"):
+        if silent_s >= _SLOW_CHECK_S and node not in self.bars and not self._record_problem((node, "slow")):
             logger.warning("waiting for the check of %s", self._nodes.get(node, {}).get("NodeManagerHostname", node))
         if silent_s >= _CHECK_TIMEOUT_S:
             self._asked.pop(node, None)
