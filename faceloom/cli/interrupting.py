@@ -4,6 +4,7 @@ The first Ctrl-C raises :class:`KeyboardInterrupt`, so that the command can clea
 default action, so that a second Ctrl-C ends the process at once.
 """
 
+import os
 import shutil
 import signal
 import sys
@@ -12,6 +13,8 @@ from pathlib import Path
 from types import FrameType
 
 from faceloom.host._commands import quote_word
+from faceloom.host._launchers import detect_launcher, format_train_command
+from faceloom.host._slurm import EXIT_FILE_VARIABLE, format_sbatch_command, list_sbatch_arguments
 
 _RESUME_OPTION_BY_COMMAND = dict.fromkeys(
     ("build", "curate", "add", "measure", "encode", "demo", "pairs", "takedown"), ""
@@ -48,16 +51,17 @@ def format_resume_command() -> str | None:
     if command not in _RESUME_OPTION_BY_COMMAND and not is_batch_animation:
         return None
     resume_option = _RESUME_OPTION_BY_COMMAND.get(command, "")
-    return " ".join(
-        map(
-            quote_word,
-            [
-                *_get_program_words(),
-                *arguments,
-                *([resume_option] if resume_option and resume_option not in arguments else []),
-            ],
-        )
-    )
+    if resume_option and resume_option not in arguments:
+        arguments.append(resume_option)
+
+    # If a launcher has started this process, its own command line would resume the work on one node or rank only.
+    if os.environ.get(EXIT_FILE_VARIABLE):
+        return format_sbatch_command(list_sbatch_arguments("build.sbatch"), *arguments[1:])
+    if command == "train" and "--ray" not in arguments:
+        launcher = detect_launcher(int(os.environ.get("WORLD_SIZE") or 1) if "RANK" in os.environ else 1)
+        if launcher.kind != "process":
+            return format_train_command(launcher, *arguments[1:])
+    return " ".join(map(quote_word, [*_get_program_words(), *arguments]))
 
 
 def _get_program_words() -> list[str]:

@@ -1,6 +1,7 @@
 """Detect how the ranks of a training run were started, and format the command that starts them. This does not need torch."""
 
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, distribution
@@ -8,31 +9,49 @@ from pathlib import Path
 from typing import Literal
 
 from faceloom.host._commands import format_command, quote_word
+from faceloom.host._slurm import format_sbatch_command, list_sbatch_arguments
+
+_TRAIN_BATCH_FILE = "train.sbatch"
 
 
 @dataclass(frozen=True)
 class RankLauncher:
     """A way of starting the ranks of a training run. The kind ``process`` is a plain ``faceloom train``, with one rank."""
 
-    kind: Literal["process", "torchrun", "ray"] = "process"
+    kind: Literal["process", "torchrun", "ray", "slurm"] = "process"
     ranks: int | None = 1
     """The total number of ranks. With Ray, None leaves it to the cluster."""
     address: str | None = None
     """Ray's ``--address``, or the rendezvous host of torchrun's nodes."""
     nodes: int = 1
-    """The number of nodes, which only torchrun needs."""
+    """The number of nodes, under torchrun and Slurm."""
+    sbatch: Sequence[str] = ()
+    """Under Slurm, the options of ``sbatch`` and the batch file, if they are known."""
 
 
 def detect_launcher(ranks: int) -> RankLauncher:
     """Infer the launcher of this process from the environment, for a run of ``ranks`` ranks that Faceloom did not start
     on Ray.
     """
+    if _is_slurm_task():
+        num_nodes = int(os.environ.get("SLURM_STEP_NUM_NODES") or 1)
+        return RankLauncher("slurm", ranks, None, num_nodes, list_sbatch_arguments(_TRAIN_BATCH_FILE))
     if ranks == 1:
         return RankLauncher()
 
     # torchrun sets GROUP_WORLD_SIZE to the number of nodes. Without it, divide by the ranks per node, rounding up.
     num_nodes = int(os.environ.get("GROUP_WORLD_SIZE") or -(-ranks // int(os.environ.get("LOCAL_WORLD_SIZE") or ranks)))
-    return RankLauncher("torchrun", ranks, os.environ.get("MASTER_ADDR") if num_nodes > 1 else None, num_nodes)
+
+    # If torchrun runs within a Slurm job, the next job will get other nodes, so the present host is of no use.
+    is_host_kept = num_nodes > 1 and "SLURM_JOB_ID" not in os.environ
+    return RankLauncher("torchrun", ranks, os.environ.get("MASTER_ADDR") if is_host_kept else None, num_nodes)
+
+
+def _is_slurm_task() -> bool:
+    """Return whether ``srun`` has started this process as one rank, as ``slurm/train.sbatch`` does."""
+    # If srun has started torchrun, the workers inherit Slurm's variables, and the first one's rank may match.
+    is_rank_of_task = "RANK" in os.environ and os.environ["RANK"] == os.environ.get("SLURM_PROCID")
+    return is_rank_of_task and "TORCHELASTIC_RUN_ID" not in os.environ
 
 
 def format_train_command(launcher: RankLauncher, *words: object) -> str:
@@ -44,6 +63,10 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
     if launcher.kind == "ray":
         workers_option = ("--workers", launcher.ranks) if launcher.ranks else ()
         return format_command("train", "--ray", *format_address_option(launcher.address), *workers_option, *words)
+    if launcher.kind == "slurm":
+        ranks_per_node = -(-(launcher.ranks or 1) // launcher.nodes)
+        default_arguments = (f"--nodes={launcher.nodes}", f"--ntasks-per-node={ranks_per_node}", _TRAIN_BATCH_FILE)
+        return format_sbatch_command(launcher.sbatch or default_arguments, *words)
 
     ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
     options: list[object] = ["--standalone"]

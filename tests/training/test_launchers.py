@@ -2,11 +2,13 @@
 
 import json
 import shlex
+import sys
 from dataclasses import asdict
 
 import pytest
 from torch.distributed.run import config_from_args, parse_args
 
+from faceloom.cli.interrupting import format_resume_command
 from faceloom.host._launchers import RankLauncher, detect_launcher, list_usable_ranks
 from faceloom.training._steering.status import suggest_resume
 
@@ -41,6 +43,70 @@ def test_torchrun_gets_its_nodes_and_ranks_again(folder, run, monkeypatch, nodes
     label, _, command = told.splitlines()[-1].partition(": ")
     assert read_torchrun(command) == (nodes, 8, endpoint, ["faceloom.training", "--out", str(folder), "--resume"])
     assert ("on each of its 4 nodes" in label, "note:" in told) == (nodes == 4, False)
+
+
+SLURM_JOB = {"SLURM_JOB_ID": 7, "SLURM_JOB_PARTITION": "gpu", "SLURM_STEP_NUM_NODES": 4, "SLURM_NTASKS_PER_NODE": 8}
+SLURM_RANK = SLURM_JOB | {"SLURM_PROCID": 9, "RANK": 9, "WORLD_SIZE": 32, "MASTER_ADDR": "gpu-0"}
+TORCHRUN_RANK = {"TORCHELASTIC_RUN_ID": "x", "RANK": 0, "WORLD_SIZE": 32, "GROUP_WORLD_SIZE": 4, "MASTER_ADDR": "gpu-0"}
+SBATCH = ["sbatch", "--partition=gpu", "--nodes=4", "--ntasks-per-node=8"]
+
+
+@pytest.fixture
+def enter_job(monkeypatch, tmp_path):
+    """``enter_job(variables, command)`` sets the variables, and lets a stand-in for scontrol show the job's command."""
+
+    def enter_job(variables, command="(null)"):
+        job = (
+            f"JobId=7\n   RunTime=00:00:01 TimeLimit=1-12:00:00\n   Features=(null)\n   Command={command}\n   WorkDir=/"
+        )
+        (tmp_path / "scontrol").write_text(f"#!/bin/sh\nprintf '%s\\n' {shlex.quote(job)}\n")
+        (tmp_path / "scontrol").chmod(0o755)
+        monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+        for name, value in (variables | {"OMP_NUM_THREADS": 1}).items():
+            monkeypatch.setenv(name, str(value))
+
+    return enter_job
+
+
+@pytest.mark.parametrize(
+    ("script", "command", "is_named"),
+    [
+        ('faceloom train "$@"', "{}", True),
+        ('faceloom train "$@"', "{} --data /my data", True),
+        ("faceloom train --out fixed", "{}", False),
+        ('faceloom train "$@"', "(null)", False),
+    ],
+)
+def test_slurm_gets_its_resources_and_batch_file_again(folder, run, enter_job, script, command, is_named):
+    (batch_file := folder / "my job.sh").write_text(script)
+    enter_job(SLURM_RANK, command.format(batch_file))
+    write_run(folder, detect_launcher(32))
+    label, _, hint = run("status", folder)[1].splitlines()[-1].partition(": ")
+    file = str(batch_file) if is_named else "train.sbatch"
+    assert shlex.split(hint) == [*SBATCH, "--time=1-12:00:00", file, "--out", str(folder), "--resume"]
+    assert label.startswith("to resume")
+
+
+def test_torchrun_in_a_slurm_job_does_not_name_a_node_of_that_job(folder, enter_job):
+    enter_job(SLURM_JOB | TORCHRUN_RANK | {"SLURM_PROCID": 0})
+    write_run(folder, detect_launcher(32))
+    assert read_torchrun(suggest_resume(folder))[:3] == (4, 8, "HEAD:29500")
+
+
+@pytest.mark.parametrize(
+    ("variables", "line", "start"),
+    [
+        (SLURM_RANK, "train --resume --out r", [*SBATCH, "--time=1-12:00:00", "train.sbatch"]),
+        (SLURM_JOB | {"FACELOOM_EXIT_FILE": "f"}, "build v --out r", [*SBATCH, "--time=1-12:00:00", "build.sbatch"]),
+        (SLURM_JOB | {"SLURM_PROCID": 0}, "train --resume --out r", ["faceloom", "train"]),  # in a shell of srun --pty
+        (TORCHRUN_RANK, "train --resume --out r", ["torchrun", "--nnodes", "4"]),
+    ],
+)
+def test_an_interrupted_command_names_its_launcher(monkeypatch, enter_job, variables, line, start):
+    enter_job(variables)
+    monkeypatch.setattr(sys, "argv", ["faceloom", *line.split()])
+    words = shlex.split(format_resume_command())
+    assert (words[: len(start)], words[-3:]) == (start, line.split()[1:])
 
 
 def test_ray_gets_its_cluster_and_further_settings(folder):

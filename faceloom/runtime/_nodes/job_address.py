@@ -8,14 +8,13 @@ import ipaddress
 import os
 import re
 import socket
-import subprocess
 from contextlib import suppress
 
 from ray._private import services
 
 from faceloom.errors import UserError
+from faceloom.host._slurm import list_step_nodes, run_scontrol_show
 
-_SCONTROL_TIMEOUT_S = 60
 _MAX_NODES_TO_TRY = 3
 
 
@@ -28,35 +27,23 @@ def find_own_address() -> str:
     Raises:
         UserError: If no route is found, and Ray's choice is a loopback address.
     """
-    node_list = os.environ.get("SLURM_STEP_NODELIST", "")
-    names = _run_scontrol_show("hostnames", node_list).split() if node_list else []
-    other_nodes = [name for name in names if name != os.environ.get("SLURMD_NODENAME")]
+    other_nodes = [name for name in list_step_nodes() if name != os.environ.get("SLURMD_NODENAME")]
     for name in other_nodes[:_MAX_NODES_TO_TRY]:
         # A node's name need not be a host name. Some clusters show their nodes only to operators.
-        address_match = re.search(r"\bNodeAddr=(\S+)", _run_scontrol_show("node", name))
+        address_match = re.search(r"\bNodeAddr=(\S+)", run_scontrol_show("node", name))
         if local_address := _find_source_address(address_match[1] if address_match else name):
             # Loopback means that both nodes are on this machine.
             return str(services.get_node_ip_address()) if _is_loopback(local_address) else local_address
     ray_address = str(services.get_node_ip_address())
     if _is_loopback(ray_address):
         host = socket.gethostname()
+        node_list = os.environ.get("SLURM_STEP_NODELIST", "")
         raise UserError(
             f"{host} finds no route to the job's other nodes ({node_list}), and they cannot reach it at "
             f"{ray_address}; make sure that scontrol works there and that their names resolve, or give {host} its real "
             "address in /etc/hosts"
         )
     return ray_address
-
-
-def _run_scontrol_show(*arguments: str) -> str:
-    """Return the output of ``scontrol show``, or an empty string if that fails, as in a container without Slurm's
-    programs.
-    """
-    try:
-        command = ["scontrol", "show", *arguments]
-        return subprocess.run(command, capture_output=True, text=True, timeout=_SCONTROL_TIMEOUT_S, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
-        return ""
 
 
 def _find_source_address(host: str) -> str | None:
