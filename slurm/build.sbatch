@@ -33,16 +33,34 @@ FACELOOM_EXIT_FILE=$(mktemp)
 export FACELOOM_EXIT_FILE
 trap 'rm -f "$FACELOOM_EXIT_FILE"' EXIT
 
+# The build goes on if another node's task ends. Once the first task has ended, the others get a minute.
+srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=0 \
+    python -P -m faceloom.slurm faceloom build "$@" &
+step=$! deadline=
+while kill -0 "$step" 2>/dev/null; do
+    if [[ -s $FACELOOM_EXIT_FILE ]] && ((SECONDS > ${deadline:=$((SECONDS + 60))})); then
+        kill "$step" || true
+        break
+    fi
+    sleep 0.5
+done
 status=0
-srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=60 \
-    python -P -m faceloom.slurm faceloom build "$@" || status=$?
+wait "$step" || status=$?
 # srun's own code is 1 if any process was ever killed for memory, even a worker that the build has replaced.
 if [[ -s $FACELOOM_EXIT_FILE ]]; then
     status=$(<"$FACELOOM_EXIT_FILE")
 fi
 
-# 143: stopped by a signal. "Incomplete" leaves a cancelled job alone.
-if ((status == 143 && ${SLURM_RESTART_COUNT:-0} < 20)); then
+# 143: stopped by a signal. 75: failed with a lost node. Slurm may choose that node again, so a file counts such failures,
+# and the third in a row is final. "Incomplete" leaves a cancelled job alone.
+losses=slurm-$SLURM_JOB_ID.lost-nodes
+if ((status == 75)) && date >>"$losses" && (($(wc -l <"$losses") < 3)); then
+    requeue=1
+else
+    requeue=$((status == 143))
+    rm -f "$losses"
+fi
+if ((requeue && ${SLURM_RESTART_COUNT:-0} < 20)); then
     scontrol requeue Incomplete "$SLURM_JOB_ID"
 fi
 exit "$status"

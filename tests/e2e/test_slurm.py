@@ -3,8 +3,10 @@
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
+import time
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -13,10 +15,11 @@ import psutil
 import pytest
 import yaml
 
+from faceloom.training._steering.status import read_status
 from faceloom.training.checkpoint import latest_checkpoint
 from tests.e2e.command import BARE, CHEAP_SETTINGS, committed, environment_with, lives, tree
 from tests.e2e.test_train import reported
-from tests.slurm import NODES, running
+from tests.slurm import NODES, Job, running
 from tests.training.datasets import add_latents, write_base
 from tests.training.test_run import CONFIG, JOINT, MOTION, metrics
 
@@ -53,6 +56,14 @@ def temporary():
     """The jobs' ``TMPDIR``: short enough for Ray's sockets."""
     with TemporaryDirectory(dir="/tmp") as name:
         yield Path(name)
+
+
+def write_footage(folder, footage):
+    """Write three files with the same video."""
+    (folder / "my footage").mkdir()
+    video = Path(footage["talking_man.mp4"].path).read_bytes()
+    for number in range(3):
+        (folder / f"my footage/take {number}.mp4").write_bytes(video + b"\0\0\0\x08free" * number)
 
 
 def submit_build(slurm, folder, temporary, name, *options):
@@ -96,10 +107,7 @@ def assert_own_cores(*jobs):
 
 
 def test_a_build_is_requeued_twice_beside_another_and_ends_with_its_bytes(slurm, folder, temporary, footage):
-    (folder / "my footage").mkdir()
-    video = Path(footage["talking_man.mp4"].path).read_bytes()
-    for number in range(3):
-        (folder / f"my footage/take {number}.mp4").write_bytes(video + b"\0\0\0\x08free" * number)
+    write_footage(folder, footage)
     calm = submit_build(slurm, folder, temporary, "calm")
     hit = submit_build(slurm, folder, temporary, "hit", "--gpus-per-node=1")
     dataset = folder / "out of hit/dataset"
@@ -219,6 +227,7 @@ def test_a_hung_run_is_requeued_although_a_signal_ends_another_rank(slurm, folde
     script = '[ "$SLURM_RESTART_COUNT" ] && exit; [ "$RANK" = 0 ] && kill -KILL $PPID $$; exit 75'
     job = submit_stand_in(slurm, folder, "train.sbatch", script, "--gpus-per-node=0")
     assert job.end() == ("COMPLETED", 0, 1), job.output()
+    assert "first: task 0: Killed" in job.output()
 
 
 def test_a_build_that_crashes_leaves_the_logs_of_ray_and_no_process(slurm, folder, temporary):
@@ -258,3 +267,158 @@ def test_a_cancelled_job_stays_cancelled(slurm, folder, temporary, file):
     state, _, requeued = job.end()
     assert (state, requeued) == ("CANCELLED", 0)
     job.wait_until(lambda: not any(map(lives, processes)))
+
+
+HOLD = "echo at work; until [ -e go ]; do sleep 0.2; done"
+"""The start of a stand-in that waits for the file ``go``."""
+
+
+def kill_raylet(task):
+    (raylet,) = (child for child in task.children() if child.name() == "raylet")
+    raylet.kill()
+
+
+def prepare_second_node(folder, line):
+    """Make the second node run a line of shell before the launcher, in a job of :func:`submit_stand_in`."""
+    script = f'#!/bin/sh\nif [ "$SLURM_PROCID" = 1 ]; then {line}; fi\nexec {shlex.quote(sys.executable)} "$@"\n'
+    (folder / "python").write_text(script)
+    (folder / "python").chmod(0o755)
+
+
+def test_a_build_waits_for_the_restart_of_its_only_gpu_node_before_it_chooses_settings(slurm, folder, temporary):
+    prepare_second_node(folder, "export CUDA_VISIBLE_DEVICES=0")
+    script = f"{HOLD}; exec {shlex.quote(sys.executable)} -m faceloom settings build >settings.txt"
+    job = submit_stand_in(slurm, folder, "build.sbatch", script, TMPDIR=str(temporary))
+    job.wait_until(lambda: "at work" in job.output())
+
+    # Delay the restart until the command has found the node dead.
+    second = job.tasks()[1]
+    second.suspend()
+    kill_raylet(second)
+    (folder / "go").touch()
+    job.wait_until(lambda: re.search(r"waiting for \S+ \(second\) to come back", job.output()))
+    second.resume()
+
+    assert job.end() == ("COMPLETED", 0, 0), job.output()
+    assert re.search(r"Ray has died on \S+ \(second\): its raylet ended with signal 9; starting it", job.output())
+    assert "flow.dtype=tf32" in (folder / "settings.txt").read_text()
+    (logs,) = folder.glob(f"slurm-{job.id}-second-logs-*")
+    assert str(logs) in job.output()
+    assert (logs / "raylet.out").stat().st_size
+
+
+def test_a_build_goes_on_without_a_node_whose_task_is_killed(slurm, folder, temporary, footage):
+    write_footage(folder, footage)
+    job = submit_build(slurm, folder, temporary, "hit")
+    job.wait_until(lambda: len(calls(folder, "hit")) == 3)
+    job.tasks()[1].kill()
+    end = time.monotonic() + 70  # With `--wait=60`, srun would end the other task by then.
+    job.wait_until(lambda: re.search(r"the node \S+ \(second\) has died", job.output()) and time.monotonic() > end)
+    (folder / "gate of hit/open").touch()
+    assert job.end() == ("COMPLETED", 0, 0), job.output()
+    assert len(list(folder.glob("out of hit/dataset/shards/*.base.tar"))) == 3
+    assert re.search(r"the job ends without \S+ \(second\)", job.output())
+    assert len(list(temporary.glob("ray-*/session_latest/logs/raylet.out"))) == 2
+
+
+def test_a_build_that_fails_for_lack_of_a_lost_node_is_requeued(slurm, folder, temporary):
+    prepare_second_node(folder, "export CUDA_VISIBLE_DEVICES=0")
+    script = f"{HOLD}; exec {shlex.quote(sys.executable)} -m faceloom settings build >settings.txt"
+    job = submit_stand_in(slurm, folder, "build.sbatch", script, TMPDIR=str(temporary))
+    job.wait_until(lambda: "at work" in job.output())
+    job.tasks()[1].kill()
+    (folder / "go").touch()
+    assert job.end() == ("COMPLETED", 0, 1), job.output()
+    assert re.search(r"error: the cluster has lost all its GPUs with \S+ \(second\)", job.output())
+    assert "flow.dtype=tf32" in (folder / "settings.txt").read_text()
+
+
+def test_a_build_whose_head_dies_is_requeued(slurm, folder, temporary):
+    job = submit_stand_in(slurm, folder, "build.sbatch", HOLD, TMPDIR=str(temporary))
+    job.wait_until(lambda: "at work" in job.output())
+    kill_raylet(job.tasks()[0])
+    job.wait_for_requeue(1)
+    (folder / "go").touch()
+    assert job.end() == ("COMPLETED", 0, 1), job.output()
+    assert re.search(r"error: Ray's head has died on \S+ \(first\)", job.output())
+    assert len(list(folder.glob(f"slurm-{job.id}-first-logs-*/raylet.out"))) == 1
+
+
+def test_a_node_on_which_ray_cannot_start_is_named_and_the_build_is_requeued(slurm, folder, temporary):
+    prepare_second_node(folder, '[ "$SLURM_RESTART_COUNT" ] || export SLURM_MEM_PER_NODE=1')  # too little for Ray
+    job = submit_stand_in(slurm, folder, "build.sbatch", "echo at work", TMPDIR=str(temporary))
+    assert job.end() == ("COMPLETED", 0, 1), job.output()
+    assert len(re.findall(r"Ray did not start on \S+ \(second\)", job.output())) == 4
+    assert "error: second did not join" in job.output()
+    assert job.output().count("at work") == 1
+
+
+def test_a_frozen_node_does_not_hold_a_finished_build(slurm, folder, temporary):
+    job = submit_stand_in(slurm, folder, "build.sbatch", HOLD, TMPDIR=str(temporary))
+    job.wait_until(lambda: "at work" in job.output())
+    job.tasks()[1].suspend()
+    (folder / "go").touch()
+    assert job.end() == ("COMPLETED", 0, 0), job.output()
+
+
+@pytest.mark.parametrize("file", ["build.sbatch", "train.sbatch"])
+def test_a_node_that_slurm_loses_is_named_and_the_job_is_requeued(slurm, folder, temporary, file):
+    job = submit_stand_in(slurm, folder, file, HOLD, "--gpus-per-node=0", TMPDIR=str(temporary))
+    job.wait_until(lambda: "at work" in job.output())
+    slurm.run("scontrol", "update", "NodeName=second", "State=DOWN", "Reason=test")
+    try:
+        job.wait_for_requeue(1)
+    finally:
+        slurm.run("scontrol", "update", "NodeName=second", "State=RESUME")
+    (folder / "go").touch()
+    assert job.end() == ("COMPLETED", 0, 1), job.output()
+    assert re.search("(?i)node failure.* second", job.output()), job.output()
+
+
+def submit_hint(slurm, folder, job, hint):
+    """Paste a hint into a shell, check that the new job has the resources and the file of ``job``, and return it."""
+    number = slurm.run("sh", "-c", f'cd "$0" && {hint}', folder).split()[-1]
+    new_job = Job(slurm, number, folder / f"slurm-{number}.out")
+    new_job.wait_until(lambda: new_job["JobState"] != "PENDING")
+    for field in ("NumNodes", "NumTasks", "CPUs/Task", "MinMemoryNode", "TresPerNode", "TimeLimit", "Command"):
+        assert new_job[field] == job[field], hint
+    return new_job
+
+
+def test_the_hint_of_a_stopped_training_submits_a_job_that_finishes_it(slurm, folder):
+    write_base(folder / "my data", [(True, True), (True, True)])
+    add_latents(folder / "my data")
+    (folder / "tiny.yaml").write_text(yaml.safe_dump({"train": CONFIG | {"stages": [MOTION | {"steps": 40}]}}))
+    options = (*SMALL, "--gpus-per-node=0", "--time=100", "--no-requeue")
+    run = folder / "my run"
+    job = slurm.submit(
+        folder, *options, FILES / "train.sbatch", "--config", "tiny.yaml", "--data", "my data", "--out", run
+    )
+    job.wait_until(lambda: len(job.tasks()) == 2 and job.tasks()[1].children())
+    (held,) = job.tasks()[1].children()
+    job.wait_until(lambda: reported(run), every_s=0.01)
+    held.suspend()
+    slurm.run("scancel", "--signal=TERM", job.id)
+    held.resume()
+    assert job.end()[0] == "FAILED", job.output()
+
+    status = read_status(run)
+    assert not status["complete"]
+    assert f"continue with: {status['next']}" in job.output()
+    assert "torchrun" not in job.output()
+    new_job = submit_hint(slurm, folder, job, status["next"])
+    assert new_job.end() == ("COMPLETED", 0, 0), new_job.output()
+    assert reported(run) == list(range(1, 41))
+
+
+def test_the_hint_of_a_stopped_build_submits_a_job_that_finishes_it(slurm, folder, temporary, footage):
+    write_footage(folder, footage)
+    job = submit_build(slurm, folder, temporary, "hit", "--gpus-per-node=0", "--time=100", "--no-requeue")
+    job.wait_until(lambda: calls(folder, "hit"))
+    slurm.run("scancel", "--signal=URG", job.id)
+    assert job.end()[0] == "FAILED", job.output()
+    (folder / "gate of hit/open").touch()
+    (hint,) = re.findall("to continue, run: (.*)", job.output())
+    new_job = submit_hint(slurm, folder, job, f"GATE='gate of hit' TMPDIR={temporary} {hint}")
+    assert new_job.end() == ("COMPLETED", 0, 0), new_job.output()
+    assert len(list(folder.glob("out of hit/dataset/shards/*.base.tar"))) == 3

@@ -10,21 +10,28 @@ import shutil
 import socket
 import sys
 import tempfile
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 
 from ray._private import services
 from ray._private.node import Node
 from ray._private.parameter import RayParams
-from ray.exceptions import RpcError
+from ray._raylet import GcsClient
+from ray.exceptions import RayError, RpcError
 
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host._files import MAX_SOCKET_PATH_BYTES
+from faceloom.runtime._nodes.losses import NodeRecord, format_node_label, read_node_records
 from faceloom.runtime._nodes.node_size import divide_node_memory
 from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
 from faceloom.runtime.cluster import _SOCKET_PATH_SUFFIX
 
 _CONNECT_TIMEOUT_S = 10
+_QUERY_TIMEOUT_S = 60
+_ABANDONED_NAMESPACE = b"faceloom abandoned nodes"
+"""The part of the head's key-value store whose keys are the names of the nodes that have given up."""
 _NO_GPU_VALUES = ("", "-1", "NoDevFiles")
 """Values of ``CUDA_VISIBLE_DEVICES`` that name no GPU. The last one comes from old versions of Slurm."""
 
@@ -39,8 +46,9 @@ class _NodeWithoutDashboard(Node):  # type: ignore[misc,unused-ignore]
 class JobNode:
     """A context manager that runs a Ray node, either as a head or as a member of an existing cluster.
 
-    The node offers the cores and memory that this process may use, and the GPUs in ``CUDA_VISIBLE_DEVICES``. Entering
-    raises :class:`UserError` if it does not start. Leaving kills all descendants of this process.
+    The node offers the cores and memory that this process may use, and the GPUs in ``CUDA_VISIBLE_DEVICES``. Its name
+    is ``SLURMD_NODENAME``. Entering raises :class:`UserError` if it does not start. Leaving kills all descendants of
+    this process.
 
     Args:
         port: The port on which a head listens.
@@ -64,7 +72,7 @@ class JobNode:
                 self._node = self._start_node(spill_folder)
             except Exception as error:  # Ray raises plain exceptions.
                 self.keep_logs()
-                raise UserError(f"Ray did not start on {socket.gethostname()}: {error}") from None
+                raise UserError(f"Ray did not start on {describe_this_node()}: {error}") from None
             self._undo = undo.pop_all()
         return self
 
@@ -76,16 +84,34 @@ class JobNode:
         """The address of the cluster."""
         return str(self._node.address)
 
-    def cluster_size(self) -> int:
-        """Return the number of nodes that have joined, or raise :class:`UserError` if the head does not answer."""
-        try:
-            return len(self._node.get_gcs_client().get_all_node_info(timeout=6 * _CONNECT_TIMEOUT_S))
-        except RpcError as error:
-            raise UserError(f"Ray's head at {self.address} does not answer: {error}") from None
+    def describe_death(self) -> str | None:
+        """Return which of this node's processes has ended and how, or None if all are running."""
+        for name, process in self._node.dead_processes():
+            code = process.returncode
+            return f"its {name} ended with " + (f"signal {-code}" if code < 0 else f"exit code {code}")
+        return None
+
+    def list_cluster_nodes(self) -> list[NodeRecord]:
+        """Return all nodes that have ever joined, or raise :class:`UserError` if the head does not answer."""
+        with self._ask_head() as client:
+            return read_node_records(client, _QUERY_TIMEOUT_S)
+
+    def list_abandoned_nodes(self) -> set[str]:
+        """Return the names of the nodes that have called :func:`abandon_node`."""
+        with self._ask_head() as client:
+            return {key.decode() for key in client.internal_kv_keys(b"", _ABANDONED_NAMESPACE, _QUERY_TIMEOUT_S)}
 
     def keep_logs(self) -> None:
-        """Keep the node's folder with its logs when the block ends, and print its location then."""
+        """Keep the node's logs when the block ends, copy them to the working folder, and print both locations."""
         self._keeps_logs = True
+
+    @contextmanager
+    def _ask_head(self) -> Iterator[GcsClient]:
+        """Yield a client of the cluster's head, and raise :class:`UserError` if the head does not answer it."""
+        try:
+            yield self._node.get_gcs_client()
+        except RpcError as error:
+            raise UserError(f"Ray's head at {self.address} does not answer: {error}") from None
 
     def _start_node(self, spill_folder: str) -> Node:
         """Start the node's processes, with ``spill_folder`` for objects that do not fit into memory."""
@@ -96,6 +122,7 @@ class JobNode:
             gcs_address=head,
             gcs_server_port=self._port,
             node_ip_address=self._ip or services.get_node_ip_address(head),
+            node_name=os.environ["SLURMD_NODENAME"],
             dashboard_agent_listen_port=0,  # Any free port, as for all others by default.
             include_log_monitor=False,
             no_monitor=True,  # the autoscaler
@@ -111,11 +138,40 @@ class JobNode:
             return _NodeWithoutDashboard(parameters, head=head is None, shutdown_at_exit=False, spawn_reaper=True)
 
     def _remove_folder(self) -> None:
-        """Delete the node's folder or, if its logs are kept, print where they are."""
-        if self._keeps_logs:
-            sys.stderr.write(f"Ray's logs are in {self._folder}/session_latest/logs on {socket.gethostname()}\n")
-        else:
+        """Delete the node's folder or, if its logs are kept, copy them and print where they are."""
+        if not self._keeps_logs:
             shutil.rmtree(self._folder, ignore_errors=True)
+            return
+        logs = f"{self._folder}/session_latest/logs"
+        copy = _copy_logs(logs)
+        copy_text = f", with a copy in {copy}" if copy else ""
+        sys.stderr.write(f"Ray's logs are in {logs} on {describe_this_node()}{copy_text}\n")
+
+
+def abandon_node(head: str) -> None:
+    """Tell the head at the address ``head`` not to wait for this node, which may never have been able to join."""
+    name = os.environ["SLURMD_NODENAME"].encode()
+    with suppress(RayError):
+        GcsClient(head).internal_kv_put(name, b"1", True, _ABANDONED_NAMESPACE, _CONNECT_TIMEOUT_S)
+
+
+def describe_this_node() -> str:
+    """Return this machine's host name for a message, with Slurm's name for the node if that differs."""
+    return format_node_label(socket.gethostname(), os.environ["SLURMD_NODENAME"])
+
+
+def _copy_logs(logs: str) -> str | None:
+    """Copy a folder of logs to a new folder beside the job's output, and return its path, or None if that fails.
+
+    Many clusters empty a node's temporary folder when the job ends, and let nobody log in there without a job.
+    """
+    if not Path(logs).is_dir():
+        return None
+    prefix = f"slurm-{os.environ.get('SLURM_JOB_ID', 'job')}-{os.environ['SLURMD_NODENAME']}-logs-"
+    try:
+        return str(shutil.copytree(logs, tempfile.mkdtemp(prefix=prefix, dir=Path.cwd()), dirs_exist_ok=True))
+    except OSError:
+        return None
 
 
 def is_connection_refused(address: tuple[str, int]) -> bool | None:
