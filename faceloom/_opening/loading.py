@@ -194,6 +194,12 @@ class ClipLoader(Loader):
             ],
         )
 
+    def _get_key(self, dataset: ShardedDataset, clip_id: str) -> str:
+        """Return the ``__key__`` of a sample, which is its clip id unless a mix has another video with that id."""
+        if isinstance(self._clips, MixedClipDataset):
+            return self._clips._keys.get_key(self._places[dataset], clip_id)
+        return clip_id
+
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
@@ -209,9 +215,11 @@ class ClipLoader(Loader):
             batch.setdefault(DATASET_INDEX_KEY, torch.empty_like(batch["__position__"]))[row] = self._places[dataset]
         if not self._needs_decoding:
             super()._read_row(dataset, batch, rows, row, sample)
+            batch["__key__"][row] = self._get_key(dataset, batch["__key__"][row])
             return
 
         clip = self._decoders[dataset](dataset._read_sample(sample))
+        clip["__key__"] = self._get_key(dataset, clip["__key__"])
         clips = batch[_DECODED_ROWS_KEY]
 
         # Rows that are still being read are None. The lock ensures that only one thread finds the batch complete.

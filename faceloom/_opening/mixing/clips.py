@@ -13,21 +13,18 @@ import warnings
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from itertools import chain, combinations
+from itertools import chain
 from typing import Any
 
 from faceloom._opening.clips import ClipDataset
 from faceloom._opening.mixing.blend import MixLayout, MixPlan
-from faceloom._opening.mixing.keys import DATASET_INDEX_KEY
+from faceloom._opening.mixing.encoders import describe_encoders, refuse_differences
+from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, MixKeys
 from faceloom._opening.shapes import ShapeSampler
-from faceloom.errors import UserError
-from faceloom.shards._reading.files import load_records
 from faceloom.shards._reading.gaps import TakenDown
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import _make_all_taken_down_error
 from faceloom.shards.schema import TOKENS_LAYER
-
-_FACE_TOKENS_FIELD = "face_tokens.npy"
 
 
 class MixedClipDataset(ClipDataset):
@@ -37,6 +34,7 @@ class MixedClipDataset(ClipDataset):
     Args:
         listed: The opened datasets, with None for each that has no samples.
         quotas: The datasets' weights as numbers of draws per period of the plan, or None if there are no weights.
+        keys: Gives each sample its ``__key__``.
 
     Raises:
         UserError: If the datasets' fields are incompatible, so that they cannot share a batch.
@@ -44,13 +42,14 @@ class MixedClipDataset(ClipDataset):
 
     _groups: MixLayout
 
-    def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None) -> None:
+    def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
+        self._keys = keys
         self._listed = listed
         self._has_sampler = False
         self._places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
         """For each dataset that has samples, its index in the user's list."""
         self._parts = [dataset for dataset in listed if dataset is not None]
-        _check_fields(self._parts)
+        refuse_differences((dataset._reader.root, _describe_fields(dataset)) for dataset in self._parts)
         sizes = [dataset._sizes for dataset in self._parts]
         self._groups = MixLayout(sizes, quotas)
         self.shapes = dict(sum((Counter(dataset.shapes) for dataset in self._parts), Counter()))
@@ -81,6 +80,7 @@ class MixedClipDataset(ClipDataset):
             with suppress(TakenDown):
                 clip = member._decoder(member._reader._read_without_fallback(sample, member._reader._read_sample))
                 clip[DATASET_INDEX_KEY] = self._places[dataset]
+                clip["__key__"] = self._keys.get_key(self._places[dataset], clip["__key__"])
                 return clip
         raise _make_all_taken_down_error([nonempty_dataset._reader for nonempty_dataset in self._parts])
 
@@ -106,18 +106,6 @@ class MixedClipDataset(ClipDataset):
         return f"<mix of {', '.join(map(repr, self._parts))}>"
 
 
-def _check_fields(datasets: Sequence[ClipDataset]) -> None:
-    """Raise :class:`UserError` if two datasets disagree on a property of their fields that both report."""
-    for (first, first_facts), (second, second_facts) in combinations(
-        [(dataset, _describe_fields(dataset)) for dataset in datasets], 2
-    ):
-        for name in (name for name in first_facts if second_facts.get(name, first_facts[name]) != first_facts[name]):
-            raise UserError(
-                f"{first._reader.root} and {second._reader.root} cannot share a batch: {name} is {first_facts[name]} in the "
-                f"one, and {second_facts[name]} in the other; make them alike, or read other fields"
-            )
-
-
 def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
     """Return the properties of a dataset's fields that must match across a mix, by their names for error messages.
 
@@ -138,22 +126,4 @@ def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
         for field, (dtype, shape) in reader.arrays.items():
             facts[f"{field} of samples {list(*clips.shapes)}"] = f"{dtype} {list(shape)}"
 
-    # A field of a separate layer, such as latents, is named `layer/field`. A layer's record holds its settings.
-    layers = {field.partition("/")[0] for field in reader.fields if "/" in field}
-    if layers or _FACE_TOKENS_FIELD in reader.fields:
-        base_record, records, _ = load_records(reader.root, layers)
-        if _FACE_TOKENS_FIELD in reader.fields:
-            # Tokens that `faceloom add` has stored in their own layer are always SigLIP's. Others come from the encoder
-            # with which the dataset was curated.
-            has_tokens_layer = TOKENS_LAYER in reader._join.layers
-            facts["the encoder of face tokens"] = (
-                "siglip" if has_tokens_layer else base_record.config.get("face", {}).get("encoder")
-            )
-
-        # Compare the codec that made the latents and which frames it encoded (`layout`). The settings for drawing
-        # landmarks matter only if a landmark field is read.
-        landmark_keys = ["landmarks"] * any("/landmark" in field for field in reader.fields)
-        for layer, record in records.items():
-            for key in ("codec_fingerprint", "layout", *landmark_keys):
-                facts[f"{key} of the layer {layer}"] = record.config.get(key)
-    return facts
+    return facts | describe_encoders(reader.root, reader.fields, has_tokens_layer=TOKENS_LAYER in reader._join.layers)

@@ -19,14 +19,16 @@ import pyarrow as pa
 from faceloom._opening.dataset import Dataset, NothingFound
 from faceloom._opening.export import ExportDataset
 from faceloom._opening.mixing.copies import find_cross_dataset_copies
-from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY
+from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
 from faceloom._opening.mixing.selection import MixedSelection
 from faceloom._opening.notebook import NotebookSample, render_html_table
 from faceloom._opening.packages import explain_missing_package
 from faceloom._opening.selection import SelectedSamples
 from faceloom.errors import UserError
 from faceloom.host._plural import pluralize
-from faceloom.shards._contents.table import Scope
+from faceloom.shards._contents.table import SampleTable, Scope
+from faceloom.shards._format.build_folder import DATASET_FOLDER
+from faceloom.shards._format.finding import is_build
 from faceloom.shards.plan import DatasetShape, _compute_quotas
 
 if TYPE_CHECKING:
@@ -41,7 +43,8 @@ class DatasetMix(Dataset):
     """Several datasets behind the interface of one.
 
     ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
-    scope ``"training"`` also excludes the duplicates that ``faceloom copies`` has found between the datasets.
+    scope ``"training"`` also excludes the duplicates that ``faceloom copies`` has found between the datasets. If
+    an earlier dataset uses a sample's clip id for another video, the sample's ``__key__`` is ``ID@INDEX``.
 
     Attributes:
         datasets: The members of the mix.
@@ -109,16 +112,23 @@ class DatasetMix(Dataset):
         return pa.RecordBatchReader.from_batches(schema, batches)
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """Read one sample, by its row number in :meth:`samples` or by a clip id that exactly one of the datasets has."""
+        """Read one sample, by its row number in :meth:`samples` by a clip id that exactly one of the datasets has, or
+        by ``ID@INDEX``, which is a clip id with the index of its dataset.
+        """
         datasets = self._exclude_duplicates()
         matches = {}
         if isinstance(which, str):
-            for index, dataset in enumerate(datasets):
+            clip_id, dataset_indices = parse_key(which, len(datasets))
+            for index in dataset_indices:
                 with suppress(NothingFound):
-                    matches[index] = dataset.sample(which)
+                    matches[index] = datasets[index].sample(clip_id)
             if len(matches) != 1:
                 dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
-                remedy = f"ask one of {dataset_names}" if matches else "samples(['clip_id']) lists them"
+                remedy = (
+                    f"ask one of {dataset_names}, as with '{which}@{min(matches)}'"
+                    if matches
+                    else "samples(['clip_id']) lists them"
+                )
                 raise UserError(f"{self} has {len(matches) or 'no'} samples with the id {which!r}; {remedy}")
             index, sample = matches.popitem()
         else:
@@ -131,7 +141,8 @@ class DatasetMix(Dataset):
                 row -= counts[index]
                 index += 1
             sample = datasets[index].sample(row, scope=scope)
-        return NotebookSample(sample | {DATASET_INDEX_KEY: index})
+        key = self._read_keys().get_key(index, sample["__key__"])
+        return NotebookSample(sample | {"__key__": key, DATASET_INDEX_KEY: index})
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
         """Raise :class:`UserError`, because the vectors for searching belong to the individual datasets."""
@@ -148,7 +159,9 @@ class DatasetMix(Dataset):
                 "a stream has each sample once, and takes no weights; use loader(), or torch() with its sampler"
             )
         selections = self._map_datasets(lambda dataset: dataset._select_samples(fields, where, scope))
-        return MixedSelection({index: selection for index, selection in enumerate(selections) if selection is not None})
+        return MixedSelection(
+            {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
+        )
 
     def _open_clips(
         self,
@@ -171,7 +184,7 @@ class DatasetMix(Dataset):
             return dataset._open_clips(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
-            return MixedClipDataset(self._map_datasets(open_clips), self._quotas)
+            return MixedClipDataset(self._map_datasets(open_clips), self._quotas, self._read_keys())
 
         # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
         # The state of a run on a single dataset counts as a list of one.
@@ -185,7 +198,7 @@ class DatasetMix(Dataset):
             open_clips(member, dataset_state) if dataset_state else None
             for member, dataset_state in zip(self.datasets, states, strict=True)
         ]
-        return MixedClipDataset(clip_datasets, self._quotas)
+        return MixedClipDataset(clip_datasets, self._quotas, self._read_keys())
 
     def _map_datasets(self, function: Callable[[Dataset], _T]) -> list[_T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
@@ -226,6 +239,20 @@ class DatasetMix(Dataset):
         for index, rows in find_cross_dataset_copies(tables).items():
             datasets[index]._copies = rows
         return datasets
+
+    def _read_keys(self) -> MixKeys:
+        """Find the clip ids that the datasets use for different videos.
+
+        An export has no checksums, so it takes part only if it lies in its build, whose dataset has them.
+        """
+        samples = {}
+        for index, dataset in enumerate(self.datasets):
+            if not isinstance(dataset, ExportDataset):
+                samples[index] = SampleTable(dataset.path).read(ID_COLUMNS, "stored")
+            elif is_build(dataset.path.parent):
+                with suppress(UserError):  # An export can be read without its dataset.
+                    samples[index] = SampleTable(dataset.path.parent / DATASET_FOLDER).read(ID_COLUMNS, "stored")
+        return MixKeys(samples)
 
     def __repr__(self) -> str:
         weights = f", weights={list(self.weights)}" if self.weights else ""

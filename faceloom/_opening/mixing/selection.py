@@ -12,10 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from random import Random
 
-from faceloom._opening.mixing.keys import DATASET_INDEX_KEY
+from faceloom._opening.mixing.encoders import describe_encoders, refuse_differences
+from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, MixKeys
 from faceloom._opening.notebook import NotebookSample
 from faceloom._opening.selection import SampleRange, SelectedSamples
 from faceloom.errors import UserError
+from faceloom.shards.schema import TOKENS_LAYER
 from faceloom.storage.location import is_remote
 
 
@@ -24,19 +26,30 @@ class MixedSelection(SelectedSamples):
 
     Args:
         selections: The selection of each dataset, by its index in the mix.
+        keys: Gives each sample its ``__key__``.
 
     Raises:
-        UserError: If the selections do not have the same fields.
+        UserError: If the selections do not have the same fields, or have face tokens or latents from different models.
     """
 
-    def __init__(self, selections: Mapping[int, SelectedSamples]) -> None:
+    def __init__(self, selections: Mapping[int, SelectedSamples], keys: MixKeys) -> None:
         first, *others = selections.values()
         for other in others:
             if unshared_fields := sorted(first._fields.keys() ^ other._fields.keys()):
                 raise UserError(
                     f"only one of {first.root} and {other.root} has {unshared_fields[0]}; name the fields to read"
                 )
+        refuse_differences(
+            (
+                selection.root,
+                describe_encoders(
+                    str(selection.root), selection._fields, has_tokens_layer=TOKENS_LAYER in selection._files
+                ),
+            )
+            for selection in selections.values()
+        )
         self._selections = selections
+        self._keys = keys
         self._parts = [
             (dataset_index, part) for dataset_index, selection in selections.items() for part in selection.sizes
         ]
@@ -56,4 +69,5 @@ class MixedSelection(SelectedSamples):
             dataset_spans = [span._replace(part=self._parts[span.part][1]) for span in mix_spans]
             for sample in self._selections[dataset_index].read(dataset_spans, random):
                 sample[DATASET_INDEX_KEY] = dataset_index
+                sample["__key__"] = self._keys.get_key(dataset_index, sample["__key__"])
                 yield sample
