@@ -17,6 +17,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from faceloom._arrow.changed_columns import with_columns
 from faceloom.curation._planning.pieces import compute_piece_s
 from faceloom.curation._time.account import TimeBreakdown
 from faceloom.curation._time.words import format_footage_duration, format_time_percent, label_outcome
@@ -25,6 +26,7 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.preflight import _UNLIMITED_WINDOWS, CurationPlan, PoolSizes
 from faceloom.host._plural import pluralize
 from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
+from faceloom.shards._format.source_identity import format_sources
 
 _FACE_ENCODER_DESCRIPTIONS = {
     "siglip": "siglip",
@@ -193,7 +195,7 @@ def print_clips(ledger: pa.Table, console: Console) -> None:
         table.add_column(column, overflow="fold")
     for column in ("value", "threshold"):
         table.add_column(column, justify="right")
-    rows = ledger.to_pylist()
+    rows = with_columns(ledger, source_key=format_sources(ledger)).to_pylist()
     for row in rows:
         # A good photo gives no sample, so the ledger lists it as rejected by this rule. Do not show it as a rejection.
         if row["rule"] == PHOTO_RULE:

@@ -4,23 +4,25 @@ The *ledger* is the table of per-clip results. A *part* is the number of a block
 and a *layer* is a group of sample fields with its own tar in each part.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._contents.clips import PART_COLUMN, ClipTable, concat_ledger_rows
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.source_identity import NAME_COLUMNS, list_possible_keys, match_source_name
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.layers import LayerRecord, amended_meta, layer_ledger_path, layer_names
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, CLIP_ID, decode_field
 from faceloom.storage.location import AnyPath, location
 
-_LEDGER_COLUMNS = ["clip_id", "source_key", "outcome", "rule", "value", "threshold", "stage", "error", "message"]
+_LEDGER_COLUMNS = ["clip_id", *NAME_COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message"]
 
 
 def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]:
@@ -83,7 +85,7 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     A clip that was replaced by processing it again is found only by its id.
 
     Args:
-        clip: A clip id or source key, or None for all kept clips.
+        clip: A clip id, a source key or ``dataset/key``, or None for all kept clips.
 
     Raises:
         UserError: If there is no such kept clip. If the clip exists, the message says why it has no sample.
@@ -95,15 +97,9 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     table = ClipTable(dataset)
     reasons = []
     num_kept = 0
-    row_filter = pc.scalar(True) if clip is None else pc.field("source_key") == clip
-    current_rows = (
-        row | {"part": part}
-        for part, rows in table.iter_blocks(_LEDGER_COLUMNS)
-        for row in rows.filter(row_filter).to_pylist()
-    )
 
-    # Look `clip` up as an id first. `current_rows` is lazy, so it is read only if that finds nothing.
-    for row in table.find(filter(None, [clip]), _LEDGER_COLUMNS).values() or current_rows:
+    # Look `clip` up as an id first.
+    for row in table.find(filter(None, [clip]), _LEDGER_COLUMNS).values() or _iter_source_rows(table, clip):
         if row["outcome"] == "kept":
             num_kept += 1
             yield row["part"], row["clip_id"]
@@ -118,6 +114,18 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
         raise UserError(
             f"{dataset} has no {'kept clip yet' if clip is None else f'clip with the id or source key {clip}'}"
         )
+
+
+def _iter_source_rows(table: ClipTable, name: str | None) -> Iterator[dict[str, Any]]:
+    """Yield the current ledger rows, each with its ``part``, of the sources with this name, or of all if it is None."""
+    batches: Iterable[pa.Table] = table.iter_batches(_LEDGER_COLUMNS)
+    if name is not None:
+        may_match = pc.field("source_key").isin(list_possible_keys([name]))
+        if candidates := [batch.filter(may_match) for batch in batches]:
+            rows = concat_ledger_rows(candidates)
+            batches = [rows.filter(match_source_name(rows, name))]
+    for batch in batches:
+        yield from (row | {"part": row[PART_COLUMN]} for row in batch.to_pylist())
 
 
 def _read_layer_fields(dataset: Path, part: int, layer: str, clip_id: str) -> dict[str, Any]:

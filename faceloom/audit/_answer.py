@@ -22,7 +22,7 @@ from rich.table import Table
 from rich.text import Text
 
 from faceloom.audit._watermarks import WITHOUT_WATERMARKS, find_watermarked
-from faceloom.audit.explain import Story
+from faceloom.audit.explain import Story, _name_source
 from faceloom.audit.limits import rounded
 from faceloom.curation._time.words import describe_stretch_outcome, format_video_time, label_outcome
 from faceloom.curation.config import CurationConfig, reconfigured
@@ -69,7 +69,7 @@ def render_short_explanation(
         if kept_stretches
         else "no sample"
     )
-    yield Text(f"{clip['source_key']}: {sample_summary}", style="bold")
+    yield Text(f"{_name_source(dataset, clip['dataset'], clip['source_key'])}: {sample_summary}", style="bold")
 
     if outcome["outcome"] == "failed":
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")

@@ -19,17 +19,20 @@ from faceloom.shards._decisions.stills import (
 )
 
 
-def find_still_attempts(dataset: Path, name: str) -> list[StillRow]:
+def find_still_attempts(dataset: Path, name: str, corpus: str | None = None) -> list[StillRow]:
     """Return the attempts whose still id or source key is ``name``, ordered by their time in the source.
+
+    If several corpora may have a source with this key, ``corpus`` selects one by the column ``dataset``.
 
     The rows of kept stills include the reviewers' decisions, as applied by :func:`resolve_still_decisions`. That
     adds ``person``, and ``left_out``, which is the reason why exports skip the still, or None. A *source key* is the
     name of a photo or video.
     """
     stills = read_stills(dataset)
-    rows = (
-        stills.filter((pc.field("still_id") == name) | (pc.field("source_key") == name)).sort_by("time_s").to_pylist()
-    )
+    is_match = (pc.field("still_id") == name) | (pc.field("source_key") == name)
+    if corpus is not None:
+        is_match &= pc.field("dataset") == corpus
+    rows = stills.filter(is_match).sort_by("time_s").to_pylist()
     resolved_by_id = {row["still_id"]: row for row in resolve_still_decisions(dataset, stills=stills)} if rows else {}
 
     # Omit the details of the review (`drops` and `fine`), and `look`, a binary thumbnail for comparing scenes.

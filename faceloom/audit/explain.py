@@ -43,6 +43,7 @@ from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import open_if_exists
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards._format.source_identity import format_sources, list_possible_keys, match_source_name
 from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards._side_tables.people_of_samples import read_matching_lanes
 from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
@@ -140,11 +141,11 @@ def explain(dataset: AnyPath, clip: str) -> Story:
     """Return everything that a dataset knows about one clip.
 
     Args:
-        clip: A clip id, a source key or the path of a video. A source key or path finds the clip of the manifest,
-            whereas an id can also name a further window.
+        clip: A clip id, a source key, ``dataset/key`` or the path of a video. The name of a video finds the clip of the
+            manifest, whereas an id can also name a further window.
 
     Raises:
-        UserError: If no clip matches, or if several do. In that case the message lists their ids.
+        UserError: If no clip matches, or if several do. In that case the message lists their names or ids.
     """
     with cache_reads():
         return _build_story(find_dataset(dataset), clip)
@@ -209,19 +210,35 @@ def source_text(source_key: str, t0_s: float, t1_s: float | None) -> str:
 
 
 def _resolve_name(dataset: Path, name: str) -> str:
-    """Return the source key of the dataset's video with the path ``name``. Any other name is returned unchanged."""
+    """Return the unambiguous name of the dataset's video with the path ``name``. Any other name is returned unchanged."""
     if "/" not in name and not os.path.lexists(name):
         return name
     rows = _find_rows(ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA), dataset, name)
-    keys = {row["source_key"] for row in rows if row["clip_id"] != name}
-    return str(keys.pop()) if len(keys) == 1 else name
+    sources = {(row["dataset"], row["source_key"]) for row in rows if row["clip_id"] != name}
+    return _name_source(dataset, *sources.pop()) if len(sources) == 1 else name
+
+
+def _name_source(dataset: Path, corpus: str, source_key: str) -> str:
+    """Return the name to print for a source: its key, or ``corpus/key`` if another corpus of the dataset has that key."""
+    namesakes = ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([source_key], "source_key")
+    return str(format_sources(pa.table({"dataset": [corpus], "source_key": [source_key]}), namesakes)[0])
 
 
 def _find_rows(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
-    """Return the ledger rows whose id or source key is ``name``, or else the rows of the video with that path."""
+    """Return the ledger rows whose id or source key is ``name``, or else those of the video with that path, or else
+    those whose ``dataset/key`` it is.
+    """
     if rows := finder.find_rows([name], "clip_id", "source_key").to_pylist():
         return list(rows)
+    rows_by_path = _find_rows_by_path(finder, dataset, name)
+    if len({row["dataset"] for row in rows_by_path}) == 1:
+        return rows_by_path
+    candidates = finder.find_rows(list_possible_keys([name]), "source_key")
+    return list(candidates.filter(match_source_name(candidates, name)).to_pylist()) or rows_by_path
 
+
+def _find_rows_by_path(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, Any]]:
+    """Return the ledger rows of the video whose path is ``name``, even if it has moved there since it was processed."""
     # A source key is usually a relative path, so try every suffix of the given path as a key.
     absolute_path = Path(name).absolute()
     real_path = os.path.realpath(name)
@@ -267,6 +284,8 @@ def _find_single_row(
             f"{dataset} has no decided clip with the id or source key {clip_name}; to list its clips, run: "
             f"faceloom status {quote_path(dataset)} --clips"
         )
+    if len(sources := sorted({f"{row['dataset']}/{row['source_key']}" for row in matches})) > 1:
+        raise UserError(f"{clip_name} may mean {len(sources)} videos in {dataset}; give one of {', '.join(sources)}")
     if len(matches) > 1:
         spans = ", ".join(f"{row['clip_id']} ({span(row)})" for row in matches)
         raise UserError(

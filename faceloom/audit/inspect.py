@@ -103,9 +103,10 @@ def inspect(
     ledger = views(dataset)["ledger"]
     row_filter = pc.scalar(True)
     if clip is not None:
-        # This turns the path of a video into its source key.
+        # This turns the path of a video into its source key, or into ``dataset/key``.
         clip = _resolve_name(dataset, clip)
-        row_filter = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
+        qualified_keys = pc.binary_join_element_wise(pc.field("dataset"), pc.field("source_key"), pc.scalar("/"))
+        row_filter = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip) | (qualified_keys == clip)
     rejected_rows, stretches = _find_rejected(ledger.to_batches(filter=row_filter), ledger.schema, rules, most)
 
     # If nothing was rejected and nothing was kept, `_write_kept_sheets` raises the error that says why.

@@ -27,13 +27,24 @@ from faceloom.curation._time.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, descri
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.notes import why_not_kept
-from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._format.photos import are_photos
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
-_OUTCOME_COLUMNS = ["of_clip", "source_key", "path", "outcome", "rule", "value", "threshold", "error", "message"]
+_OUTCOME_COLUMNS = [
+    "of_clip",
+    "dataset",
+    "source_key",
+    "path",
+    "outcome",
+    "rule",
+    "value",
+    "threshold",
+    "error",
+    "message",
+]
 """The columns of the ledger that :func:`_count_outcomes` reads."""
 
 
@@ -160,23 +171,32 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
         description of the first photo with each error, of the first duplicate, and of the first without a face.
     """
     photo_counts = Counter[str]()
-    photo_examples = dict[str, tuple[str, str]]()
+    photo_rows = dict[str, dict[str, Any]]()
     clip_counts = Counter[str]()
-    failures = dict[str, str]()
-    for batch in ClipTable(root).iter_batches(_OUTCOME_COLUMNS):
+    failure_rows = dict[str, dict[str, Any]]()
+    ledger = ClipTable(root)
+    for batch in ledger.iter_batches(_OUTCOME_COLUMNS):
         # `manifest_rows` omits the rows of further samples, so that each clip counts once.
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
         clip_counts.update({entry["values"]: entry["counts"] for entry in counts})
         is_unkept_photo = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))
         for row in batch.filter(is_unkept_photo).to_pylist():
             photo_counts[name := row["rule"] or row["error"]] += 1
-            if name not in photo_examples and (row["error"] or name in ("duplicate", "no_face")):
-                photo_examples[name] = row["outcome"], f"{row['source_key']}: {why_not_kept(row)}"
+            if name not in photo_rows and (row["error"] or name in ("duplicate", "no_face")):
+                photo_rows[name] = row
         failed_rows = batch.filter(pc.and_not(pc.equal(batch["outcome"], "failed"), is_unkept_photo))
 
         # Take the first row with each distinct error.
         for row in failed_rows.take(pc.index_in(pc.unique(failed_rows["error"]), failed_rows["error"])).to_pylist():
-            failures.setdefault(row["error"], f"{row['source_key']}: {why_not_kept(row)}")
+            failure_rows.setdefault(row["error"], row)
+
+    example_rows = [*failure_rows.values(), *photo_rows.values()]
+    examples = {
+        row[ROW_COLUMN]: f"{source}: {why_not_kept(row)}"
+        for row, source in zip(example_rows, ledger.name_sources(example_rows), strict=True)
+    }
+    failures = {error: examples[row[ROW_COLUMN]] for error, row in failure_rows.items()}
+    photo_examples = {name: (row["outcome"], examples[row[ROW_COLUMN]]) for name, row in photo_rows.items()}
     return {"clips": clip_counts, "failures": failures, "photos": photo_counts, "examples": photo_examples}
 
 
@@ -217,17 +237,14 @@ def compute_build_result(request: BuildRequest, exported: int | None) -> BuildRe
     reasons = []
 
     # Give each reason an example: the first failure if it is an error, or else its longest stretch.
-    for cost in breakdown.costs:
-        if cost.outcome != "kept":
-            stretch = _add_cut_times(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
-            time_text = f" at {format_video_time(stretch['t0_s'])}" if stretch["t0_s"] else ""
-            example = (
-                failures.get(cost.rule)
-                or f"{stretch['source_key']}{time_text}: {describe_stretch_outcome(stretch, config)}"
-            )
-            reasons.append(
-                LossReason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
-            )
+    losses = [cost for cost in breakdown.costs if cost.outcome != "kept"]
+    for cost, source in zip(losses, ClipTable(root).name_sources(cost.longest for cost in losses), strict=True):
+        stretch = _add_cut_times(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
+        time_text = f" at {format_video_time(stretch['t0_s'])}" if stretch["t0_s"] else ""
+        example = failures.get(cost.rule) or f"{source}{time_text}: {describe_stretch_outcome(stretch, config)}"
+        reasons.append(
+            LossReason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
+        )
 
     # The samples of a clip that was processed again or is no longer listed stay in the tars, but are *replaced* and do
     # not count. `breakdown.estimated` is the number of samples whose position in their clip was not read.

@@ -295,7 +295,7 @@ def what_if(
 def explain(
     dataset: DatasetFolder,
     clip: Annotated[
-        str, typer.Argument(metavar="CLIP", help="Id of a clip or still, a source key, or a video's path.")
+        str, typer.Argument(metavar="CLIP", help="Id of a clip or still, a source key, dataset/key, or a video's path.")
     ],
     as_json: AsJson = False,
     everything: Annotated[
@@ -318,7 +318,7 @@ def explain(
         still_attempts = find_still_attempts(dataset, clip)
         story = None if any(attempt["still_id"] == clip for attempt in still_attempts) else story_of(dataset, clip)
         if story and story.clip["source_key"] != clip:
-            still_attempts = find_still_attempts(dataset, story.clip["source_key"])
+            still_attempts = find_still_attempts(dataset, story.clip["source_key"], story.clip["dataset"])
     if as_json:
         print_json((story_as_json(story) if story else {}) | ({"stills": still_attempts} if still_attempts else {}))
         return

@@ -112,8 +112,13 @@ def erase_relations(erasure: DatasetErasure, name: str) -> None:
     if get_base_checksum(table) == erasure.before:
         table = table.replace_schema_metadata({"base": erasure.after})
     table = table.filter(pc.invert(pc.is_in(table["clip_id"], erasure.with_tracks)))
-    copy_of = null_where(pc.is_in(table["copy_of"], erasure.with_tracks), table["copy_of"])
-    write_table(erasure.prepared / name, with_columns(table, copy_of=copy_of))
+    refers_to_removed = pc.is_in(table["copy_of"], erasure.with_tracks)
+    references = {
+        column: null_where(refers_to_removed, table[column])
+        for column in ("copy_of", "copy_of_checksum")
+        if column in table.column_names
+    }
+    write_table(erasure.prepared / name, with_columns(table, **references))
 
 
 def erase_copies(erasure: DatasetErasure, _name: str) -> None:

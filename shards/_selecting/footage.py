@@ -10,7 +10,8 @@ and columns begin with ``#``:
 - ``#rows`` has the ledger's linking columns. ``of_clip`` names the clip of a further sample, and ``duplicate_of`` names
   an earlier source with identical bytes. A row without a ``track`` counts its clip as its track.
 - ``#copies`` gives the same ``footage`` number to tracks that are connected by copies.
-- ``#relations`` names, in ``copy_of``, a better clip with the same footage as a track.
+- ``#relations`` names, in ``copy_of``, a better clip with the same footage as a track. That clip may be in another
+  dataset, and have the same id as an unrelated clip of this one, in which case their checksums differ.
 """
 
 import json
@@ -23,6 +24,7 @@ import pyarrow as pa
 
 from faceloom.host._plural import pluralize
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.source_identity import NAME_COLUMNS, format_sources
 from faceloom.shards._side_tables import relations
 from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards._side_tables.worse_copies import read_copies
@@ -44,7 +46,12 @@ FOOTAGE_VIEWS = {
         SELECT clip_id, r.dataset, r.source_key, r.duplicate_of,
             coalesce(own.footage::VARCHAR, better.footage::VARCHAR, related.copy_of, r.track) AS "#footage"
         FROM (SELECT * REPLACE (coalesce(track, of_clip, clip_id) AS track) FROM "#rows") AS r
-        LEFT JOIN (SELECT clip_id AS track, copy_of FROM "#relations") AS related ON related.track = r.track
+        LEFT JOIN (
+            SELECT worse.clip_id AS track,
+                if(worse.copy_of_checksum <> namesake.file_checksum, worse.copy_of || worse.copy_of_checksum, worse.copy_of)
+                    AS copy_of
+            FROM "#relations" AS worse LEFT JOIN "#relations" AS namesake ON namesake.clip_id = worse.copy_of
+        ) AS related ON related.track = r.track
         LEFT JOIN "#copies" AS own ON own.track = r.track
         LEFT JOIN "#copies" AS better ON better.track = related.copy_of""",
     # A file with the bytes of an earlier one has no samples, so it stands for that file's samples.
@@ -72,7 +79,7 @@ def read_copy_links(table: SampleTable) -> dict[str, pa.Table]:
     return {
         "#rows": rows,
         "#copies": copies,
-        "#relations": relations.SCHEMA.empty_table() if relation_rows is None else relation_rows,
+        "#relations": relations.concat_relations([] if relation_rows is None else [relation_rows]),
     }
 
 
@@ -125,19 +132,31 @@ def describe_leaks(
     # user's table of samples has no value for an identical file, which has no samples, and does not mean to exclude it.
     # So null counts as true for such a file.
     pairs = connection.sql(f"""
-        SELECT own.source_key, min(other.source_key) FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
+        SELECT own.dataset, own.source_key,
+            first(other.dataset ORDER BY other.source_key, other.dataset), min(other.source_key)
+        FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
             SELECT DISTINCT "#footage", dataset, source_key FROM (
                 SELECT clip_id, "#footage" FROM {_CLIPS_SQL} WHERE NOT coalesce({expand_with_copies(terms)}, "#same_bytes")
             ) JOIN "#rows" USING (clip_id)
         ) AS other USING ("#footage") WHERE own.source_key <> other.source_key OR own.dataset <> other.dataset
-        GROUP BY own.dataset, own.source_key ORDER BY 1""").fetchall()  # noqa: S608
+        GROUP BY own.dataset, own.source_key ORDER BY 2, 1""").fetchall()  # noqa: S608
     if not pairs:
         return None
-    examples = "; ".join(f"{copy!r} shares footage with {other!r}" for copy, other in pairs[:_MAX_EXAMPLES])
+
+    all_sources = connection.sql('SELECT DISTINCT dataset, source_key FROM "#rows"').to_arrow_table()
+    datasets, keys, other_datasets, other_keys = zip(*pairs[:_MAX_EXAMPLES], strict=True)
+    names = format_sources(pa.table([datasets, keys], NAME_COLUMNS), all_sources).to_pylist()
+    other_names = format_sources(pa.table([other_datasets, other_keys], NAME_COLUMNS), all_sources).to_pylist()
+    examples = "; ".join(
+        f"{copy!r} shares footage with {other!r}" for copy, other in zip(names, other_names, strict=True)
+    )
+    condition = f"source_key = '{other_keys[0].replace(*_QUOTE_ESCAPE)}'"
+    if other_names[0] != other_keys[0]:
+        condition = f"dataset = '{other_datasets[0].replace(*_QUOTE_ESCAPE)}' AND {condition}"
     return (
         f"the condition takes {pluralize(len(pairs), 'copy', 'copies', grouped=True)} of what it leaves out: {examples}"
         f"{'; …' * (len(pairs) > _MAX_EXAMPLES)}; to keep videos out with their copies, name them in {FUNCTION}, as in: "
-        f"NOT {FUNCTION}(source_key = '{pairs[0][1].replace(*_QUOTE_ESCAPE)}')"
+        f"NOT {FUNCTION}({condition})"
     )
 
 

@@ -33,7 +33,7 @@ SCHEMA = pa.schema(
 """The columns of the table, which has one row per sample. Tracks (the samples of one face in one shot) that are
 connected by copies have the same ``footage``. ``part`` is the number of the sample's block of clips, and ``source_key``
 names its *source*, the video that it comes from. Only a worse copy has ``better_source`` and ``better_samples``, which
-name the source and the samples that are used instead.
+name the source and the samples that are used instead. The former is written as ``dataset/key`` if the key is ambiguous.
 """
 
 

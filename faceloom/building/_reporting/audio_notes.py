@@ -1,7 +1,10 @@
 """Write the summary's notes on audio: unusable audio files, speech that was amplified, and samples with music."""
 
+import heapq
 from collections.abc import Iterator
+from operator import itemgetter
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -12,6 +15,7 @@ from faceloom.host._plural import pluralize
 from faceloom.managing._music import ACOUSTICS_MEASURE, MIN_MUSIC_SCORE, MUSIC_COLUMN
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.source_identity import NAME_COLUMNS
 from faceloom.shards._side_tables.measures import find_measure
 
 _MAX_NAMED_SOURCES = 3
@@ -24,39 +28,37 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
     Raises:
         UserError: If the ledger (the table of per-clip results) cannot be read.
     """
-    reason_by_source: dict[str, str] = {}
+    unused_audio_rows: dict[tuple[str, str], dict[str, Any]] = {}
     num_amplified = 0
-    max_gain_and_source = (0.0, "")
+    most_amplified_rows: list[dict[str, Any]] = []
+    ledger = ClipTable(dataset)
 
     # The ledger's ``audio_unused`` says why a video's audio file was not used, and ``audio_gain_db`` by how much speech
     # was amplified. Both are null otherwise. Rows with the outcome ``kept`` are samples.
-    for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
+    for batch in ledger.iter_batches(["outcome", *NAME_COLUMNS, "audio_unused", "audio_gain_db"]):
         if "audio_unused" not in batch.column_names:
             continue
         for row in batch.filter(pc.is_valid(batch["audio_unused"])).to_pylist():
-            reason_by_source[row["source_key"]] = row["audio_unused"]
+            unused_audio_rows[row["dataset"], row["source_key"]] = row
         amplified_rows = batch.filter(pc.and_(pc.equal(batch["outcome"], "kept"), pc.is_valid(batch["audio_gain_db"])))
         num_amplified += len(amplified_rows)
-        max_gain_and_source = max(
-            [
-                max_gain_and_source,
-                *zip(
-                    amplified_rows["audio_gain_db"].to_pylist(), amplified_rows["source_key"].to_pylist(), strict=True
-                ),
-            ]
+        most_amplified_rows = heapq.nlargest(
+            1, most_amplified_rows + amplified_rows.to_pylist(), key=itemgetter("audio_gain_db", "source_key")
         )
 
-    for source, reason in [*reason_by_source.items()][:_MAX_NAMED_SOURCES]:
-        yield f"note: {source} was read without its audio file: {reason}"
-    if len(reason_by_source) > _MAX_NAMED_SOURCES:
+    named_rows = [*unused_audio_rows.values()][:_MAX_NAMED_SOURCES]
+    for source, row in zip(ledger.name_sources(named_rows), named_rows, strict=True):
+        yield f"note: {source} was read without its audio file: {row['audio_unused']}"
+    if len(unused_audio_rows) > _MAX_NAMED_SOURCES:
         yield (
-            f"note: so were {pluralize(len(reason_by_source) - _MAX_NAMED_SOURCES, 'more video')}; "
+            f"note: so were {pluralize(len(unused_audio_rows) - _MAX_NAMED_SOURCES, 'more video')}; "
             "see the ledger's column audio_unused"
         )
     if num_amplified:
+        (source,) = ledger.name_sources(most_amplified_rows)
         yield (
             f"note: speech was far too quiet in {pluralize(num_amplified, 'sample', grouped=True)}, "
-            f"and was turned up with its noise, most in {max_gain_and_source[1]} ({max_gain_and_source[0]:.0f} dB); "
+            f"and was turned up with its noise, most in {source} ({most_amplified_rows[0]['audio_gain_db']:.0f} dB); "
             "see the ledger's column audio_gain_db"
         )
 

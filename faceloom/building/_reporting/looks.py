@@ -17,6 +17,7 @@ from faceloom.curation.footage._tags import GENERATED_STATISTIC
 from faceloom.host._plural import pluralize
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.photos import PHOTO_RULE
+from faceloom.shards._format.source_identity import NAME_COLUMNS
 
 _MIN_FACE_STRETCH = 0.78
 """A face with a lower ``picture_face_stretch`` looks squeezed; see ``bench.picture``."""
@@ -55,8 +56,9 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
     """Yield a note if the files of some samples or photos declare that they are generated."""
     num_samples = 0
     num_photos = 0
-    example = ""
-    for batch in ClipTable(dataset).iter_batches(["outcome", "rule", "source_key", GENERATED_STATISTIC]):
+    example_rows = []
+    ledger = ClipTable(dataset)
+    for batch in ledger.iter_batches(["outcome", "rule", *NAME_COLUMNS, GENERATED_STATISTIC]):
         if GENERATED_STATISTIC in batch.column_names:
             is_used = (pc.field("outcome") == "kept") | (pc.field("rule") == PHOTO_RULE)
             if len(generated_rows := batch.filter(is_used & (pc.field(GENERATED_STATISTIC) == 1))):
@@ -64,8 +66,9 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
                 num_batch_samples = generated_rows["rule"].null_count
                 num_samples += num_batch_samples
                 num_photos += len(generated_rows) - num_batch_samples
-                example = example or generated_rows["source_key"][0].as_py()
-    if example:
+                example_rows = example_rows or generated_rows.slice(0, 1).to_pylist()
+    if example_rows:
+        (example,) = ledger.name_sources(example_rows)
         counts = (
             pluralize(count, name, grouped=True)
             for count, name in ((num_samples, "sample"), (num_photos, "photo"))
@@ -114,13 +117,14 @@ def _count_matching_samples(
     """
     num_matches = 0
     num_samples = 0
-    example = ""
-    for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", column]):
+    example_rows = []
+    ledger = ClipTable(dataset)
+    for batch in ledger.iter_batches(["outcome", *NAME_COLUMNS, column]):
         sample_rows = batch.filter(pc.equal(batch["outcome"], "kept"))
         num_samples += len(sample_rows)
         if column in sample_rows.column_names and len(
             matching_rows := sample_rows.filter(matches(np.asarray(sample_rows[column], float)))
         ):
             num_matches = num_matches + len(matching_rows)
-            example = example or matching_rows["source_key"][0].as_py()
-    return num_matches, num_samples, example
+            example_rows = example_rows or matching_rows.slice(0, 1).to_pylist()
+    return num_matches, num_samples, ledger.name_sources(example_rows)[0] if example_rows else ""

@@ -8,8 +8,10 @@ from collections import Counter
 from collections.abc import Iterator
 
 from faceloom.host._commands import quote_path
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.stills import resolve_still_decisions
+from faceloom.shards._format.source_identity import NAME_COLUMNS
 
 _MAX_SAMPLES_CHECKED = 10_000
 """A larger dataset is not read for these notes."""
@@ -28,7 +30,7 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
     """
     if table.count() > _MAX_SAMPLES_CHECKED:
         return
-    rows = table.read([name for name in ("source_key", "track", "person") if name in table.schema.names]).to_pylist()
+    rows = table.read([name for name in (*NAME_COLUMNS, "track", "person") if name in table.schema.names]).to_pylist()
     review_command = f"faceloom review {quote_path(table.sources.root)}"
     trigger = table.sources.captions.trigger
 
@@ -47,8 +49,9 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
         return
 
     # A sample without a track counts as a shot of its own.
-    counts_by_shot = Counter((row["source_key"], row.get("track") or index) for index, row in enumerate(rows))
-    counts_by_source = Counter(row["source_key"] for row in rows)
+    sources = ClipTable(table.root).name_sources(rows)
+    counts_by_shot = Counter((sources[index], row.get("track") or index) for index, row in enumerate(rows))
+    counts_by_source = Counter(sources)
     (source, _), count = counts_by_shot.most_common(1)[0]
     origin = f"one shot of {source}"
     # Check whole sources too: a long shot is processed in pieces, and has a separate track in each.

@@ -22,14 +22,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
+from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.codes import factorize
 from faceloom.managing._copies.choice import iter_copy_rows
 from faceloom.managing._copies.copies import Alignment, Ints
 from faceloom.managing._copies.recurrences import leave_out_repeats
 from faceloom.managing._copies.search import MAX_TASKS, CopySearch
 from faceloom.managing._copies.tracks import factorize_sources, join_signatures, parse_tracks
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._format.source_identity import NAME_COLUMNS
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S
 from faceloom.shards._side_tables.worse_copies import SCHEMA, get_base_checksum, read_copies, write_copies
 from faceloom.shards.dataset import DatasetRecord
@@ -76,8 +79,25 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         if any(change.cause in ("rows", "labels") for change in record.history[-1:]):
             copies = SCHEMA.empty_table()
         copies = _update_copy_rows(CopySearch(root, record), copies)
+        better_samples = pc.list_element(copies["better_samples"], 0)
+        better_sources = pc.coalesce(name_sample_sources(root, better_samples), copies["better_source"])
+        copies = with_columns(copies, better_source=better_sources)
         write_copies(root, copies, record.checksum)
     return copies
+
+
+def name_sample_sources(root: Path, sample_ids: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return the name to print for the source of each sample, which includes its dataset if the key is ambiguous.
+
+    The name is null if the id is null, or if the sample was replaced.
+    """
+    if sample_ids.null_count == len(sample_ids):
+        return sample_ids
+    ledger = ClipTable(root)
+    is_wanted = pc.field("clip_id").isin(sample_ids.unique().drop_null())
+    rows = pa.concat_tables(batch.filter(is_wanted) for batch in ledger.iter_batches(["clip_id", *NAME_COLUMNS]))
+    names = pa.chunked_array([ledger.name_sources(rows.select(NAME_COLUMNS).to_pylist())], pa.string())
+    return names.take(pc.index_in(sample_ids, rows["clip_id"]))
 
 
 def _update_copy_rows(search: CopySearch, previous_rows: pa.Table) -> pa.Table:

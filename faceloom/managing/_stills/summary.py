@@ -7,9 +7,11 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom._arrow.changed_columns import with_columns
 from faceloom.host._commands import escape_positional, format_command
 from faceloom.host._plural import pluralize
 from faceloom.shards._decisions.stills import StillRow, get_stills_per_person
+from faceloom.shards._format.source_identity import format_sources
 from faceloom.shards.dataset import DatasetRecord
 
 _MAX_LISTED_RULES = 4
@@ -43,6 +45,7 @@ def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], 
     if num_lacking and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
         yield "  this build was begun without --stills; a new one with --reuse also searches shots too short for a clip"
 
+    table = with_columns(table, source_key=format_sources(table))
     rejected_rows = (
         table.filter(pc.field("outcome") == "rejected").select(["still_id", "source_key", "time_s", "rule"]).to_pylist()
     )
