@@ -51,7 +51,11 @@ import runpy, sys
 from unittest.mock import MagicMock
 
 node = sys.modules["faceloom.runtime._nodes.job_node"] = MagicMock()
-node.JobNode().__enter__().configure_mock(**{"address": "first:1", "cluster_size.return_value": 1})
+head = node.JobNode().__enter__()
+head.address = "first:1"
+head.describe_death.return_value = None
+head.list_cluster_nodes.return_value = [MagicMock()]
+head.list_abandoned_nodes.return_value = set()
 node.JobNode().__exit__.return_value = False
 sys.modules["faceloom.runtime._nodes.job_address"] = MagicMock()
 del sys.argv[1:4]
@@ -148,6 +152,15 @@ def test_a_worker_that_was_killed_for_memory_does_not_decide_how_a_build_ends(bu
     code, requeued, output = build(script, KILLED_FOR_MEMORY="1")
     assert (code, requeued) == end, output
     assert not list((tmp_path / "temporary").iterdir())
+
+
+def test_a_build_is_not_requeued_for_a_third_lost_node_in_a_row(job, tmp_path):
+    num_requeues = []
+    for code in (75, 143, 75, 75, 75):
+        program(tmp_path, "srun", f'printf {code} > "$FACELOOM_EXIT_FILE"')
+        num_requeues.append(len(job("build.sbatch", "")[1]))
+    assert num_requeues == [1, 2, 3, 4, 4]
+    assert not list(tmp_path.glob("slurm-*"))
 
 
 def test_a_build_whose_launcher_is_killed_has_failed(build):
