@@ -39,10 +39,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.changed_columns import with_columns
+from faceloom._arrow.flags import to_numpy_mask
 from faceloom._takedown.contents import find_same_content, list_content_keys
 from faceloom._takedown.findings import Request
-from faceloom._takedown.identity import find_same_tracks, find_taken_down, find_track_id_collisions, list_track_keys
+from faceloom._takedown.identity import find_same_tracks, find_taken_down, list_track_keys
 from faceloom._takedown.lanes import StoredLane
+from faceloom._takedown.namesakes import find_copies, look_up_relations
 from faceloom._takedown.rows import (
     add_stored_checksums,
     join_columns,
@@ -54,11 +56,10 @@ from faceloom._takedown.rows import (
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
 from faceloom.managing._people.ids import is_person_id
-from faceloom.managing.relations import SCHEMA as RELATIONS
 from faceloom.managing.relations import clip_of
+from faceloom.shards._format.source_identity import format_sources, match_source_name
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.receipts import KeptOut, _hash_person_name, file_key, key_of
-from faceloom.shards._side_tables.relations import related
 from faceloom.storage._archives.names import split_member_path
 
 _RECOGNISED = "recognised"
@@ -217,17 +218,25 @@ class TakedownSelection:
         them.
 
         Args:
-            clips: Clip ids or source keys.
+            clips: Clip ids, or sources as ``KEY`` or ``DATASET/KEY``.
             relations: The contents of the datasets' ``relations.parquet``.
 
         Returns:
             A phrase for each name that belongs to no group.
+
+        Raises:
+            UserError: If several corpora have a source with one of these keys, and they may show different people.
         """
         missing = []
-        groups = self._look_up_relation("person_group", relations)
+        groups = look_up_relations(self._ledger, relations)["person_group"]
         for name in clips:
-            is_named = mask_equal(self._ledger["clip_id"], name) | mask_equal(self._ledger["source_key"], name)
+            is_named = mask_equal(self._ledger["clip_id"], name) | to_numpy_mask(match_source_name(self._ledger, name))
             named_groups = groups.filter(pa.array(is_named)).drop_null().unique()
+            choices = format_sources(self._ledger.filter(is_named)).unique().to_pylist()
+            if len(named_groups) > 1 and len(choices) > 1:
+                raise UserError(
+                    f"--same-person-as {name} may mean several videos; give one or more of {', '.join(choices)}"
+                )
             is_match = is_named | pc.is_in(groups, named_groups).to_numpy(zero_copy_only=False)
             # Take whole files, because a track or a piece of a long clip has no group unless it has a sample.
             self._choose_rows(self._expand_to_same_bytes(is_match), "same person")
@@ -277,13 +286,8 @@ class TakedownSelection:
         Args:
             relations: The contents of the datasets' ``relations.parquet``.
         """
-        # All copies of some footage get the id of the best one, which has no ``copy_of`` itself. Rows that only share
-        # their id with a chosen track, but are another track in another dataset, are spared.
-        best_copy_ids = pc.coalesce(self._look_up_relation("copy_of", relations), get_track_ids(self._ledger))
         is_chosen = (self.why != "") & (self.why != "licence")
-        self._choose_rows(
-            mask_same_id(best_copy_ids, is_chosen) & ~find_track_id_collisions(self._ledger, is_chosen), "copy"
-        )
+        self._choose_rows(find_copies(self._ledger, is_chosen, relations), "copy")
 
     def add_same_footage(self, root: int, copies: pa.Table) -> None:
         """Choose the copies that a build has found of the chosen tracks, except of those chosen for their licence.
@@ -585,13 +589,6 @@ class TakedownSelection:
         sources, duplicate_of = (qualify_names(self._ledger, name) for name in ("source_key", "duplicate_of"))
         original_sources = pc.coalesce(duplicate_of, sources)
         return np.asarray(pc.is_in(original_sources, original_sources.filter(pa.array(rows)).unique()).to_numpy(), bool)
-
-    def _look_up_relation(self, column: str, relations: Sequence[pa.Table]) -> pa.ChunkedArray:
-        """Return a column of ``relations.parquet`` for each ledger row. It is null where ``faceloom copies`` has not
-        looked.
-        """
-        all_relations = pa.concat_tables([RELATIONS.empty_table(), *relations])
-        return related(self._ledger, all_relations)[column]
 
 
 def _list_unambiguous_names(rows: pa.Table) -> list[str]:

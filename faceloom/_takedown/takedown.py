@@ -47,6 +47,7 @@ from faceloom._takedown.emptied import (
 from faceloom._takedown.findings import Findings, Found, FoundSource, Request
 from faceloom._takedown.identity import spare_colliding_tracks
 from faceloom._takedown.layer_parts import find_stray_parts
+from faceloom._takedown.namesakes import refuse_namesakes
 from faceloom._takedown.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
 from faceloom._takedown.people_shown import TrackSummary, list_source_tracks
 from faceloom._takedown.recognised import (
@@ -199,6 +200,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
         request, known_persons | {name for name, person_receipts in receipts_by_person.items() if person_receipts}
     )
     missing += _choose_tracks_and_people(selection, request, surveys, people, _derived)
+    refuse_namesakes(ledger, selection.why, {index: roots[index] for index in original_indices})
     people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher)
     _choose_copies(selection, roots)
     people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher)
