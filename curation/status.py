@@ -37,8 +37,7 @@ from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE, are_photos
 from faceloom.shards._format.unfinished import BUILD_JOB_NAME, was_left_unfinished
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.layers import LayerRecord, layer_names, layer_record_path
-from faceloom.shards.schema import ADDED_LAYERS
+from faceloom.shards.layers import LayerRecord, _is_made_by_add, layer_names, layer_record_path
 from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath
 
@@ -266,7 +265,7 @@ def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ..
 
     # An incomplete layer that no job accounts for means that the command which writes it has stopped.
     for layer in layer_names(dataset):
-        command = "add" if layer in ADDED_LAYERS else "encode"
+        command = "add" if _is_made_by_add(layer) else "encode"
         if layer not in jobs and not any(job.name == command for job in jobs.values()):
             path = layer_record_path(dataset, layer)
             with suppress(UserError, OSError):  # Damage is left for `verify` to report.

@@ -62,6 +62,8 @@ ConfigT = TypeVar("ConfigT", bound=Section)
 
 PARTS = ("curate", "encode", "train", "animate", "evaluate", "pairs")
 """The commands that can have a top-level part in a configuration file."""
+_LAYERS_PART = "layers"
+"""The top-level key with the settings of the user's own layers, which ``faceloom add`` reads."""
 EXTENDS = "extends"
 """The top-level key that names a packaged config, whose settings apply wherever the file has none."""
 
@@ -392,10 +394,10 @@ def _read_yaml(path: Path) -> dict[str, Any]:
 
 
 def _get_part(tree: dict[str, Any], part: str, path: Path) -> dict[str, Any]:
-    """Return one command's settings from a file's tree. Raises :class:`UserError` if a top-level key is not in
-    :data:`PARTS`.
+    """Return one command's settings from a file's tree. Raises :class:`UserError` if a top-level key is neither in
+    :data:`PARTS` nor ``layers``.
     """
-    unknown_keys = [key for key in tree if key not in PARTS]
+    unknown_keys = [key for key in tree if key not in (*PARTS, _LAYERS_PART)]
     if unknown_keys:
         raise UserError(
             f"bad configuration ({path}):\n  {unknown_keys[0]}: not a part of the file; the parts are {', '.join(PARTS)}. "

@@ -47,7 +47,8 @@ class Entry:
         sample: The position of the sample in the tar.
         key: The sample's clip id.
         offset: The position of the member's data in the tar, in bytes.
-        nbytes: The size of the member's data. An array's values are its last ``prod(shape) * itemsize`` bytes.
+        nbytes: The size of the member's data. An array's values are its last ``prod(shape) * itemsize`` bytes, after
+            decompression if the field ends in ``.gz``.
         dtype: The type of an array, or None for other files.
         shape: The shape of an array, or None for other files.
     """

@@ -9,7 +9,8 @@ writes the *base* layer, and adding another layer never changes it. Besides its 
   encoded. It is written last, and commits the part.
 
 ``faceloom add`` makes the :data:`ADDED_LAYERS`, optical flow and face tokens, which have fixed names and supply or
-replace fields of the base. ``faceloom encode`` makes the layers of latents, whose names the user can vary.
+replace fields of the base. ``faceloom encode`` makes the layers of latents, whose names the user can vary. A user's
+own layer of arrays also comes from ``faceloom add``, and its name begins with ``own-``.
 
 Samples that could not be encoded are in none of the layer's tars. The others keep the order of the base.
 """
@@ -22,13 +23,18 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._commands import quote_path
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.own_arrays import OWN_PREFIX
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
-from faceloom.shards.schema import _TOKENS_FROM_KEY, ADDED_LAYERS, BASE_LAYER
+from faceloom.shards.schema import _TOKENS_FROM_KEY, ADDED_LAYERS, BASE_LAYER, SCHEMA_VERSION
 from faceloom.storage._whole_files import make_folder, read_bytes
 from faceloom.storage.location import AnyPath, location
 
 LAYERS_FOLDER = "layers"
+_OWN_LAYER_VERSION = 2
+"""The schema version in the record of a user's layer. Releases that cannot copy such a layer then refuse a takedown or a
+repack before they write anything.
+"""
 
 
 def layer_record_path(root: AnyPath, layer: str) -> Path:
@@ -49,8 +55,15 @@ def layer_names(root: AnyPath) -> list[str]:
     return sorted(path.stem for path in (root / LAYERS_FOLDER).glob("*.json"))
 
 
+def _is_made_by_add(layer: str) -> bool:
+    """Return whether ``faceloom add`` makes ``layer``. Otherwise ``faceloom encode`` does."""
+    return layer in ADDED_LAYERS or layer.startswith(OWN_PREFIX)
+
+
 def layer_command(root: Path | str, layer: str) -> str:
     """Return the shell command that makes ``layer``, for use in messages."""
+    if layer.startswith(OWN_PREFIX):  # A dataset does not say where the user's code is.
+        return f"faceloom add {quote_path(root)} FILE.py:CLASS"
     return (
         f"faceloom add {quote_path(root)} {layer}"
         if layer in ADDED_LAYERS
@@ -60,12 +73,14 @@ def layer_command(root: Path | str, layer: str) -> str:
 
 def unfinished(root: Path | str, layer: str) -> UserError:
     """Create the error for a caller that needs ``layer`` before it is complete."""
-    command = layer_command(root, layer) if layer in ADDED_LAYERS else "faceloom encode"
+    command = layer_command(root, layer) if _is_made_by_add(layer) else "faceloom encode"
     return UserError(f"layer {layer!r} of {root} is not complete; run the same `{command}` command again to finish it")
 
 
 def how_to_replace(layer: str) -> str:
     """Return the advice that an error message gives when the stored ``layer`` is not the one that the user needs."""
+    if layer.startswith(OWN_PREFIX):
+        return "add it again with --replace"
     if layer not in ADDED_LAYERS:
         return "encode it again under another name"
     return f"run `faceloom verify DATASET --forget {LAYERS_FOLDER}/{layer}` and add the layer again"
@@ -104,6 +119,8 @@ class LayerRecord(SealedRecord):
         fingerprint: Identifies the weights, the configuration and the revision of the code that made the layer.
         base: The checksum of the ``dataset.json`` that the layer was made from.
     """
+
+    _readable_versions = (SCHEMA_VERSION, _OWN_LAYER_VERSION)
 
     layer: str
     complete: bool

@@ -46,11 +46,13 @@ import torch
 from faceloom.errors import UserError
 from faceloom.host._files import read_into
 from faceloom.host._system import WINDOWS
+from faceloom.shards._format.own_arrays import EXTENSION_BY_DTYPE
 from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import UNNAMED, DatasetFiles
 from faceloom.shards._reading.gaps import TakedownGaps, TakenDown, read_first_available
 from faceloom.shards._reading.join import FieldName, Join
+from faceloom.shards._reading.own_fields import resolve_own_field
 from faceloom.shards._reading.ranges import TarMember, coalesce_members
 from faceloom.shards._reading.remote_tar import RemoteTar
 from faceloom.shards._reading.rows import FieldRows
@@ -59,7 +61,7 @@ from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
 from faceloom.shards.plan import _draw_numbers
-from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER
+from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER, _decompress
 from faceloom.storage._threads import map_ahead
 
 logger = logging.getLogger(__name__)
@@ -80,7 +82,7 @@ _MAX_NAMED_SAMPLES = 20
 _T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
 """The field of the added flow layer with the values that replace those about flow in ``meta.json``."""
-_TORCH_DTYPES = {name: getattr(torch, name) for name in ("bool", "uint16", "float16", "bfloat16", "float32")}
+_TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", *EXTENSION_BY_DTYPE)}
 
 
 class ShardedDataset:
@@ -102,7 +104,7 @@ class ShardedDataset:
     Args:
         root: A folder or, with a ``cache``, any fsspec URL.
         fields: Field names from the schema. Those of other layers than the base have the layer in front, as in
-            ``latents/video_moments.safetensors``.
+            ``latents/video_moments.safetensors``. An array of a user's layer is named as in ``speech.features``.
         expect: Maps a layer to the fingerprint that it must have. For ``base``, this is the fingerprint of its
             configuration.
         cache: The local cache through which the files are read. With one, the dataset counts as remote.
@@ -131,7 +133,11 @@ class ShardedDataset:
         files = DatasetFiles(root, cache)
 
         # Find the layer that each field is read from. Flow and face tokens go to an added layer, if there is one.
-        self._names = {field: FieldName._resolve(field, files.has_layer, ignore) for field in fields}
+        self._names = {
+            field: resolve_own_field(files.root, field, files.has_layer)
+            or FieldName._resolve(field, files.has_layer, ignore)
+            for field in fields
+        }
         self._fields = tuple(self._names)
         if not self._names:
             raise UserError(f"no fields to read from {root}; name one or more")
@@ -577,7 +583,7 @@ class ShardedDataset:
                     for field, shape in shapes.items()
                     if shape is not None
                 }
-                return arrays, sum(int(field.rows.nbytes.mean()) for field in fields.values())
+                return arrays, sum(field.rows.mean_nbytes for field in fields.values())
         if first_error:
             raise first_error
         return {}, 0
@@ -681,6 +687,8 @@ class _OpenField:
                 f"{self.tar}: {member_name} has the shape {self.shape(sample)} and {self.rows.array_bytes(tar_row)} "
                 f"bytes, but {target.nbytes} bytes are expected: samples of one batch must have equal shapes"
             )
+        elif self.rows.is_compressed:
+            return self._decompress_into(target, self.read(sample, None, fill))
         header = np.empty(nbytes - target.nbytes, np.uint8)
         try:
             num_bytes_read = fill([header.data, target.data], int(self.rows.offset[tar_row]))
@@ -691,6 +699,17 @@ class _OpenField:
         # This holds the interpreter's lock, but runs at 23 GB/s: 0.3 ms for a sample of 6.4 MB.
         if google_crc32c.extend(google_crc32c.value(header), target) != self.rows.crc32c[tar_row]:
             raise DamageError(f"{self.tar}: {member_name} is damaged: its crc32c differs from the index")
+        return target
+
+    def _decompress_into(self, target: npt.NDArray[np.uint8], member: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
+        """Fill ``target`` with the values of a compressed array, and return it. Raise :class:`DamageError` if they do not
+        fit.
+        """
+        try:
+            content = _decompress(self.rows.name, member.tobytes(), target.nbytes)
+            target[:] = np.frombuffer(content, np.uint8, offset=len(content) - target.nbytes)
+        except ValueError as error:
+            raise DamageError(f"{self.tar}: {error}") from None
         return target
 
 

@@ -7,6 +7,8 @@ A *layer* is a group of fields with its own tars, and the *base* is the layer th
 another model makes another layer of the same kind, whose name continues after a hyphen: ``latents``, ``latents-fp32``.
 Flow and face tokens are fields of the base, but may also come later, in the :data:`ADDED_LAYERS`.
 
+A user's own layer has fields without a row, which :mod:`faceloom.shards._format.own_arrays` names.
+
 The less obvious fields are:
 
 - ``landmarks.u16.npy``, ``blendshapes.npy`` and ``pose.npy``: MediaPipe's face landmarks, its expression coefficients,
@@ -22,9 +24,11 @@ The less obvious fields are:
   variance stores only the first half. ``landmark_latents.safetensors`` encodes drawings of the landmarks.
 """
 
+import gzip
 import io
 import json
 import re
+import zlib
 from collections.abc import Collection
 from dataclasses import dataclass
 from functools import lru_cache
@@ -32,6 +36,15 @@ from typing import Any
 
 import numpy as np
 import safetensors
+
+from faceloom.shards._format.own_arrays import (
+    COMPRESSED_EXTENSION,
+    EXTENSION_BY_DTYPE,
+    MAX_SAMPLE_BYTES,
+    OWN_PREFIX,
+    find_own_layer,
+    is_own_field,
+)
 
 SCHEMA_VERSION = 1
 
@@ -154,6 +167,10 @@ directly, because ``np.isfinite`` does not know bfloat16 and is slow on float16.
 _TENSOR_NAME = "data"
 """The name of the single tensor in a ``.safetensors`` field."""
 
+_GZIP_LEVEL = 6
+"""zlib's default level. Python's is 9, which takes several times as long for a mask, and saves little."""
+_MAX_NPY_HEADER_BYTES = 10 + 0xFFFF
+
 _MAGIC_BYTES = {".mp4": (4, b"ftyp"), ".jpg": (0, b"\xff\xd8\xff")}
 """For each extension, the offset and the bytes by which such a file is recognised."""
 
@@ -161,11 +178,15 @@ _MAGIC_BYTES = {".mp4": (4, b"ftyp"), ".jpg": (0, b"\xff\xd8\xff")}
 def layer_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
     """Return the fields of a layer in member order: the required ones, and the optional ones that ``present`` names.
 
-    All fields of the :data:`ADDED_LAYERS` count as required.
+    All fields of the :data:`ADDED_LAYERS` count as required. In a user's layer, all are optional, and their types and
+    shapes are left open.
 
     Raises:
         ValueError: If the schema does not know this kind of layer.
     """
+    if layer.startswith(OWN_PREFIX):
+        names = sorted(name for name in present if is_own_field(name) and find_own_layer(name) == layer)
+        return tuple(Field(name, layer=layer, optional=True) for name in names)
     if layer in ADDED_LAYERS:
         return tuple(field for field in _FIELD_TABLE if field.name in ADDED_LAYERS[layer] or field.layer == layer)
 
@@ -195,20 +216,22 @@ def stored_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
 def encode_field(name: str, value: Any) -> bytes:
     """Encode the value of a field as it is stored in a tar. Equal values give equal bytes.
 
-    Arrays become ``.npy`` without a cast. The bits of bfloat16 arrays become a ``.safetensors`` with one tensor, and
-    dictionaries become JSON with sorted keys. Encoded files (``.mp4``, ``.jpg``) are not changed.
+    Arrays become ``.npy`` or ``.npy.gz`` without a cast. The bits of bfloat16 arrays become a ``.safetensors`` with one
+    tensor, and dictionaries become JSON with sorted keys. Encoded files (``.mp4``, ``.jpg``) are not changed.
 
     Raises:
         ValueError: If the schema does not allow the dtype, the shape or the file's magic bytes, if a number is not
             finite, or if a JSON field lacks a required key. The message names the field.
     """
-    field = _get_field(name)
+    field = _describe_own_field(name, value) if is_own_field(name) else _get_field(name)
     if field.dtype is not None:
         _check_array(field, value)
         if field.dtype == _BFLOAT16:
             return _write_bfloat16(np.ascontiguousarray(value))
         stream = io.BytesIO()
         np.lib.format.write_array(stream, np.ascontiguousarray(value), version=(1, 0), allow_pickle=False)
+        if name.endswith(COMPRESSED_EXTENSION):
+            return gzip.compress(stream.getbuffer(), _GZIP_LEVEL, mtime=0)
         return stream.getvalue()
     if name.endswith(".json"):
         _check_json_keys(name, value)
@@ -230,6 +253,8 @@ def decode_field(name: str, data: bytes) -> Any:
         ValueError: If the bytes do not match the extension, or the schema does not allow the value. The message names
             the field.
     """
+    if find_own_layer(name):
+        return _decode_own_array(name, data)
     field = _get_field(name)
     if field.dtype is not None:
         array = _read_bfloat16(name, data) if field.dtype == _BFLOAT16 else _read_npy(name, data)
@@ -252,6 +277,44 @@ def _get_field(name: str) -> Field:
         return FIELDS[name]
     except KeyError:
         raise ValueError(f"unknown field {name!r}; the schema has: {', '.join(FIELDS)}") from None
+
+
+def _describe_own_field(name: str, array: np.ndarray) -> Field:
+    """Return the definition of the field ``name`` of a user's layer, from one of its arrays.
+
+    Raises:
+        ValueError: If a file with this extension cannot hold the array's type.
+    """
+    dtype = _BFLOAT16 if name.endswith(EXTENSION_BY_DTYPE[_BFLOAT16]) else array.dtype.name
+    if dtype not in EXTENSION_BY_DTYPE or not name.endswith(EXTENSION_BY_DTYPE[dtype]):
+        raise ValueError(f"{name}: cannot hold {dtype}")
+    return Field(name, dtype, array.shape, str(find_own_layer(name)))
+
+
+def _decode_own_array(name: str, data: bytes) -> np.ndarray:
+    """Decode and check an array of a user's layer. Readers name it without its extension, so its bytes tell the format."""
+    if data[:2] == b"\x1f\x8b":  # A `.safetensors` file starts with the length of its header, which is far smaller.
+        data = _decompress(name, data)
+    is_npy = data[: len(np.lib.format.MAGIC_PREFIX)] == np.lib.format.MAGIC_PREFIX
+    array = _read_npy(name, data) if is_npy else _read_bfloat16(name, data)
+    _check_array(Field(name, array.dtype.name if is_npy else _BFLOAT16, array.shape), array)
+    return array
+
+
+def _decompress(name: str, data: bytes, nbytes: int = MAX_SAMPLE_BYTES) -> bytes:
+    """Return the ``.npy`` file in a ``.npy.gz``. Raise ``ValueError`` if it is damaged.
+
+    Args:
+        nbytes: The largest size that the array's values may have. It keeps a small file from filling the memory.
+    """
+    decompressor = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # The extra bit selects the gzip format.
+    try:
+        content = decompressor.decompress(data, nbytes + _MAX_NPY_HEADER_BYTES)
+    except zlib.error as error:
+        raise ValueError(f"{name}: not a usable gzip file: {error}") from None
+    if not decompressor.eof:
+        raise ValueError(f"{name}: is cut short, or holds more than {nbytes:,} bytes")
+    return content
 
 
 def _read_npy(name: str, data: bytes) -> np.ndarray:

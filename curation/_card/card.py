@@ -55,8 +55,10 @@ from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._format.aside import offload_if_large
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.inventory import has_file, read_dataset_file
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.ledger_columns import to_display_rules
 from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE, read_ledger_files
+from faceloom.shards._format.own_layers import list_dataset_arrays
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.prompts import PROMPTS_NAME
@@ -76,6 +78,7 @@ _COUNTED_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "thresho
 _BYTES_PER_SAMPLE = 300
 """The memory to allow per sample for joining the samples to their people, and for counting the downloads."""
 _DIFFERENCE_HEADING = "## The tars differ from what training gets\n"
+_ARRAYS_HEADING = "## Added arrays\n"
 
 
 def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Table | None = None) -> bool:
@@ -112,17 +115,38 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     return _write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and is_shards_card_current
 
 
+def update_arrays_in_card(root: Path) -> None:
+    """Write the card again if it does not list exactly the arrays of the dataset's users' layers.
+
+    The layer is stored whether or not that succeeds, so a failure is only logged. The next build also updates the card.
+    """
+    try:
+        if not _has_section(read_dataset_file(root, CARD_NAME) or b"", _ARRAYS_HEADING, _describe_arrays(root)):
+            with lease_for_writing(root, "card", "card"):
+                update_card(root)
+    except UserError as error:
+        logger.warning("the dataset card is not up to date (%s); run: faceloom card %s", error, quote_path(root))
+
+
 def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
-    """Return whether the card misstates what training gets or what the spot checks found, without reading the ledger.
+    """Return whether the card misstates what training gets, the spot checks or the added arrays, without reading the ledger.
 
     Args:
         left_out: The samples that are excluded from training.
     """
     card = read_dataset_file(root, CARD_NAME) or b""
-    section = "\n".join(_describe_training_data(root, record, left_out))
     if "\n".join(describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))).encode() not in card:
         return True
-    return section.encode() not in card if section else _DIFFERENCE_HEADING.encode() in card
+    return not (
+        _has_section(card, _DIFFERENCE_HEADING, _describe_training_data(root, record, left_out))
+        and _has_section(card, _ARRAYS_HEADING, _describe_arrays(root))
+    )
+
+
+def _has_section(card: bytes, heading: str, lines: Iterable[str]) -> bool:
+    """Return whether the card has a section with these lines or, if there are none, lacks the section's heading."""
+    section = "\n".join(lines)
+    return section.encode() in card if section else heading.encode() not in card
 
 
 def _write_unless_edited(
@@ -261,6 +285,7 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
+    yield from _describe_arrays(root)
 
     # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
     # training leaves out.
@@ -402,6 +427,21 @@ def find_address(labels: str | None) -> str:
     with suppress(ValueError, TypeError, KeyError):  # The labels of an edited manifest may be any text.
         return str(json.loads(labels or "{}")[ADDRESS_LABEL])
     return ""
+
+
+def _describe_arrays(root: Path) -> Iterator[str]:
+    """Yield the section on the arrays of users' own layers, or nothing if the dataset has none."""
+    if arrays := list_dataset_arrays(root):
+        yield _ARRAYS_HEADING
+        rows = [
+            (escape_cell(array.name), array.dtype, "×".join(map(str, array.shape)), escape_cell(array.meaning))
+            for array in arrays
+        ]
+        yield from format_table(("field", "type", "shape", "meaning"), rows)
+        yield (
+            "These were computed from the samples with the author's own code, and may identify people just as the videos "
+            "do. They are in `shards/*.own-*.tar`, and `faceloom.open` reads them.\n"
+        )
 
 
 def _describe_people(track_ids: Sequence[pa.Array], people: pa.Table) -> Iterator[str]:

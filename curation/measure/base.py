@@ -90,6 +90,8 @@ class Measure(Section):
     """The number of seconds that one window may take, if that is more than one or two. Timeouts allow for it."""
     uses_gpu: ClassVar[bool] = False
     """Whether a GPU makes the measure faster. With ``run.measure.gpus``, it then runs in a worker pool of its own."""
+    _noun: ClassVar[str] = "measure"
+    """The word for this kind of plug-in in messages. Its plural is the section of its settings."""
     _effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
     """For each setting of a built-in measure that is not a threshold, what the setting does and which statistics a
     change of it makes stale. A setting without such statistics affects only the stored samples.
@@ -170,7 +172,7 @@ class Measure(Section):
 
     def __setattr__(self, name: str, value: Any) -> None:
         if not name.startswith("_"):
-            raise AttributeError(f"a measure cannot set self.{name}; return it from load(), and use self.loaded")
+            raise AttributeError(f"a {self._noun} cannot set self.{name}; return it from load(), and use self.loaded")
         super().__setattr__(name, value)
 
 

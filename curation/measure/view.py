@@ -59,7 +59,8 @@ class Window(ABC):
     def audio(self) -> np.ndarray | None:
         """Return the audio as float32 ``[N]``, mono at 16 kHz, or None if there is none that can be decoded.
 
-        A stored sample has no audio if its source was silent.
+        For a stored sample, it is what a trainer reads as the field ``audio``, without the padding of a short sample. A
+        stored sample has no audio if its source was silent.
         """
 
     def face_tokens(self, fingerprint: str) -> np.ndarray | None:

@@ -166,7 +166,7 @@ class Dataset:
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
         """Read one sample, which plays as a video in a notebook. Arrays and JSON are decoded; videos and images stay
-        bytes.
+        bytes. It includes the arrays of your own layers, if they are up to date and have the sample.
 
         Args:
             which: A row number in :meth:`samples`, or a clip id. A clip id is looked up regardless of ``scope``.
@@ -176,12 +176,12 @@ class Dataset:
         """
         table = self._read_table()
         if isinstance(which, str):
-            selection = SelectedSamples(table, "stored", pa.array([which]))
+            selection = SelectedSamples(table, "stored", pa.array([which]), with_own_arrays=True)
             row = 0
             if not len(selection):
                 raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
         else:
-            selection = SelectedSamples(table, scope)
+            selection = SelectedSamples(table, scope, with_own_arrays=True)
             row = which
         if not -len(selection) <= row < len(selection):
             raise IndexError(f"sample {row} of {len(selection)}")
@@ -213,6 +213,7 @@ class Dataset:
         - ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
         - any other stored field, such as ``reference``, ``pose`` or ``flow``, decoded if it is named without its
           extension;
+        - an array of your own :class:`Layer`, such as ``speech.features``. Samples without it are left out;
         - any text or number column of :meth:`samples`, such as ``prompt``. Null becomes ``""`` or NaN. An export offers
           the keys of its ``meta.json`` instead.
 
@@ -244,7 +245,7 @@ class Dataset:
 
         Args:
             fields: The stored fields to read. The default is those of the base layer, plus flow and face tokens if they
-                were added later.
+                were added later. An array of your own :class:`Layer` is named as in ``speech.features``.
             shuffle: A seed for the order of the shards and of the samples within each. It must be the same on all
                 ranks. None keeps the stored order.
             rank: The rank of this process. By default, it is taken from ``torch.distributed``.
@@ -303,7 +304,7 @@ class Dataset:
         """Select the samples for :meth:`webdataset`. Raises :class:`NothingFound` if there are none."""
         table = self._read_table()
         if not len(selection := SelectedSamples(table, scope, _select_ids_where(table, where, scope), fields)):
-            raise _make_no_samples_error(table, where)
+            raise _make_no_samples_error(table, where, selection.num_lacking)
         return selection
 
     def _open_clips(
@@ -334,7 +335,7 @@ class Dataset:
                 table, scope, None if state else _select_ids_where(table, where, scope), decoder, cache, state
             )
         ):
-            raise _make_no_samples_error(table, where)
+            raise _make_no_samples_error(table, where, clips._reader.excluded_count)
         return clips
 
     def __len__(self) -> int:
@@ -398,7 +399,13 @@ def _select_ids_where(table: SampleTable, where: str | None, scope: Scope) -> pa
     return select_ids(table, where, scope)
 
 
-def _make_no_samples_error(table: SampleTable, where: str | None = None) -> UserError:
-    """Create the error that explains why a dataset has no samples to read."""
+def _make_no_samples_error(table: SampleTable, where: str | None = None, num_lacking: int = 0) -> UserError:
+    """Create the error that explains why a dataset has no samples to read.
+
+    Args:
+        num_lacking: The number of samples that would be read if the layers of the requested fields had them.
+    """
+    if num_lacking:
+        return NothingFound(f"{table.root} has no samples to read: a requested layer has skipped or failed on them all")
     reason = f"none meets: {where}" if where else table.describe_training_subset() or "no clip was kept"
     return NothingFound(f"{table.root} has no samples to read: {reason}")

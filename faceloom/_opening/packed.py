@@ -30,6 +30,7 @@ from typing import Any, NamedTuple, TypeVar
 from faceloom._opening.shapes import draw_replacements
 from faceloom.errors import UserError
 from faceloom.shards._format.clip_shards import CLIP_LAYER, SHARDS_NAME, ClipShape, ClipShardList
+from faceloom.shards._format.own_arrays import find_own_layer
 from faceloom.shards._reading import origin, skipped
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.gaps import GAP, TakedownGaps
@@ -104,7 +105,9 @@ class ExportShardReader(ShardedDataset):
         cache: ShardCache | None,
     ) -> None:
         if not fields or not set(fields) <= set(shard_list.fields):
-            raise UserError(f"{root} has the fields {', '.join(shard_list.fields)}; you asked for {list(fields)}")
+            has_own_array = any(map(find_own_layer, set(fields) - set(shard_list.fields)))
+            hint = "; an export lacks the arrays of your own layers, so open its dataset" if has_own_array else ""
+            raise UserError(f"{root} has the fields {', '.join(shard_list.fields)}; you asked for {list(fields)}{hint}")
 
         # The base constructor would load a dataset's record, so it is not called. Its attributes are set here instead.
         self._names = {field: FieldName(CLIP_LAYER, field) for field in fields}

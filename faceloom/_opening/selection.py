@@ -19,9 +19,11 @@ under each path that it may have while a takedown is moving files.
 import json
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
+from logging import getLogger
 from random import Random
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -34,9 +36,12 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._contents.stored_layer import _read_verified_bytes
 from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards._format.inventory import has_file
+from faceloom.shards._format.own_arrays import OWN_PREFIX
+from faceloom.shards._format.own_layers import iter_own_records, list_arrays
 from faceloom.shards._reading.files import index_of
 from faceloom.shards._reading.gaps import TakedownGaps, find_matching_keys, read_first_available
 from faceloom.shards._reading.join import FieldName
+from faceloom.shards._reading.own_fields import resolve_own_field
 from faceloom.shards._reading.ranges import TarMember, coalesce_members, read_adjacent_members
 from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.dataset import DatasetRecord, LayerFile
@@ -46,6 +51,8 @@ from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_
 from faceloom.storage._threads import map_ahead
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
+
+logger = getLogger("faceloom.shards.reader")
 
 _META_FIELD = "meta.json"
 _FLOW_META_FIELD = "flow.json"
@@ -68,7 +75,8 @@ class SelectedSamples:
     Args:
         ids: If not None, only the samples in ``scope`` with these clip ids are selected.
         fields: The stored fields to read besides ``meta.json``. The default is those of the base layer and the added
-            layers.
+            layers. Samples that lack a requested array of a user's layer are not selected.
+        with_own_arrays: Also read the arrays of all up-to-date users' layers, for the samples that have them.
 
     Attributes:
         sizes: The number of selected samples in each part that has any.
@@ -77,8 +85,19 @@ class SelectedSamples:
         UserError: If the dataset or a layer is unfinished, or a field is missing.
     """
 
+    own_fingerprints: Mapping[str, str] = MappingProxyType({})
+    """The fingerprint of each user's layer that ``fields`` needs, by its stored name."""
+    num_lacking = 0
+    """The number of samples that are not selected because one of these layers lacks them."""
+
     def __init__(
-        self, table: SampleTable, scope: Scope, ids: pa.Array | None = None, fields: Sequence[str] | None = None
+        self,
+        table: SampleTable,
+        scope: Scope,
+        ids: pa.Array | None = None,
+        fields: Sequence[str] | None = None,
+        *,
+        with_own_arrays: bool = False,
     ) -> None:
         self.root = table.root
         self._table = table
@@ -108,6 +127,46 @@ class SelectedSamples:
             if not (layer_record := LayerRecord.load(self.root, layer, record)).complete:
                 raise unfinished(self.root, layer)
             self._files[layer] = {file.part: file for file in layer_record.shards}
+            if layer.startswith(OWN_PREFIX):
+                self.own_fingerprints = {**self.own_fingerprints, layer: layer_record.fingerprint}
+        self._leave_out_lacking()
+
+        for layer_record in iter_own_records(self.root) if with_own_arrays else ():
+            if layer_record.complete and layer_record.base == checksum:
+                layer = layer_record.layer
+                self._files[layer] = {file.part: file for file in layer_record.shards}
+                self._fields |= {array.name: FieldName(layer, array.field) for array in list_arrays(layer_record)}
+
+    def _leave_out_lacking(self) -> None:
+        """Reduce ``sizes`` to the samples that all requested users' layers have, and warn if that leaves some out.
+
+        Such a layer may skip many samples, and ranks would get unequal shares if these were only passed over later.
+        """
+        if not self.own_fingerprints:
+            return
+
+        def count_samples(part: int) -> int:
+            num_stored = self._files[BASE_LAYER][part].samples
+            layer_sizes = [self._files[layer][part].samples for layer in self.own_fingerprints]
+            partial_sizes = [size for size in (self.sizes[part], *layer_sizes) if size < num_stored]
+
+            # If samples are missing for several reasons, these may overlap, so only the indexes can tell.
+            if len(partial_sizes) < 2:
+                return min(partial_sizes, default=num_stored)
+            read_indexes = lru_cache(1)(partial(self._read_indexes, part))
+            return len(self._watch.read_with_retry(partial(self._list_samples, part, read_indexes)))
+
+        num_selected = len(self)
+        self.sizes = +Counter(dict(zip(self.sizes, map_ahead(count_samples, self.sizes), strict=True)))
+        self.num_lacking = num_selected - len(self)
+        if self.num_lacking:
+            logger.warning(
+                "%s: %d of %d samples are left out, because they are not in %s",
+                self.root,
+                self.num_lacking,
+                num_selected,
+                " or not in ".join(sorted(self.own_fingerprints)),
+            )
 
     def __len__(self) -> int:
         return self.sizes.total()
@@ -175,6 +234,9 @@ class SelectedSamples:
         another worker.
         """
         keys = gaps.restore_keys(self._files[BASE_LAYER][part], read_indexes(gaps)[BASE_LAYER])
+        for layer in self.own_fingerprints:
+            layer_keys = set(gaps.restore_keys(self._files[layer][part], read_indexes(gaps)[layer]))
+            keys = tuple(key for key in keys if key in layer_keys)
 
         # These are the samples to exclude or, if ids were chosen, the samples to include.
         rows = self._table.read_left_out(self._scope) if self._chosen_rows is None else self._chosen_rows
@@ -190,7 +252,11 @@ class SelectedSamples:
 
     def _resolve_fields(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
         """Map each field to the layer that it is read from. Layers made by ``faceloom add`` override the base layer."""
-        added_layers = [layer for layer in ADDED_LAYERS if has_file(self.root, f"{LAYERS_FOLDER}/{layer}.json")]
+
+        def has_layer(layer: str) -> bool:
+            return has_file(self.root, f"{LAYERS_FOLDER}/{layer}.json")
+
+        added_layers = list(filter(has_layer, ADDED_LAYERS))
 
         # Take the fields of the base layer from the first sample in the first selected part.
         stored_fields = list(next(iter(self._read_index(self._files[BASE_LAYER][min(self.sizes)]).values())))
@@ -202,7 +268,8 @@ class SelectedSamples:
         ]
         names = {}
         for field in stored_fields if fields is None else [*fields, _META_FIELD]:
-            names[field] = FieldName._resolve(field, lambda layer: layer in added_layers)
+            own_field = resolve_own_field(str(self.root), field, has_layer)
+            names[field] = own_field or FieldName._resolve(field, lambda layer: layer in added_layers)
             if names[field].layer == BASE_LAYER and names[field].field not in stored_fields:
                 raise UserError(f"{self.root} has no field {field!r}; it has: {', '.join(stored_fields)}")
 
@@ -238,8 +305,10 @@ class SelectedSamples:
             read_indexes: Returns the part's indexes, by layer.
         """
         entries = {layer: index.get(key, {}) for layer, index in read_indexes(gaps).items()}
-        if not all(entries.values()):
-            return None
+        for layer in [layer for layer, members in entries.items() if not members]:
+            if not layer.startswith(OWN_PREFIX) or layer in self.own_fingerprints:
+                return None
+            del entries[layer]  # It is read only for the samples that it has.
         data: dict[FieldName, bytes] = {}
         for layer, members in entries.items():
             wanted_entries = [
@@ -249,7 +318,7 @@ class SelectedSamples:
                 gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted_entries)
             )
         sample = NotebookSample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
-        sample.update((field, data[name]) for field, name in self._fields.items())
+        sample.update((field, data[name]) for field, name in self._fields.items() if name.layer in entries)
 
         # Amend `meta.json` so that it describes the flow and the face tokens of the added layers, if these were read.
         flow = json.loads(sample.pop(_FLOW_META_FIELD, "null"))

@@ -15,6 +15,7 @@ from itertools import islice
 from random import Random
 from typing import Any
 
+import numpy as np
 import torch.utils.data
 import webdataset
 
@@ -23,6 +24,8 @@ from faceloom._opening.notebook import NotebookSample
 from faceloom._opening.ranks import CallingFramework, EpochCounter, find_calling_framework, find_rank, has_process_group
 from faceloom._opening.selection import SelectedSamples
 from faceloom.errors import UserError
+from faceloom.shards._format.own_arrays import find_own_layer
+from faceloom.shards.schema import decode_field
 from faceloom.storage.location import is_remote
 
 
@@ -53,9 +56,22 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
     def decode(self, *handlers: Any, **options: Any) -> Any:
         """Add the library's decoding stage, and make ``meta.json`` collatable by a ``DataLoader``.
 
-        Videos stay bytes by default; use ``Dataset.torch()`` to get them decoded.
+        Videos stay bytes by default; use ``Dataset.torch()`` to get them decoded. The arrays of a user's layer become
+        NumPy arrays, or tensors if they are bfloat16.
         """
-        return super().decode(*handlers, **options).map(_wrap_meta)
+        return super().decode(*handlers, _decode_own_array, **options).map(_wrap_meta)
+
+
+def _decode_own_array(key: str, data: bytes) -> Any:
+    """Decode an array of a user's layer, as a handler of ``webdataset``. Return None for any other field.
+
+    Args:
+        key: The requested name of the field, after a dot.
+    """
+    if find_own_layer(name := key.removeprefix(".")) is None:
+        return None
+    array = decode_field(name, data).copy()  # PyTorch cannot collate a read-only array.
+    return torch.from_numpy(array).view(torch.bfloat16) if array.dtype == np.uint16 else array
 
 
 def _wrap_meta(sample: dict[str, Any]) -> dict[str, Any]:

@@ -37,8 +37,7 @@ from faceloom.shards._side_tables.receipts import KeptOut, file_key, kept_out, r
 from faceloom.shards._side_tables.relations import RELATIONS_NAME
 from faceloom.shards._side_tables.worse_copies import COPIES_NAME
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
-from faceloom.shards.layers import LAYERS_FOLDER
-from faceloom.shards.schema import ADDED_LAYERS
+from faceloom.shards.layers import LAYERS_FOLDER, _is_made_by_add
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes, resolve
 
 _CLIPS_PER_READ = 4096
@@ -235,11 +234,10 @@ class EarlierBuild:
             )
 
         # These kinds of files are neither inherited nor remade by the new build ("left"), and `command` is the
-        # subcommand that makes one. The layers (groups of sample fields) in `ADDED_LAYERS` are made by `faceloom add`
-        # instead.
+        # subcommand that makes one. Some layers (groups of sample fields) are made by `faceloom add` instead.
         for kind in (kind for kind in DATASET_FILE_KINDS if kind.reuse == "left" and kind.command):
             for name in sorted(_list_entries(self.dataset, kind.name) - _list_entries(self.new, kind.name)):
-                command = "add" if name.removeprefix(f"{LAYERS_FOLDER}/") in ADDED_LAYERS else kind.command
+                command = "add" if _is_made_by_add(name.removeprefix(f"{LAYERS_FOLDER}/")) else kind.command
                 notes.append(
                     f"note: {self.dataset / name} is not taken over; `faceloom {command}` makes it for this cut"
                 )

@@ -159,6 +159,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     """
     from faceloom.shards._contents.presence import forget_lost_files
     from faceloom.shards._format.leases import lease_for_writing
+    from faceloom.shards._format.own_arrays import OWN_PREFIX
     from faceloom.shards._repairing.discarding import (
         DISCARDABLE_NAMES,
         DISCARDABLE_PREFIXES,
@@ -167,6 +168,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     )
     from faceloom.shards._side_tables.derivatives import DERIVATIVES_FOLDER
     from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
+    from faceloom.shards.layers import LAYERS_FOLDER
 
     names = [name.rstrip("/") for name in names]
 
@@ -177,6 +179,10 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     for name in (layers_and_measures := [name for name in names if name.startswith(DISCARDABLE_PREFIXES)]):
         discard_layer_or_measure(dataset, name)
         typer.echo(f"deleted {name}", err=True)
+    if any(name.startswith(f"{LAYERS_FOLDER}/{OWN_PREFIX}") for name in layers_and_measures):
+        from faceloom.curation._card.card import update_arrays_in_card
+
+        update_arrays_in_card(dataset)
     if not (names := [name for name in names if name not in (*DISCARDABLE_NAMES, *layers_and_measures)]):
         return
     DatasetRecord.load(dataset)  # Check first, so that no lease is written into a folder that is not a dataset.

@@ -40,6 +40,7 @@ from faceloom.host._plural import pluralize
 from faceloom.runtime.failures import failure_lines
 from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON
 from faceloom.shards._format.clip_shards import find_clip_shards
+from faceloom.shards._format.own_layers import list_dataset_arrays
 from faceloom.storage.location import is_remote
 
 _MAX_REASON_LINES = 10
@@ -105,6 +106,11 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         summary = f"{pluralize(num_stills, 'still')} and {summary if outcome_counts else 'no clips'}"
     yield f"{plan.out}: {summary}"
     yield from (f"  {note}" for note in (plan._followed.format_summary(), *plan.notes) if note)
+    if array_names := ", ".join(array.name for array in list_dataset_arrays(plan.dataset)):
+        yield (
+            f"  note: the export lacks {array_names}, because its clips have other frames than the dataset's samples; "
+            "read these arrays from the dataset, with faceloom.open"
+        )
     if length_counts:
         yield "  frames: " + ", ".join(
             f"{length_counts[length]} of {length}" for length in sorted(length_counts, reverse=True)

@@ -1,4 +1,4 @@
-"""Write and read the ledger of a derived layer, which says for each sample whether it was encoded or failed.
+"""Write and read the ledger of a derived layer, which says for each sample whether it was encoded, skipped or failed.
 
 A *layer* is a group of sample fields, such as latents, that is computed from the dataset's *base* layer. Its *ledger*
 has one Parquet *fragment* per *part* (a block of consecutive clips), with the samples in the order of the base.
@@ -13,21 +13,22 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.runtime.failures import failure_lines
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._deriving.layer_work import Encoded
-from faceloom.shards.layers import layer_ledger_path
+from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.storage._whole_files import parquet_source, write_table
 
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),
-        pa.field("outcome", pa.string(), nullable=False),  # encoded, failed
+        pa.field("outcome", pa.string(), nullable=False),  # encoded, skipped, failed
         pa.field("stage", pa.string()),
         pa.field("error", pa.string()),
         pa.field("message", pa.string()),
         pa.field("shard_sample", pa.int32()),  # position in the layer's tar
     ]
 )
-"""One row per sample. ``stage``, ``error`` and ``message`` describe a failure, and are null for an encoded sample."""
+"""One row per sample. ``stage``, ``error`` and ``message`` describe a failure, and are null otherwise."""
 
 
 def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded], run: str) -> None:
@@ -44,11 +45,11 @@ def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded]
         rows.append(
             {
                 "clip_id": result.clip_id,
-                "outcome": "failed" if failure else "encoded",
+                "outcome": result._outcome,
                 "stage": failure.stage if failure else None,
                 "error": failure.error if failure else None,
                 "message": failure.message if failure else None,
-                "shard_sample": None if failure else next(positions),
+                "shard_sample": next(positions) if result._outcome == "encoded" else None,
             }
         )
     table = pa.Table.from_pylist(rows, SCHEMA.with_metadata({"rows": str(len(rows)), "run": run}))
@@ -78,14 +79,33 @@ def read_outcomes(root: Path, layer: str, parts: int) -> pa.Table:
     Raises:
         UserError: If a fragment is missing or cannot be read.
     """
-    tables = [SCHEMA.empty_table()]
-    for part in range(parts):
-        path = layer_ledger_path(root, layer, part)
-        try:
-            tables.append(pq.read_table(parquet_source(path)))
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(_describe_unreadable(path, error)) from None
-    return pa.concat_tables(tables)
+    return pa.concat_tables([SCHEMA.empty_table(), *(_read_fragment(root, layer, part) for part in range(parts))])
+
+
+def _collect_outcomes(root: Path, layer: str) -> pa.Table:
+    """Return the clip id, the outcome and the failure of each sample of a complete layer, in the order of the base.
+
+    Only the fragments of parts that lack samples are read. The ids of the others come from the dataset's table of
+    samples, which needs no request per part.
+    """
+    table = SampleTable(root)
+    record = LayerRecord.load(root, layer, table.record)
+    partial_parts = [file.part for file in record.shards if file.samples < table.record.shards[file.part].samples]
+    fragments = pa.concat_tables([SCHEMA.empty_table(), *(_read_fragment(root, layer, part) for part in partial_parts)])
+
+    clip_ids = table.read(["clip_id"], "stored")["clip_id"]
+    rows = fragments.take(pc.index_in(clip_ids, fragments["clip_id"].combine_chunks()))
+    columns = {"clip_id": clip_ids, "outcome": rows["outcome"].fill_null("encoded")}
+    return pa.table(columns | {"error": rows["error"], "message": rows["message"]})
+
+
+def _read_fragment(root: Path, layer: str, part: int) -> pa.Table:
+    """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is missing or cannot be read."""
+    path = layer_ledger_path(root, layer, part)
+    try:
+        return pq.read_table(parquet_source(path))
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(_describe_unreadable(path, error)) from None
 
 
 def summary_lines(root: Path, layer: str, outcomes: pa.Table) -> Iterator[str]:

@@ -5,7 +5,7 @@ block of consecutive clips, with one tar per layer. It is done once its *ledger 
 outcomes, is written. A *record* is the JSON file that lists a layer's tars and the fingerprint of its settings.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import ClassVar
 
@@ -14,10 +14,11 @@ from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.shards._deriving.layer_ledger import fragment_run
 from faceloom.shards._deriving.layer_work import BaseSample
-from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, tar_path
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_index, read_layer_file
-from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage._whole_files import file_sizes, part_numbers
 
 
 class LayerPlan:
@@ -126,17 +127,24 @@ def resumed(
         record = record.model_copy(
             update={"complete": before.complete, "shards": before.shards, "ledger": before.ledger}
         )
-    done_parts = frozenset(
-        part for part in range(base.manifest.blocks) if layer_ledger_path(dataset, layer, part).is_file()
-    )
+    done_parts = frozenset(part_numbers(dataset / LAYERS_FOLDER / layer)).intersection(range(base.manifest.blocks))
+
     # A fragment stores `run`, a hash of the settings' fingerprint and the dataset's checksum. What was made before
     # clips were added is still valid, so the earlier checksums in `continues` are accepted too.
     valid_runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
-    for part in sorted(done_parts):
+    for part in sorted(done_parts - _find_sealed_parts(before, done_parts)):
         if fragment_run(dataset, layer, part) not in valid_runs:
             fragment = layer_ledger_path(dataset, layer, part)
             raise UserError(f"{fragment} belongs to a layer that was encoded with other settings; {remedy}")
     return record, done_parts
+
+
+def _find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) -> frozenset[int]:
+    """Return those of ``done_parts`` whose files a complete record lists with their checksums.
+
+    A later run need not read these parts again, so its requests do not grow with the size of the dataset.
+    """
+    return done_parts.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
 
 
 def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
@@ -145,13 +153,19 @@ def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
     Raises:
         UserError: If an index is unreadable, or a tar is missing or has the wrong size.
     """
+    return _list_layer_files(plan, {})
+
+
+def _list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
+    """Return the result of :func:`layer_files`, without reading the indexes of the parts in ``known_files``."""
     layer = plan.record.layer
+    size_by_name = file_sizes(plan.dataset / SHARD_FOLDER)
     files = []
     for part in plan.parts:
         try:
-            files.append(read_layer_file(plan.dataset, part, layer))
+            files.append(known_files.get(part) or read_layer_file(plan.dataset, part, layer))
             tar = tar_path(plan.dataset, part, layer)
-            if not tar.is_file() or tar.stat().st_size != files[-1].bytes:
+            if size_by_name.get(tar.name) != files[-1].bytes:
                 raise DamageError(f"{tar} is missing or cut short")
         except DamageError as error:
             fragment = layer_ledger_path(plan.dataset, layer, part)

@@ -29,12 +29,12 @@ from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.progress import Progress
 from faceloom.shards._deriving.layer_ledger import write_fragment
-from faceloom.shards._deriving.layer_plan import LayerPlan, begun, has_parts, layer_files
+from faceloom.shards._deriving.layer_plan import LayerPlan, _find_sealed_parts, _list_layer_files, begun, has_parts
 from faceloom.shards._deriving.layer_work import BaseSample, Encoded
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.layers import layer_ledger_path, layer_record_path
+from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.storage._whole_files import is_temporary, read_bytes
 from faceloom.storage.location import location
 
@@ -66,6 +66,8 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         super().__init__(self._command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
         self._plan = plan
         self._workers = workers
+        self._sealed_parts = frozenset[int]()
+        """After :meth:`run`, the parts that a finished earlier run had made, and that this one has not read."""
 
     def run(self) -> Progress:
         """Make every part that has no ledger fragment, mark the layer as complete, and return the final progress.
@@ -97,6 +99,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         if has_other_settings or base.checksum != plan.base.checksum:
             raise UserError(f"{plan.dataset} has changed since this run was planned; run the same command again")
 
+        self._sealed_parts = _find_sealed_parts(stored_record, plan.done)
         try:
             self._remove_temporaries()
             plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(plan.dataset)
@@ -109,7 +112,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         # Raise if the lease was lost meanwhile, because another driver may then be writing this layer.
         self._watch.check()
         self._remove_temporaries()  # A writer may have died with its node.
-        self._complete_record()
+        self._complete_record(stored_record)
 
     def identity(self, sample: BaseSample) -> str:
         """Return the sample's clip id."""
@@ -150,12 +153,21 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
             if is_temporary(path):
                 path.unlink(missing_ok=True)
 
-    def _complete_record(self) -> None:
-        """Save the layer's record as complete, with its tars and the checksums of its ledger fragments."""
+    def _complete_record(self, earlier_record: LayerRecord) -> None:
+        """Save the layer's record as complete, with its tars and the checksums of its ledger fragments.
+
+        Args:
+            earlier_record: The record from before this run, which has these entries for the sealed parts.
+        """
         plan = self._plan
-        files = layer_files(plan)
-        fragments = [layer_ledger_path(plan.dataset, plan.record.layer, part) for part in plan.parts]
-        fragment_checksums = tuple(hashlib.sha256(read_bytes(fragment)).hexdigest() for fragment in fragments)
+        sealed_files = {file.part: file for file in earlier_record.shards if file.part in self._sealed_parts}
+        files = _list_layer_files(plan, sealed_files)
+        fragment_checksums = tuple(
+            earlier_record.ledger[part]
+            if part in self._sealed_parts
+            else hashlib.sha256(read_bytes(layer_ledger_path(plan.dataset, plan.record.layer, part))).hexdigest()
+            for part in plan.parts
+        )
         plan.record.model_copy(update={"complete": True, "shards": files, "ledger": fragment_checksums}).save(
             plan.dataset
         )
@@ -168,12 +180,12 @@ def _write_part(
 
     Args:
         results: The outcome of each sample of the part.
-        payloads: A reference to the encoded fields of each sample that did not fail. They are fetched one at a time.
+        payloads: A reference to the encoded fields of each sample that has them. They are fetched one at a time.
         run: Identifies the settings and the base, for the fragment's metadata.
     """
     # Write nothing from a node that has not yet passed the check of what the run needs, such as access to the dataset.
     refuse_unchecked_node()
-    encoded_ids = [result.clip_id for result in results if result.failure is None]
+    encoded_ids = [result.clip_id for result in results if result._outcome == "encoded"]
     folder = location(root)
     layer_file = write_layer(
         folder, part, layer, ((key, ray.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))

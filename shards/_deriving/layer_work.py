@@ -33,12 +33,19 @@ class BaseSample:
 
 @dataclass(frozen=True)
 class Encoded:
-    """The outcome of one sample. It is in the new layer unless ``failure`` is set."""
+    """The outcome of one sample. It is in the new layer unless ``failure`` is set or it was skipped."""
 
     clip_id: str
     failure: Failure | None = None
     worn: bool = False
     """Whether the worker uses so much memory that it should be replaced."""
+    _is_skipped: bool = False
+    """Whether a user's layer has returned nothing for the sample."""
+
+    @property
+    def _outcome(self) -> str:
+        """The sample's outcome in the layer's ledger."""
+        return "failed" if self.failure else "skipped" if self._is_skipped else "encoded"
 
 
 def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:

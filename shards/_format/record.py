@@ -5,7 +5,7 @@ content.
 import hashlib
 import json
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, ClassVar, Self
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
@@ -26,6 +26,7 @@ class SealedRecord(Record):
     """
 
     schema_version: int = SCHEMA_VERSION
+    _readable_versions: ClassVar[tuple[int, ...]] = (SCHEMA_VERSION,)
 
     @property
     def checksum(self) -> str:
@@ -64,8 +65,9 @@ class SealedRecord(Record):
             del tree["checksum"]
         except (ValueError, KeyError, TypeError) as error:
             raise UserError(f"{path} is damaged ({type(error).__name__}: {error}); {remedy}") from None
-        if version != SCHEMA_VERSION:
-            raise UserError(f"{path} has schema version {version}, but this Faceloom reads version {SCHEMA_VERSION}")
+        if version not in cls._readable_versions:
+            versions = " or ".join(map(str, cls._readable_versions))
+            raise UserError(f"{path} has schema version {version}, but this Faceloom reads version {versions}")
         try:
             record = cls.model_validate_json(json.dumps(tree))
         except ValidationError as error:

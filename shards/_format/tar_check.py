@@ -7,13 +7,14 @@ padding and end. So any altered byte is found and attributed to its member.
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
 
 import google_crc32c
 
 from faceloom.shards._format import ustar
+from faceloom.shards._format.own_arrays import OWN_PREFIX
 from faceloom.shards.dataset import LayerFile, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, LayerIndex, _parse_index
 from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, decode_field, stored_fields
@@ -103,6 +104,13 @@ def _check_index(file: str, index: LayerIndex, listed: LayerFile, record_name: s
             f"has {len(index.entries)} rows of {len(index.keys)} clips, but should have {listed.samples} samples",
         )
         return
+
+    # The schema leaves the types and shapes of a user's arrays open, but all samples must be like the first.
+    if listed.layer.startswith(OWN_PREFIX):
+        fields = tuple(
+            replace(field, dtype=entry.dtype, shape=entry.shape)
+            for field, entry in zip(fields, index.entries, strict=False)
+        )
 
     # Recompute where each member must be. Its data follows a header block, and is padded to a whole block.
     offset = ustar.BLOCK

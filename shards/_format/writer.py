@@ -12,9 +12,10 @@ import google_crc32c
 import numpy as np
 
 from faceloom.shards._format import ustar
+from faceloom.shards._format.own_arrays import OWN_PREFIX
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.index import Entry, LayerIndex, _describe_tar, _encode_index
-from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, Field, decode_field, stored_fields
+from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, Field, _describe_own_field, decode_field, stored_fields
 from faceloom.storage._whole_files import make_folder, write_atomic
 
 
@@ -112,9 +113,18 @@ def _iter_checked_samples(
         # The first sample decides which optional fields, such as optical flow, the whole tar has.
         if sample == 0:
             fields = stored_fields(layer, values)
-        shapes = _check_sample(fields, key, values, seen)
+        arrays = _check_sample(fields, key, values, seen)
+
+        # In a user's layer, it also decides the types and shapes.
+        if layer.startswith(OWN_PREFIX):
+            own_fields = tuple(_describe_own_field(field.name, arrays[field.name]) for field in fields)
+            if sample and own_fields != fields:
+                raise ValueError(f"clip {key}: its arrays have other types or shapes than those of the first sample")
+            fields = own_fields
         members = [
-            Member(field.name, values[field.name], field.dtype, None if field.dtype is None else shapes[field.name])
+            Member(
+                field.name, values[field.name], field.dtype, None if field.dtype is None else arrays[field.name].shape
+            )
             for field in fields
         ]
         yield key, members
@@ -122,8 +132,8 @@ def _iter_checked_samples(
 
 def _check_sample(
     fields: Sequence[Field], key: str, values: Mapping[str, bytes], seen_keys: set[str]
-) -> dict[str, tuple[int, ...]]:
-    """Return the shapes of a sample's arrays by field name. Raise ``ValueError`` if the sample is not valid.
+) -> dict[str, np.ndarray]:
+    """Return a sample's decoded arrays by field name. Raise ``ValueError`` if the sample is not valid.
 
     Args:
         fields: The fields that the sample must have.
@@ -140,14 +150,14 @@ def _check_sample(
             f"clip {key}: missing fields: {sorted(names - set(values))}, fields not in its layer: "
             f"{sorted(set(values) - names)}"
         )
-    shapes = {}
+    arrays = {}
     for name, data in values.items():
         try:
             value = decode_field(name, data)
         except ValueError as error:
             raise ValueError(f"clip {key}: {error}") from None
         if isinstance(value, np.ndarray):
-            shapes[name] = value.shape
+            arrays[name] = value
         if name == "meta.json" and value["clip_id"] != key:
             raise ValueError(f"clip {key}: meta.json belongs to clip {value['clip_id']}")
-    return shapes
+    return arrays

@@ -18,9 +18,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.shards.schema import FIELDS
+from faceloom.shards._format.own_arrays import COMPRESSED_EXTENSION
+from faceloom.shards.schema import FIELDS, Field
 
-_ITEM_BYTES = {"bool": 1, "uint16": 2, "float16": 2, "bfloat16": 2, "float32": 4}
+_ITEM_BYTES = {"bool": 1, "uint8": 1, "uint16": 2, "int32": 4, "int64": 8, "float16": 2, "bfloat16": 2, "float32": 4}
 
 
 @dataclass(frozen=True)
@@ -40,6 +41,16 @@ class FieldRows:
     crc32c: npt.NDArray[np.uint32]
     shape: npt.NDArray[np.int32] | None
     dtype: str | None = None
+
+    @property
+    def is_compressed(self) -> bool:
+        """Whether the members must be decompressed to get an array's values."""
+        return self.name.endswith(COMPRESSED_EXTENSION)
+
+    @property
+    def mean_nbytes(self) -> int:
+        """The mean size of the field in memory. The tar must have a sample."""
+        return self.array_bytes(0) if self.is_compressed else int(self.nbytes.mean())
 
     def array_shape(self, row: int) -> tuple[int, ...] | None:
         """Return the shape of the array of sample ``row``, or None if the field is not an array."""
@@ -80,9 +91,9 @@ def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
             raise KeyError(name)
 
         # An empty tar has no row to take the type from, so it comes from the schema. `reshape` cannot infer a length
-        # for it either.
+        # for it either. A user's field is not in the schema, but nothing is ever read from such a tar.
         shape = None
-        dtype = rows.column("dtype")[0].as_py() if len(rows) else FIELDS[name].dtype
+        dtype = rows.column("dtype")[0].as_py() if len(rows) else FIELDS.get(name, Field(name)).dtype
         if dtype is not None:
             shape = (
                 rows.column("shape").combine_chunks().flatten().to_numpy().reshape(len(rows), -1 if len(rows) else 0)

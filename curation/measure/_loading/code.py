@@ -8,13 +8,15 @@ import ast
 import dis
 import hashlib
 import inspect
+import linecache
 import pickle
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from functools import partial
 from importlib import import_module
+from importlib.util import decode_source
 from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
@@ -37,52 +39,58 @@ BUILTIN_MEASURES = {
 """
 
 
-def find_measure_class(spec: str) -> type[Measure]:
+def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure]:
     """Import and return the measure class that ``--measure`` names. This runs the user's file.
 
     Args:
         spec: ``file.py:Class``, ``package.module:Class``, or a key of :data:`BUILTIN_MEASURES`. ``:Class`` may be left
             out if the module defines only one measure.
+        base: :class:`Layer` to find a layer for ``faceloom add`` instead.
 
     Raises:
         UserError: If the module cannot be loaded, or the class is missing or ambiguous.
     """
-    module_or_file, colon, class_name = BUILTIN_MEASURES.get(spec, spec).rpartition(":")
+    builtins = BUILTIN_MEASURES if base is Measure else {}
+    label = f"--measure {spec}" if base is Measure else spec
+    module_or_file, colon, class_name = builtins.get(spec, spec).rpartition(":")
 
     # Without a class name after the last colon, as in ``file.py`` or a path that contains a colon, all of ``spec`` is
     # the module.
     if not colon or not class_name.isidentifier():
         module_or_file = spec
         class_name = ""
-    module = _import_measure_module(module_or_file, spec)
+    module = _import_measure_module(module_or_file, label, builtins)
 
-    # A measure that the module merely imports counts only if ``spec`` names it.
+    # A class counts only if ``spec`` names it when the module merely imports it, or when it is another kind of plug-in.
+    # The caller explains the latter mistake.
     classes = {
         attribute: candidate
         for attribute, candidate in vars(module).items()
-        if isinstance(candidate, type) and issubclass(candidate, Measure) and candidate is not Measure
-        if attribute == class_name or candidate.__module__ == module.__name__
+        if isinstance(candidate, type) and issubclass(candidate, Measure) and candidate not in (Measure, base)
+        if attribute == class_name or (candidate.__module__ == module.__name__ and candidate._noun == base._noun)
     }
     if class_name in classes or (not class_name and len(classes) == 1):
         return classes[class_name or next(iter(classes))]
     advice = f"choose one of: {', '.join(f'{module_or_file}:{attribute}' for attribute in classes)}"
-    problem = f"has no measure {class_name}" if class_name else "has several measures" if classes else "has no measure"
+    noun = base._noun
+    problem = f"has no {noun} {class_name}" if class_name else f"has several {noun}s" if classes else f"has no {noun}"
     raise UserError(
-        f"--measure {spec}: {module_or_file} {problem}; {advice if classes else 'subclass faceloom.Measure'}"
+        f"{label}: {module_or_file} {problem}; {advice if classes else f'subclass faceloom.{base.__name__}'}"
     )
 
 
-def _import_measure_module(module_or_file: str, spec: str) -> ModuleType:
+def _import_measure_module(module_or_file: str, label: str, builtins: Collection[str]) -> ModuleType:
     """Import a module by its name, or run a file as a module. Raises :class:`UserError` if that fails.
 
     Args:
-        spec: The whole value of ``--measure``, for error messages.
+        label: What the user has passed, for error messages.
+        builtins: The names that the user could have passed instead.
     """
     path = Path(module_or_file).expanduser().absolute()
     is_file = path.suffix.lower() == ".py" or path.is_file()
+    other_choices = f", MODULE:CLASS or one of: {', '.join(builtins)}" if builtins else " or MODULE:CLASS"
     not_found_error = UserError(
-        f"--measure {spec}: there is no such {'file' if is_file else 'module'}; give FILE.py:CLASS, MODULE:CLASS or one "
-        f"of: {', '.join(BUILTIN_MEASURES)}"
+        f"{label}: there is no such {'file' if is_file else 'module'}; give FILE.py:CLASS{other_choices}"
     )
     if not (path.is_file() if is_file else all(word.isidentifier() for word in module_or_file.split("."))):
         raise not_found_error
@@ -102,7 +110,7 @@ def _import_measure_module(module_or_file: str, spec: str) -> ModuleType:
             frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)
         ]
         location = f" in line {line_numbers[-1]}" if line_numbers else ""
-        raise UserError(f"--measure {spec}: cannot be loaded: {type(error).__name__}{location}: {error}") from None
+        raise UserError(f"{label}: cannot be loaded: {type(error).__name__}{location}: {error}") from None
 
 
 @dataclass(frozen=True)
@@ -134,6 +142,9 @@ class _ModuleSource:
         except BaseException:
             del sys.modules[self.name]
             raise
+
+        # Let tracebacks show the lines on a node that lacks the file. An entry without a time is never invalidated.
+        linecache.cache[self.path] = (len(self.text), None, decode_source(self.text).splitlines(True), self.path)
         return module
 
 
@@ -162,8 +173,8 @@ class SerialisedMeasure:
             return cls(tuple(sources), cloudpickle.dumps(measure))  # type: ignore[no-untyped-call,unused-ignore]
         except Exception as error:
             raise UserError(
-                f"the measure {type(measure).__name__} cannot be sent to workers ({error}); open files and networks in "
-                "load(), or move the class into a file of its own"
+                f"the {measure._noun} {type(measure).__name__} cannot be sent to workers ({error}); open files and "
+                "networks in load(), or move the class into a file of its own"
             ) from None
 
     def load_measure(self) -> Measure:
@@ -172,6 +183,21 @@ class SerialisedMeasure:
             source.run()
         measure: Measure = pickle.loads(self.pickled)  # noqa: S301 - made by the driver, never stored
         return measure
+
+
+def locate_user_error(measure: Measure, error: BaseException) -> str:
+    """Return the last line of the user's code that ``error`` passed through, as `` (FILE, line N: CODE)``.
+
+    The result is empty if there is none. Only the modules that define the measure's class and its bases count.
+    """
+    user_modules = {base.__module__ for base in type(measure).__mro__ if not base.__module__.startswith("faceloom.")}
+    user_modules -= {base.__module__ for base in Measure.__mro__}
+    for frame, line_number in reversed(list(traceback.walk_tb(error.__traceback__))):
+        if frame.f_globals.get("__name__") in user_modules:
+            path = frame.f_code.co_filename
+            code = linecache.getline(path, line_number).strip()
+            return f" ({Path(path).name}, line {line_number}{f': {code}' if code else ''})"
+    return ""
 
 
 def hash_measure_files(measure: Measure) -> list[str]:

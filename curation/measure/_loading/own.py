@@ -27,11 +27,13 @@ from pydantic.alias_generators import to_snake
 
 from faceloom.config import Section, kind_of, load_tree
 from faceloom.curation.footage.video import VideoError
+from faceloom.curation.measure._layer import Layer
 from faceloom.curation.measure._loading.code import (
     SerialisedMeasure,
     find_measure_class,
     hash_measure_files,
     hash_script_measure,
+    locate_user_error,
 )
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
@@ -75,6 +77,10 @@ class MeasureDeclaration(BaseModel):
     """The meaning of each text column, by its name."""
     vectors: bool = Field(False, exclude_if=lambda vectors: not vectors)
     """Whether the measure's only result is a packed vector."""
+    arrays: dict[str, tuple[str, tuple[int | str, ...], str]] = Field(
+        default_factory=dict, exclude_if=lambda arrays: not arrays
+    )
+    """The type, the shape and the meaning of each array of a :class:`Layer`, by its name."""
 
     @model_validator(mode="after")
     def _check_consistency(self) -> Self:
@@ -83,7 +89,7 @@ class MeasureDeclaration(BaseModel):
         """
         if duplicates := sorted(self.statistics.keys() & self.text_columns.keys()):
             raise ValueError(f"{duplicates[0]} is both a statistic and a text column; rename one of them")
-        if not (self.statistics or self.text_columns or self.vectors):
+        if not (self.statistics or self.text_columns or self.vectors or self.arrays):
             raise ValueError('it has no statistics; declare them as: statistics = {"name": ("unit", "meaning")}')
         rules = [limit.rule for limit in self.limits]
         for limit in self.limits:
@@ -119,30 +125,38 @@ def get_measure_name(measure: Measure | type[Measure]) -> str:
     return measure_class.name or to_snake(measure_class.__name__).strip("_")
 
 
-def configure_measure(spec: "str | Measure | type[Measure]", settings: Mapping[str, Mapping[str, Any]]) -> Measure:
+def configure_measure(
+    spec: "str | Measure | type[Measure]", settings: Mapping[str, Mapping[str, Any]], base: type[Measure] = Measure
+) -> Measure:
     """Create the measure that a user has requested, with its settings applied.
 
     Args:
         spec: A value of ``--measure``, a class, or an instance. The settings that an instance has set itself take
             precedence.
         settings: The settings of all measures, by the name of the measure.
+        base: :class:`Layer` to create a layer for ``faceloom add`` instead.
 
     Raises:
         UserError: If ``spec`` is not a usable measure, or if a setting is unknown or invalid.
     """
-    measure = find_measure_class(spec) if isinstance(spec, str) else spec
+    measure = find_measure_class(spec, base) if isinstance(spec, str) else spec
     measure_class = measure if isinstance(measure, type) else type(measure)
     if not issubclass(measure_class, Measure):
-        raise UserError(f"{spec!r} is not a measure; subclass faceloom.Measure")
-    _check_measure_class(measure_class)
+        raise UserError(f"{spec!r} is not a {base._noun}; subclass faceloom.{base.__name__}")
+    if measure_class._noun != base._noun:
+        command = "faceloom add" if issubclass(measure_class, Layer) else "faceloom measure"
+        raise UserError(
+            f"{measure_class.__name__} is a {measure_class._noun}, not a {base._noun}; run it with: {command}"
+        )
+    _check_measure_class(measure_class, base)
     instance_settings = (
         {} if isinstance(measure, type) else {name: getattr(measure, name) for name in measure.model_fields_set}
     )
     name = get_measure_name(measure_class)
-    return load_tree(measure_class, {**settings.get(name, {}), **instance_settings}, f"measures.{name}")
+    return load_tree(measure_class, {**settings.get(name, {}), **instance_settings}, f"{base._noun}s.{name}")
 
 
-def _check_measure_class(measure_class: type[Measure]) -> None:
+def _check_measure_class(measure_class: type[Measure], base: type[Measure]) -> None:
     """Raise :class:`UserError` for mistakes that would leave a measure without its limits, or fail only in the workers."""
     defaults = {name: field.default for name, field in measure_class.model_fields.items()}
     for name, value in {**vars(measure_class), **defaults}.items():
@@ -151,11 +165,11 @@ def _check_measure_class(measure_class: type[Measure]) -> None:
             raise UserError(
                 f"{measure_class.__name__}.{name} holds a Limit; write it without an annotation as: limits = [Limit(…)]"
             )
-        if name in defaults and hasattr(Measure, name):
+        if name in defaults and hasattr(base, name):
             raise UserError(
                 f"{measure_class.__name__}.{name} cannot be a setting; remove its annotation, or choose another name"
             )
-    if measure_class.__call__ is Measure.__call__:
+    if measure_class.__call__ is base.__call__:
         raise UserError(f"{measure_class.__name__} computes nothing; give it a method __call__(self, window)")
 
 
@@ -292,15 +306,16 @@ class DeclaredMeasure:
                 statistics=measure.statistics,
                 text_columns=measure.text_columns,
                 vectors=measure._gives_vector,
+                arrays=dict(measure.arrays) if isinstance(measure, Layer) else {},
                 # Drop the labels of Faceloom's own measures, which would change the fingerprint of a run that has
                 # already begun.
                 limits=tuple(limit if code_hashes else replace(limit, label="") for limit in measure.limits),
                 thresholds={limit.setting: _describe_threshold(measure, limit.setting) for limit in measure.limits},
             )
         except OSError as error:
-            raise UserError(f"the measure {name} cannot read {error.filename}: {error.strerror}") from None
+            raise UserError(f"the {measure._noun} {name} cannot read {error.filename}: {error.strerror}") from None
         except ValidationError as error:
-            raise UserError(f"the measure {name}: {_explain_validation_error(error)}") from None
+            raise UserError(f"the {measure._noun} {name}: {_explain_validation_error(error)}") from None
         memory_gib = measure.memory_gib
         window_s = measure.window_s
         uses_gpu = measure.uses_gpu
@@ -333,7 +348,10 @@ class DeclaredMeasure:
         """
         assert self.code is not None
         declaration = self.declaration
-        measure_label = f"the measure {declaration.name} on {socket.gethostname()}"
+        measure_label = (
+            f"the {'layer' if declaration.arrays else 'measure'} {declaration.name} on {socket.gethostname()}"
+        )
+        measure = None
         try:
             measure = self.code.load_measure()
             # This is a subset test, because the declaration may also hold the hash of a script's classes.
@@ -345,6 +363,8 @@ class DeclaredMeasure:
             loaded = measure.load(device)
         except (Exception, SystemExit) as error:
             message = message_of(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
+            if isinstance(measure, Layer):
+                message += locate_user_error(measure, error)
             hint = "; install what it imports on every node" if isinstance(error, ImportError) else ""
             if "'__main__'" in message:  # For example, a function with functools.cache is pickled by its name.
                 hint = "; move the class and what it uses into a file of its own"

@@ -6,7 +6,8 @@ transcribes samples. :func:`memoise_in_catalogue` caches a result in the dataset
 or the optional last argument change.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -31,12 +32,15 @@ from faceloom.building._result import BuildResult, compute_build_result, may_ret
 from faceloom.building._setup import BuildSetup
 from faceloom.curation._audio.roles import SPEAKER_MEASURE
 from faceloom.curation._audio.said import TRANSCRIPT_MEASURE
+from faceloom.errors import UserError
 from faceloom.exports._updating.differences import compare_counts
 from faceloom.host._plural import pluralize
 from faceloom.managing._other_voices import describe_other_voices
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.left_out import describe_barred
+from faceloom.shards._format.own_arrays import OWN_PREFIX
 from faceloom.shards._side_tables.measures import find_measure
+from faceloom.shards.layers import LayerRecord, layer_command, layer_names
 
 
 @dataclass(frozen=True)
@@ -82,8 +86,20 @@ def count_yield(
     count_mismatch = compare_counts(table.count(), exported.clips)
     export_notes = [f"note: {count_mismatch}"] if count_mismatch else []
     drops = [*retry_notes, *replaced_notes, *describe_drops(table), *tar_notes, *export_notes]
+    drops += _describe_lagging_layers(table)
     comparisons = {earlier: compare_builds(request.dataset, earlier) for earlier in reused}
     return BuildTotals(result, drops, list(describe_variety(table)), comparisons)
+
+
+def _describe_lagging_layers(table: SampleTable) -> Iterator[str]:
+    """Yield a note for each layer (a group of added fields, such as latents) that the dataset has outgrown."""
+    for layer in layer_names(table.root):
+        with suppress(UserError):  # Damage is left for `verify` to report.
+            if LayerRecord.load(table.root, layer, table.record, may_lag=True).base != table.record.checksum:
+                yield (
+                    f"note: the layer {layer.removeprefix(OWN_PREFIX)} lags behind the dataset, and cannot be read until "
+                    f"you run the same `{layer_command(table.root, layer)}` command again"
+                )
 
 
 @dataclass(frozen=True)

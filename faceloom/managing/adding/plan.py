@@ -91,7 +91,8 @@ def prepare(
     dataset = find_dataset(dataset)
     if layer not in ADDED_LAYERS:
         raise UserError(
-            f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)} or search, or make latents with: faceloom encode"
+            f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)} or search, or make latents with: faceloom encode; "
+            "name a layer of your own as FILE.py:CLASS"
         )
 
     base = finished_base(dataset)

@@ -55,6 +55,8 @@ _SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s"
 """The sections and settings of curation's configuration that have an effect on measuring."""
 _FINGERPRINTED_FIELDS = ("revision", "code", "weights", "statistics", "text_columns")
 """The fields of a measure's declaration that determine its values, apart from its settings."""
+_EXACT_AUDIO_KEY = "exact_audio"
+"""The key in a stored declaration which says that the measure got the audio that readers of the dataset get."""
 
 
 @dataclass(frozen=True)
@@ -104,6 +106,11 @@ class MeasurePlan:
         would be mistaken for the person's.
         """
         return self.record.name == TRANSCRIPT_MEASURE
+
+    @property
+    def has_former_audio(self) -> bool:
+        """Whether the samples' audio is decoded as in releases up to 0.7.0, to match the values that those have stored."""
+        return _EXACT_AUDIO_KEY not in (self.record.declaration or {})
 
     def pool_size(self, resources: Mapping[str, float]) -> int:
         """Return ``run.face.workers`` if it is set, and otherwise how many workers fit into a cluster with these
@@ -256,6 +263,15 @@ def plan_measure(
             advice = _format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
             raise UserError(f"{dataset} has {change}; to measure all samples again, {advice}")
         done_parts = _find_complete_parts(dataset, base, stored_record, sorted(done_parts))
+
+    # Stored values are continued as they began. A build from before this fix must also keep the bytes of the measures
+    # that come with Faceloom, which have no hashes of code.
+    if stored_record is not None and done_parts:
+        has_exact_audio = _EXACT_AUDIO_KEY in (stored_record.declaration or {})
+    else:
+        has_exact_audio = bool(declared_measure.declaration.code) or base.config.get("history", {}).get("fixes", 0) >= 2
+    if has_exact_audio and not record.has_vectors:
+        record = record.model_copy(update={"declaration": {**(record.declaration or {}), _EXACT_AUDIO_KEY: True}})
     return MeasurePlan(
         dataset,
         base,

@@ -33,8 +33,8 @@ from faceloom.shards._deriving.layer_work import whole_video
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layers import layer_ledger_path
-from faceloom.shards.schema import _TOKENS_FROM_KEY, BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
-from faceloom.shards.video import _decode_selected_frames
+from faceloom.shards.schema import _TOKENS_FROM_KEY, BASE_LAYER, FRAMES, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.video import _decode_audio, _decode_selected_frames
 from faceloom.storage import transfers
 
 _TOKENS_FIELD = "face_tokens.npy"
@@ -114,9 +114,12 @@ class StoredWindow(Window):
 
     Args:
         borrows: Also return face tokens that were computed from another sample of the same person and shot.
+        former_audio: Decode the audio as releases up to 0.7.0 did, whose first 20 ms or so may be silent by mistake. Work
+            that they have begun needs this to stay consistent.
     """
 
-    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False) -> None:
+    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False, former_audio: bool = False) -> None:
+        self._former_audio = former_audio
         self._borrows = borrows
         self._root = root
         self._sample = sample
@@ -126,9 +129,21 @@ class StoredWindow(Window):
         self.length = int(self._meta["n_valid"])
 
     def audio(self) -> np.ndarray | None:
-        """Return the audio as float32 ``[N]``, mono at 16 kHz, or None if the sample has none or is silent."""
+        """Return the audio as float32 ``[N]``, mono at 16 kHz, or None if the sample has none or is silent.
+
+        It is what readers of the dataset get as the field ``audio``, up to the end of the last frame before any padding.
+        """
         if self._meta["audio"] != "kept":
             return None
+        if self._former_audio:
+            return self._read_former_audio()
+        waveform = _decode_audio(self._video, SOUND_RATE)
+        if self.length < FRAMES:
+            waveform = waveform[: round(self.length / self.fps * SOUND_RATE)]
+        return None if peak_amplitude(waveform[None]) <= SILENCE_AMPLITUDE else waveform
+
+    def _read_former_audio(self) -> np.ndarray | None:
+        """Read the audio with the decoder for footage, which seeks and so loses the start of the first packet."""
         temporary_file = transfers.current().scratch.file(".mp4")
         try:
             temporary_file.write_bytes(self._video)

@@ -1,0 +1,1 @@
+"""Add a user's own layer of arrays, a :class:`faceloom.Layer`, to a finished dataset."""
