@@ -48,12 +48,13 @@ from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import (
     LAYERS_FOLDER,
     LayerRecord,
+    _is_made_by_add,
     layer_command,
     layer_ledger_path,
     layer_names,
     layer_record_path,
 )
-from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
+from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._whole_files import is_temporary, map_parts, read_bytes
 from faceloom.storage.location import AnyPath
 
@@ -312,7 +313,7 @@ def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_LayerChecker], 
     problems = []
     for name in layer_names(root):
         file = str(layer_record_path(root, name).relative_to(root))
-        command = layer_command(root, name) if name in ADDED_LAYERS else f"faceloom encode --layer {name}"
+        command = layer_command(root, name) if _is_made_by_add(name) else f"faceloom encode --layer {name}"
         remedy = f"run the same `{command}` command again"
         try:
             layers.append(_LayerChecker(root, name, file, LayerRecord.load(root, name, base), "encoded", remedy))
