@@ -30,6 +30,7 @@ from faceloom.managing._lineage.outdated import describe_outdated
 from faceloom.managing._lineage.uses import DatasetUse, hash_samples, read_uses
 from faceloom.managing._people.sources import list_sample_people
 from faceloom.managing.relations import MIN_SIMILARITY, codes_of, kept_clips
+from faceloom.shards._format.source_identity import identify_sources
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards.dataset import DatasetRecord
@@ -255,7 +256,7 @@ def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str
 
         # A link joins a validation clip and a training clip, `a` and `b` in either order, that show the same footage.
         # Clips of the same source are not compared.
-        links = find_links(signatures, codes_of(clips["source"])[order], is_val)
+        links = find_links(signatures, codes_of(pa.chunked_array([identify_sources(clips)]))[order], is_val)
         copied_clips = {link.a if is_val[link.a] else link.b for link in links}
         # Face embeddings are grouped by their size, and can only be compared within a group.
         for indices, embeddings in signatures.persons.values():
@@ -280,7 +281,11 @@ def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_Cl
 
     shared_sources: set[str] = set()
     for train_set in train_sets:
-        sources = set(val_tracks["source"].to_pylist()).intersection(train_set.tracks["source"].to_pylist())
+        # Two builds may give one name to different videos, so compare the sources' full identities.
+        identities = identify_sources(pa.concat_tables([val_set.clips, train_set.clips]))
+        val_identities = identities[: len(val_tracks)]
+        is_shared = pc.is_in(val_identities, identities[len(val_tracks) :])
+
         # If people were identified before the split, one video may rightly give different people to each side. It then
         # counts as shared only if one of its tracks has no person id.
         if (
@@ -288,7 +293,7 @@ def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_Cl
             and has_people(train_set.root)
             and val_set.version_checksums & train_set.version_checksums
         ):
-            all_tracks = pa.concat_tables([val_tracks, train_set.tracks])
-            sources.intersection_update(all_tracks["source"].filter(all_tracks["person"].is_null()).to_pylist())
-        shared_sources |= sources
+            has_no_person = pa.concat_tables([val_tracks, train_set.tracks])["person"].is_null()
+            is_shared = pc.and_(is_shared, pc.is_in(val_identities, identities.filter(has_no_person)))
+        shared_sources.update(val_tracks["source"].filter(is_shared).to_pylist())
     return len(pc.unique(pc.coalesce(shared_tracks["name"], shared_tracks["person"]))), len(shared_sources)

@@ -13,8 +13,12 @@ The table has two results per clip: ``copy_of`` is the id of a better clip with 
 is an id that all clips which may show one person share. In the ledger, ``person_id`` is the name that the user gave to
 a clip's person, and ``may_show`` a name that was given for its source, but may not be that of this face. A *takedown*
 removes footage from a dataset for good.
+
+Clip ids are hashes of names, so two datasets may use one id for different videos. The table therefore also has the
+checksums of the videos that its ids refer to.
 """
 
+import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -26,6 +30,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
+from faceloom._arrow.changed_columns import with_columns
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.managing._copies.copies import Link, find_links
@@ -35,8 +40,11 @@ from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import add_to_inventory
 from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._format.source_identity import identify_sources
 from faceloom.shards._side_tables import relations as _file
 from faceloom.shards._side_tables.signatures import gathered
+from faceloom.shards._side_tables.sources import strip_audio_checksums
+from faceloom.shards._side_tables.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import write_table
 from faceloom.storage.location import AnyPath, location
@@ -56,6 +64,7 @@ _LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
     "outcome": pa.string(),
     "dataset": pa.string(),
     "source_key": pa.string(),
+    "file_checksum": pa.string(),
     "person_id": pa.string(),
     "may_show": pa.string(),
     "face_height_px": pa.float64(),
@@ -93,7 +102,7 @@ def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> 
     Among copies, the best clip is the one with the largest face, in steps of half an octave. Ties go to the highest
     frame rate, then the most samples, and then the sharpest face. Clips may show the same person if they are copies,
     share a person's name or a source, or if their face embeddings have a cosine similarity of at least
-    ``min_similarity``.
+    ``min_similarity``. Videos of two datasets that have the same name are one source only if their bytes are equal too.
 
     Raises:
         UserError: If a dataset is missing, incomplete or damaged, is passed twice, or is in use by a takedown or by
@@ -124,6 +133,7 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
     # that show the same footage.
     with gathered(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):
         clips = pa.concat_tables(ledgers).take(pa.array(order))
+        clips = with_columns(clips, source=identify_sources(clips))
         links = find_links(signatures, codes_of(clips["source"]))
 
         # Embeddings of different sizes cannot be compared, so ``persons`` has one entry per size, which is clustered on
@@ -137,17 +147,11 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
         num_signed = int(np.count_nonzero(np.diff(signatures.starts)))
     copy_of = _find_better_copies(clips, links)
     group = _group_by_person(clips, links, face_clusters)
-    clip_ids = clips["clip_id"].combine_chunks()
-    # Name each group after its smallest clip id, so that the name does not depend on the order of the datasets.
-    id_order = np.argsort(clip_ids.to_numpy(zero_copy_only=False).astype("S16"), kind="stable")
-    _, first_in_group = np.unique(group[id_order], return_index=True)
-    relations = pa.table(
-        {
-            "clip_id": clip_ids,
-            "copy_of": clip_ids.take(pa.array(copy_of, mask=copy_of < 0)),
-            "person_group": clip_ids.take(pa.array(id_order[first_in_group][group])),
-        },
-        SCHEMA,
+    better_clips = clips.select(["clip_id", "file_checksum"]).take(pa.array(copy_of, mask=copy_of < 0))
+    relations = with_columns(
+        pa.table([clips["clip_id"], better_clips["clip_id"], _name_groups(clips, group).take(group)], schema=SCHEMA),
+        file_checksum=clips["file_checksum"],
+        copy_of_checksum=better_clips["file_checksum"],
     )
 
     # The rows are in the order of the signatures. Restore that of the ledgers, and give each dataset its slice.
@@ -166,8 +170,32 @@ def _compute_and_store_relations(roots: Sequence[Path], min_similarity: float) -
     )
 
 
+def _sort_by_id(clips: pa.Table) -> npt.NDArray[np.int64]:
+    """Return the indices that sort clips by id and then by source, which does not depend on the order of the datasets."""
+    return np.asarray(pc.sort_indices(clips, [("clip_id", "ascending"), ("source", "ascending")]), np.int64)
+
+
+def _name_groups(clips: pa.Table, group: npt.NDArray[np.int64]) -> pa.Array:
+    """Return a distinct name for each group number, which normally is the smallest id among the group's clips.
+
+    If clips of different videos have the same id and would both name their groups, each group gets a hash of that id
+    and its source instead.
+    """
+    id_order = _sort_by_id(clips)
+    _, first_in_group = np.unique(group[id_order], return_index=True)
+    first_clips = clips.select(["clip_id", "source"]).take(id_order[first_in_group])
+    names = first_clips["clip_id"].combine_chunks()
+    name_codes = codes_of(first_clips["clip_id"])
+    is_shared = np.bincount(name_codes)[name_codes] > 1
+    hashes = [
+        hashlib.blake2b(f"{clip['clip_id']} {clip['source']}".encode(), digest_size=8).hexdigest()
+        for clip in first_clips.filter(is_shared).to_pylist()
+    ]
+    return pc.replace_with_mask(names, pa.array(is_shared), pa.array(hashes, pa.string()))
+
+
 def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
-    """Return the relations of the dataset ``root``, as one row of :data:`SCHEMA` per kept clip.
+    """Return the relations of the dataset ``root``, with the columns of :data:`SCHEMA` for each kept clip.
 
     Raises:
         UserError: If nobody has searched for copies since the dataset was made or last changed.
@@ -210,6 +238,7 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
         A table with ``clip_id``, ``source``, ``person``, ``may_show``, the number of ``samples``, and the maxima
         ``face_px``, ``sharpness`` and ``fps``. ``person`` is the ledger's ``person_id``, or else its ``may_show``.
         Sources and people are prefixed with the corpus that they come from, because they are unique only within it.
+        The columns ``dataset``, ``source_key`` and ``file_checksum`` identify the source across datasets.
 
     Raises:
         UserError: If a fragment of the ledger cannot be read.
@@ -219,19 +248,33 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
     root = location(root)
     tables = []
     select = _select or read_replaced(root).drop_replaced
-    for _, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
+    parts_without_checksums = []
+    for part, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
         table = select(fragment)
+        if "file_checksum" not in table.column_names:
+            parts_without_checksums.append(part)
         for name in _LEDGER_COLUMN_TYPES.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), _LEDGER_COLUMN_TYPES[name]))
         tables.append(table.select(list(_LEDGER_COLUMN_TYPES)).cast(pa.schema(_LEDGER_COLUMN_TYPES.items())))
     ledger = pa.concat_tables(tables) if tables else pa.schema(_LEDGER_COLUMN_TYPES.items()).empty_table()
+
+    # Early versions stored the checksums only with the analysis.
+    checksums = ledger["file_checksum"]
+    if parts_without_checksums:
+        stored_rows = read_stored_checksums(root, parts_without_checksums)
+        stored_checksums = stored_rows["source"].take(pc.index_in(clip_of(ledger), stored_rows["clip_id"]))
+        checksums = pc.coalesce(checksums, stored_checksums)
+    ledger = with_columns(ledger, file_checksum=strip_audio_checksums(checksums))
+
     with duckdb.connect() as connection:
         connection.register("ledger", ledger)
         return connection.sql(
             "SELECT coalesce(track, of_clip, clip_id) AS clip_id, any_value(dataset || '/' || source_key) AS source, "
             "any_value(dataset || '/' || coalesce(nullif(person_id, ''), may_show)) AS person, count(*) AS samples, "
             "max(face_height_px) AS face_px, max(sharpness) AS sharpness, "
-            "any_value(dataset || '/' || may_show) AS may_show, max(source_fps) AS fps "
+            "any_value(dataset || '/' || may_show) AS may_show, max(source_fps) AS fps, "
+            "any_value(dataset) AS dataset, any_value(source_key) AS source_key, "
+            "any_value(file_checksum) AS file_checksum "
             "FROM ledger WHERE outcome = 'kept' GROUP BY 1 ORDER BY 1"
         ).to_arrow_table()
 
@@ -251,7 +294,7 @@ def _find_better_copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[n
     face_px = np.nan_to_num(clips["face_px"].to_numpy(), nan=1.0)
     best_first = np.lexsort(
         (
-            clips["clip_id"].to_numpy().astype("S16"),
+            np.argsort(_sort_by_id(clips)),
             -np.nan_to_num(clips["sharpness"].to_numpy()),
             -clips["samples"].to_numpy(),
             -np.round(np.nan_to_num(clips["fps"].to_numpy())),

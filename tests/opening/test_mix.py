@@ -133,7 +133,7 @@ def test_a_video_in_both_comes_once_after_the_search_for_copies(tmp_path, worse)
     assert ids(mix, where="source_key <> 'camera.mp4'") == wanted[1:]
     assert "another dataset" in mix.samples("left_out", scope="stored")[0][1].as_py()
     relate([namesake := built(tmp_path / "c", with_checksum(CAMERA, "2:2"))])
-    assert [len(faceloom.open([root, namesake])) for root in roots] == [2, 3 - (worse is PROXY)]
+    assert [len(faceloom.open([root, namesake])) for root in roots] == [2, 3]
     decide(roots[0], "drop", "camera.mp4")
     assert mix.samples("__dataset__")[0].to_pylist() == [1, 1]
 

@@ -1,0 +1,164 @@
+"""Videos with equal names are told apart: by their bytes across builds, and by their dataset within one."""
+
+from dataclasses import replace
+from itertools import islice
+
+import numpy as np
+import pytest
+
+import faceloom
+from faceloom._takedown.takedown import Request, find
+from faceloom.audit.explain import explain
+from faceloom.building._finishing.copies import mark_worse_copies
+from faceloom.curation.samples import kept_sample
+from faceloom.errors import UserError
+from faceloom.managing.relations import relate
+from faceloom.shards._format.writer import write_layer
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import LayerRecord
+from faceloom.shards.schema import TOKENS_LAYER, encode_field
+from faceloom.training.overlap import overlap_note
+from tests.curation import ledgers
+from tests.managing.copies.test_best_copies import built, video
+from tests.shards.footage import clip
+from tests.takedown.test_takedown import take
+
+ANN, BO, CY, DEE = (clip(np.random.default_rng(seed), 12) for seed in range(4))
+
+
+def make_video(name, footage, checksum, *, px=300, corpus="set"):
+    """Return the ledger row and the signature of a file with one sample."""
+    (row,), signature = video(name, of=footage, px=px)
+    source = replace(row.clip, dataset=corpus, path=f"/{checksum}/{name}")
+    stretches = [replace(stretch, sample=stretch.sample and source.clip_id) for stretch in row.stretches]
+    return [replace(row, clip=source, track=source.clip_id, stretches=stretches, _file_checksum=checksum)], signature
+
+
+@pytest.fixture
+def months(tmp_path):
+    """Two builds. `1.mp4` shows a different person in each, `2.mp4` is re-encoded, and `3.mp4` copies January's `1.mp4`."""
+    jan = built(tmp_path / "jan", make_video("1.mp4", ANN, "1:a"), make_video("2.mp4", CY, "2:a"))
+    feb_videos = [
+        make_video("1.mp4", BO, "1:b"),
+        make_video("2.mp4", CY, "2:b", px=100),
+        make_video("3.mp4", ANN, "3:b", px=100),
+    ]
+    return [jan, built(tmp_path / "feb", *feb_videos)]
+
+
+def list_checksums(dataset, **options):
+    return sorted(dataset.samples("file_checksum", **options)[0].to_pylist())
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_copies_are_found_and_strangers_kept_apart_whatever_their_names(months, order):
+    relations = relate(months[::order])
+    assert (relations.copies, relations.groups) == (2, 3)
+    mix = faceloom.open(months[::order])
+    assert list_checksums(mix) == ["1:a", "1:b", "2:a"]
+    rows = mix.samples(["file_checksum", "person_group"], scope="stored")
+    groups = rows.group_by("person_group").aggregate([("file_checksum", "list")])["file_checksum_list"].to_pylist()
+    assert sorted(map(sorted, groups)) == [["1:a", "3:b"], ["1:b"], ["2:a", "2:b"]]
+    assert list_checksums(faceloom.open(months[1]), where="with_copies(source_key = '1.mp4')") == ["1:b"]
+
+
+def test_a_copy_stays_if_the_mix_has_only_a_namesake_of_its_original(months, tmp_path):
+    relate(months)
+    relate([march := built(tmp_path / "march", make_video("2.mp4", DEE, "2:c"))])
+    assert list_checksums(faceloom.open([months[1], march])) == ["1:b", "2:b", "2:c", "3:b"]
+
+
+def test_every_reader_of_a_mix_gives_different_videos_different_keys(months, tmp_path):
+    mix = faceloom.open(months)
+    ids = mix.samples("clip_id")[0].to_pylist()
+    keys = [*ids[:2], f"{ids[0]}@1", f"{ids[1]}@1", ids[4]]
+    assert [sample["__key__"] for sample in mix.torch("pose")] == keys
+    assert [sample["__key__"] for sample in mix.webdataset([])] == keys
+    assert [mix[row]["__key__"] for row in range(5)] == keys
+    assert mix[keys[2]]["__dataset__"] == 1
+    for field in ("pose", "pose.npy"):
+        with mix.loader([field], 1, prefetch_mib=0) as loader:
+            assert sorted(batch["__key__"][0] for batch in islice(loader, 5)) == sorted(keys)
+
+    # The same file in another build is the same sample.
+    again = built(tmp_path / "again", make_video("1.mp4", ANN, "1:a"))
+    assert [sample["__key__"] for sample in faceloom.open([months[0], again]).torch("pose")] == [*ids[:2], ids[0]]
+
+
+def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeypatch):
+    monkeypatch.setitem(ledgers._FILES, "face_tokens.npy", np.zeros((729, 1152), np.float16))
+    roots = {}
+    for name, fingerprint in (("first", "a"), ("same", "a"), ("other", "b")):
+        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", ANN, "1:a"))
+        DatasetRecord.load(root).model_copy(update={"fingerprints": {"face_tokens": fingerprint * 64}}).save(root)
+    assert len(faceloom.open([roots["first"], roots["same"]]).torch("face_tokens")) == 2
+
+    mix = faceloom.open([roots["first"], roots["other"]])
+    for read in (mix.torch, mix.webdataset, lambda fields: mix.loader(fields, 1)):
+        with pytest.raises(UserError, match="encoder is aaaaaaaaaaaa in the one, and bbbbbbbbbbbb in the other"):
+            read(["face_tokens.npy"])
+    assert len(mix.torch("pose")) == 2
+
+    # Tokens that were added later take the place of the dataset's own.
+    root = roots["other"]
+    record = DatasetRecord.load(root)
+    (sample_id,) = faceloom.open(root).samples("clip_id")[0].to_pylist()
+    tokens = {"face_tokens.npy": encode_field("face_tokens.npy", ledgers._FILES["face_tokens.npy"])}
+    shard = write_layer(root, 0, TOKENS_LAYER, [(sample_id, tokens)])
+    config = {"face": record.config["face"], "encoder_fingerprint": "a" * 64}
+    LayerRecord(
+        layer=TOKENS_LAYER, complete=True, config=config, fingerprint="", base=record.checksum, shards=(shard,)
+    ).save(root)
+    assert len(mix.torch("face_tokens")) == len(list(mix.webdataset())) == 2
+
+
+def test_held_out_data_shares_a_source_only_if_the_bytes_are_equal(months, tmp_path):
+    assert "shares 2 copied clips with" in overlap_note(months[:1], months[1])
+    assert "shares 1 source with" in overlap_note(months[:1], built(tmp_path / "same", make_video("1.mp4", ANN, "1:a")))
+
+
+def test_a_takedown_by_name_refuses_to_remove_a_stranger_too(months):
+    relate(months)
+    for request in (Request(sources=("1.mp4",)), Request(sources=("/1:a/1.mp4",)), Request(same_person=("1.mp4",))):
+        with pytest.raises(UserError, match=r"set/1\.mp4 is one video in .*jan and another in .*feb"):
+            find(months, request)
+    take(months, Request(sources=("2.mp4",)))
+    assert list_checksums(faceloom.open(months), scope="stored") == ["1:a", "1:b", "3:b"]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_takedown_follows_copies_and_not_ids(months, order):
+    relate(months)
+    first_ids = faceloom.open(months[0]).samples("clip_id")[0].to_pylist()
+    findings = find(months[::order], Request(tracks=tuple(first_ids)))
+    removed = sorted(checksum for found in findings.found for checksum in found.rows["file_checksum"].to_pylist())
+    # An id is looked up in the first dataset.
+    assert removed == (["1:a", "2:a", "2:b", "3:b"] if order == 1 else ["1:b", "2:a", "2:b"])
+
+
+def test_an_ambiguous_key_is_printed_and_accepted_with_its_dataset(tmp_path, run):
+    root = built(
+        tmp_path / "both",
+        make_video("1.mp4", ANN, "1:a", corpus="jan"),
+        make_video("2.mp4", BO, "2:a", corpus="jan"),
+        make_video("1.mp4", ANN, "1:b", corpus="feb", px=100),
+        make_video("2.mp4", CY, "2:b", corpus="feb"),
+        make_video("3.mp4", BO, "3:b", corpus="feb", px=100),
+    )
+    note = "\n".join(mark_worse_copies(root))
+    assert " feb/1.mp4 is a copy of jan/1.mp4 " in note
+    assert " 3.mp4 is a copy of jan/2.mp4 " in note
+
+    assert [*explain(root, "feb/1.mp4").left_out.values()] == ["is a copy of jan/1.mp4"]
+    assert run("explain", root, "jan/2.mp4")[1].startswith("jan/2.mp4: 1 sample")
+    assert run("explain", root, "feb/3.mp4")[1].startswith("3.mp4: 1 sample")
+    assert kept_sample(root, "feb/2.mp4")["meta.json"]["dataset"] == "feb"
+    with pytest.raises(UserError, match=r"give one of feb/2\.mp4, jan/2\.mp4"):
+        explain(root, "2.mp4")
+
+    relate([root])
+    for request in (Request(sources=("2.mp4",)), Request(same_person=("2.mp4",))):
+        with pytest.raises(UserError, match=r"one or more of (feb/2\.mp4, jan/2\.mp4|jan/2\.mp4, feb/2\.mp4)"):
+            find([root], request)
+    for request in (Request(sources=("feb/2.mp4",)), Request(same_person=("feb/2.mp4",))):
+        assert find([root], request).found[0].rows["file_checksum"].to_pylist() == ["2:b"]
