@@ -2,23 +2,19 @@
 
 To tell the two tables apart, a row of the user's table is called an *entry*. The *ledger* is the dataset's table of
 per-clip results. It has one row per clip, which is also that of the clip's first sample, and one row per further
-sample, whose ``of_clip`` names the clip.
+sample, whose ``of_clip`` names the clip. Only rows whose ``outcome`` is ``kept`` have a sample.
 
 An entry can name a sample by its id, a whole clip by an id in the column ``of_clip``, or a video by its path or *source
-key* (the video's name in the ledger). Names of videos are matched leniently, but an entry that fits several videos is
-reported and not used.
-
-Headings are compared after :func:`plain` has folded their case and removed punctuation, so ``of_clip`` becomes
-``ofclip``. The ledger's ``dataset`` names the corpus of a video, and ``duplicate_of`` is the source key of an earlier
-file of that corpus with the same bytes. Only rows whose ``outcome`` is ``kept`` have a sample.
+key* (the video's name in the ledger). Names of videos are matched leniently, and narrowed by the entry's *groups*: its
+dataset, folder and person. An entry that still fits several videos is reported and not used. With a time span, or with
+one of several people, an entry is about an *excerpt* of its video. The folder ``_table_rows`` has these steps.
 """
 
-import re
-from collections import defaultdict
+import math
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import IntEnum
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,75 +25,39 @@ from numpy.typing import NDArray
 
 from faceloom._arrow.flags import to_numpy_mask
 from faceloom.host._plural import pluralize
-from faceloom.inputs._caption_tables import crosses_splits, normalise_source_path
-from faceloom.inputs.tables import BadCell, plain
-from faceloom.storage._file_kinds import VIDEO_SUFFIXES
+from faceloom.inputs.tables import BadCell
+from faceloom.managing._table_rows.context import ContextColumns
+from faceloom.managing._table_rows.entries import GroupCell, UnmatchedRow, UserTableRow
+from faceloom.managing._table_rows.groups import fold_label
+from faceloom.managing._table_rows.lookup import EntryMatch, LedgerLookup, MatchLevel
+from faceloom.managing._table_rows.spans import (
+    SPAN_COLUMNS,
+    Indices,
+    LedgerSpans,
+    Spans,
+    find_overlaps,
+    read_ledger_spans,
+)
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "outcome")
-"""The ledger's columns that :func:`match_rows` needs."""
-_CLIP_ID_PATTERN = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
-"""Matches a clip id. The id may be part of a file's path, or be quoted to keep a spreadsheet from changing it."""
-_ID_HEADINGS = ("clipid", "clip", "id")
-"""The normalised headings of columns with clip ids, in order of preference."""
-_SOURCE_KEY_HEADINGS = ("source", "sourcekey", "video", "file")
-"""The normalised headings of columns with source keys, in order of preference."""
-_FOREIGN_PATH_PATTERN = re.compile(r"/|\w+:/|videos/")
-"""Matches the start of a name whose leading folders may be those of another machine, and so may be dropped. Other names
-keep their folders: ``test/a.mp4`` does not mean ``a.mp4``.
-"""
+"""The ledger's columns that :func:`match_rows` needs for every table."""
+_TRIMMING_TOLERANCE_S = 0.5
+"""How much the duration of a file may differ from that of the span which was cut out to make it."""
 
 
-class UserTableRow(NamedTuple):
-    """One row of a user's table.
-
-    Attributes:
-        line: The line number, for messages.
-        names: Maps a column heading to the name of a sample, clip or video in that column. The most reliable comes first.
-        value: What the row says about the named footage, such as a caption.
-    """
-
-    line: int
-    names: Mapping[str, str]
-    value: object
-
-
-class UnmatchedRow(NamedTuple):
-    """A row of a user's table that is not used, because its name matches nothing or is ambiguous.
-
-    Attributes:
-        heading: The heading of the column that has the name.
-        doubt: A clause that says what the name nearly matches and what the user should do, or an empty string.
-    """
-
-    line: int
-    heading: str
-    name: str
-    doubt: str = ""
-    is_ambiguous: bool = False
-
-
-class _MatchLevel(IntEnum):
-    """The kind of thing that an entry names, from the most to the least specific."""
-
-    SAMPLE = 0
-    CLIP = 1
-    VIDEO = 2
-
-
-class _EntryMatch(NamedTuple):
-    """The sample, clip or video that an entry names.
+class _Target(NamedTuple):
+    """The footage that an entry describes.
 
     Attributes:
         number: The index of its ledger row. For a video, this is the video's first row.
-        heading: The heading of the column whose name matched.
-        looseness: 0 for an exact match, 1 if the end of a path matches as it is spelt, and 2 if it matches only when
-            letter case and video extensions are ignored.
+        span_s: For an excerpt, its start and end, if it has any.
+        person: For an excerpt, the label of its person, if it has one.
     """
 
-    level: _MatchLevel
+    level: MatchLevel
     number: int
-    heading: str
-    looseness: int = 0
+    span_s: tuple[float, float] | None = None
+    person: str = ""
 
 
 @dataclass(frozen=True)
@@ -110,122 +70,350 @@ class RowMatches:
         notes: Further messages for the user.
     """
 
-    entry_of: NDArray[np.int64]
+    entry_of: Indices
     missed: list[UnmatchedRow]
-    headings: set[str]
-    """The headings of the columns by which entries were matched."""
     notes: list[str]
 
 
-def match_rows(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table, heading: str | None = None) -> RowMatches:
-    """Find the entry of a user's table that applies to each row of a ledger.
+def list_ledger_columns(entries: Sequence[UserTableRow], *, has_recut_rows: bool = False) -> list[str]:
+    """Return the ledger's columns that :func:`match_rows` needs for these entries. The first is ``clip_id``."""
+    has_people = any(cell.kind == "person" for entry in entries for cell in entry.context.groups)
+    has_spans = has_recut_rows or any(entry.context.span_s for entry in entries)
+    return [
+        *COLUMNS,
+        *("person_id", "may_show") * has_people,
+        *SPAN_COLUMNS * has_spans,
+        *("lane", "file_checksum") * has_recut_rows,
+    ]
 
-    An entry about a sample takes precedence over one about its clip, then over one about its video, and last over one
-    about another file with the same bytes.
+
+def match_rows(
+    path: Path,
+    entries: Sequence[UserTableRow],
+    ledger: pa.Table,
+    heading: str | None = None,
+    columns: ContextColumns | None = None,
+) -> RowMatches:
+    """Find the entry of a user's table that applies to each row of a ledger, with :class:`RowMatcher`."""
+    return RowMatcher(path, entries, ledger, columns).assign([entry.value for entry in entries], heading)
+
+
+class RowMatcher:
+    """Looks up what the entries of a user's table describe, and assigns them to the rows of a ledger.
 
     Args:
         path: The path of the table. Relative names are resolved against its folder.
-        ledger: The ledger's rows. Some of :data:`COLUMNS` may be missing.
-        heading: The column that an error about conflicting values points to. By default, it points to the name.
-
-    Raises:
-        BadCell: If two entries have different values for the same sample or clip, or for the same name of a video.
+        ledger: The ledger's rows. Some of the columns of :func:`list_ledger_columns` may be missing.
+        columns: The table's columns besides its names. With them, the notes name those that were not used.
+        is_recut: For each ledger row, whether a reviewer's cut has replaced it by rows with other ids.
     """
-    finder = _LedgerLookup(path, entries, ledger)
-    unmatched_rows = list[UnmatchedRow]()
-    headings = set[str]()
 
-    # Collect the entries that name each sample, clip or video, as tuples of looseness, entry index and heading.
-    entries_by_target = defaultdict[tuple[_MatchLevel, int], list[tuple[int, int, str]]](list)
-    for entry_index, entry in enumerate(entries):
-        if isinstance(match := finder.find(entry), UnmatchedRow):
-            unmatched_rows.append(match)
-        else:
-            headings.add(match.heading)
-            entries_by_target[match.level, match.number].append((match.looseness, entry_index, match.heading))
+    def __init__(
+        self,
+        path: Path,
+        entries: Sequence[UserTableRow],
+        ledger: pa.Table,
+        columns: ContextColumns | None = None,
+        is_recut: NDArray[np.bool_] | None = None,
+    ) -> None:
+        self._path = path
+        self._entries = entries
+        self._columns = columns
+        self._is_recut = is_recut
+        self._lookup = LedgerLookup(path, entries, ledger)
+        self._is_kept = to_numpy_mask(pc.equal(self._lookup.read("outcome"), "kept"))
+        results = list(map(self._lookup.find, entries))
+        self._unknown_rows = [result for result in results if isinstance(result, UnmatchedRow)]
+        self._matches = {index: result for index, result in enumerate(results) if isinstance(result, EntryMatch)}
+        self._video_matches = {
+            index: match for index, match in self._matches.items() if match.level is MatchLevel.VIDEO
+        }
+        self.headings = {match.heading for match in self._matches.values()}
+        """The headings of the columns by whose names entries were matched."""
 
-    # Choose one entry for each sample, clip and video. The most exact name wins, and a tie between different values
-    # leaves the video without an entry. The array's extra last column is what the index -1, which means "none",
-    # selects.
-    entry_by_level = np.full((len(_MatchLevel), len(ledger) + 1), -1)
-    for (level, number), competing_entries in entries_by_target.items():
-        (min_looseness, entry_index, best_heading), *other_entries = sorted(competing_entries)
-        best_entry = entries[entry_index]
-        name = entries[entry_index].names[best_heading]
+    def assign(self, values: Sequence[object], heading: str | None = None) -> RowMatches:
+        """Choose the entry that applies to each ledger row.
+
+        An entry about a sample takes precedence over one about its clip, then over one about an excerpt, then over one
+        about its video, and last over one about another file with the same bytes.
+
+        Args:
+            values: The value of each entry. Entries with equal values may describe the same footage.
+            heading: The column that an error about conflicting values points to. By default, it points to the name.
+
+        Raises:
+            BadCell: If two entries have different values for the same sample or clip, or for the same name of a video.
+        """
+        unmatched_rows = list(self._unknown_rows)
+
+        # The array's extra last column is what the index -1, which means "none", selects.
+        entry_by_level = np.full((len(MatchLevel), len(self._is_kept) + 1), -1)
+        entry_by_excerpt = {}
+        for target, indices in self._entries_by_target.items():
+            index = indices[0] if len(indices) == 1 else self._choose_entry(indices, values, heading, unmatched_rows)
+            if target.span_s is None and not target.person:
+                entry_by_level[target.level, target.number] = index
+            elif index >= 0:
+                entry_by_excerpt[target] = index
+
+        self._pass_on_from_recut_rows(entry_by_level)
+        excerpt_entry, is_grazed = self._assign_excerpts(entry_by_excerpt, entry_by_level[MatchLevel.VIDEO])
+        entry_of, notes = self._apply_precedence(entry_by_level, excerpt_entry)
+        notes += self._describe_excerpts(entry_by_excerpt, excerpt_entry, is_grazed & (entry_of < 0))
+        notes += self._describe_unused_columns()
+        return RowMatches(entry_of, sorted(unmatched_rows), notes)
+
+    @cached_property
+    def _spans(self) -> LedgerSpans:
+        """The times of the ledger's rows."""
+        return read_ledger_spans(self._lookup.ledger, self._lookup.video)
+
+    @cached_property
+    def _trimmed_entries(self) -> list[int]:
+        """The entries whose times say where their file was cut from a longer video, as published corpora often do.
+
+        Such an entry is the only one with times for its video, is as long as that video, and ends after it.
+        """
+        spans_s = {index: span_s for index in self._video_matches if (span_s := self._entries[index].context.span_s)}
+        num_spans_by_video = Counter(video for video, _ in {(self._matches[i].number, s) for i, s in spans_s.items()})
+        trimmed_entries = []
+        for index, (start_s, end_s) in spans_s.items():
+            video = self._matches[index].number
+            video_s = float(self._spans.video_s[video])
+            is_as_long = math.isclose(end_s - start_s, video_s, rel_tol=0.05, abs_tol=_TRIMMING_TOLERANCE_S)
+            if num_spans_by_video[video] == 1 and is_as_long and end_s > video_s + _TRIMMING_TOLERANCE_S:
+                trimmed_entries.append(index)
+        return trimmed_entries
+
+    @cached_property
+    def _entries_by_target(self) -> dict[_Target, list[int]]:
+        """The indices of the entries that describe each sample, clip, video and excerpt."""
+        trimmed_entries = set(self._trimmed_entries)
+        entries_by_target = defaultdict[_Target, list[int]](list)
+        for index, match in self._matches.items():
+            span_s = None
+            person = ""
+            if match.level is MatchLevel.VIDEO:
+                context = self._entries[index].context
+                span_s = None if index in trimmed_entries else context.span_s
+                person = self._find_person(match.number, context.groups) if context.groups else ""
+            entries_by_target[_Target(match.level, match.number, span_s, person)].append(index)
+        return entries_by_target
+
+    def _find_person(self, video: int, groups: Sequence[GroupCell]) -> str:
+        """Return the label of the person whom an entry picks out among several in a video, or an empty string."""
+        labels = [fold_label(cell.text) for cell in groups if cell.kind == "person"]
+        people = self._lookup.people_by_video.get(video, set()) if labels else set()
+        return next((label for label in labels if label in people), "") if len(people) > 1 else ""
+
+    def _choose_entry(
+        self, indices: Sequence[int], values: Sequence[object], heading: str | None, unmatched_rows: list[UnmatchedRow]
+    ) -> int:
+        """Return the entry with the most exact name among some about the same footage, or -1 if different values tie.
+
+        The losing entries with other values are appended to ``unmatched_rows``. The other arguments are those of
+        :meth:`assign`.
+        """
+        best_index, *other_indices = sorted(indices, key=lambda index: self._matches[index].looseness)
+        best_entry = self._entries[best_index]
+        best_match = self._matches[best_index]
+        best_name = best_entry.names[best_match.heading]
         is_unambiguous = True
-        for looseness, other_index, other_heading in other_entries:
-            if (entry := entries[other_index]).value == best_entry.value:
+        for index in other_indices:
+            if values[index] == values[best_index]:
                 continue
+            entry = self._entries[index]
+            match = self._matches[index]
+            name = entry.names[match.heading]
 
-            # Two different names may fit one video by accident, so they are only reported. Any other conflict is an
-            # error.
-            if level is not _MatchLevel.VIDEO or entry.names[other_heading] == name:
-                cell = (heading, str(entry.value)) if heading else (other_heading, entry.names[other_heading])
+            # Two different names may fit one video by accident, so they are only reported. Any other conflict is an error.
+            if match.level is not MatchLevel.VIDEO or name == best_name:
+                cell = (heading, str(values[index])) if heading else (match.heading, name)
                 reason = "differs from that of an earlier row about the same clip, in" if heading else "is also in"
-                raise BadCell(path, entry.line, *cell, f"{reason} line {best_entry.line}; remove one of them")
-            hint = f"fits {finder.show(number)}, as {name!r} in line {best_entry.line} does; keep the right one"
-            unmatched_rows.append(
-                UnmatchedRow(entry.line, other_heading, entry.names[other_heading], hint, looseness == min_looseness)
-            )
+                unused_headings = [group.heading for group in match.unconfirmed] + self._unused_headings
+                advice = _advise_on_conflict(unused_headings if match.level is MatchLevel.VIDEO else [])
+                raise BadCell(self._path, entry.line, *cell, f"{reason} line {best_entry.line}; {advice}")
+            video_name = self._lookup.show(match.number)
+            is_tie = match.looseness == best_match.looseness
+            hint = f"fits {video_name}, as {best_name!r} in line {best_entry.line} does; keep the right one"
+            unmatched_rows.append(UnmatchedRow(entry.line, match.heading, name, hint, is_tie))
 
             # The first conflicting entry that is as exact as the best one also makes the best one unusable.
-            if is_unambiguous and not (is_unambiguous := looseness > min_looseness):
-                hint = f"fits {finder.show(number)}, as the name in line {entry.line} does; keep the right one"
-                unmatched_rows.append(UnmatchedRow(best_entry.line, best_heading, name, hint, is_ambiguous=True))
-        entry_by_level[level, number] = entry_index if is_unambiguous else -1
-    return _assign_entries_to_rows(finder, entry_by_level, sorted(unmatched_rows), headings)
+            if is_unambiguous and is_tie:
+                is_unambiguous = False
+                hint = f"fits {video_name}, as the name in line {entry.line} does; keep the right one"
+                unmatched_rows.append(
+                    UnmatchedRow(best_entry.line, best_match.heading, best_name, hint, is_ambiguous=True)
+                )
+        return best_index if is_unambiguous else -1
 
+    def _pass_on_from_recut_rows(self, entry_by_level: Indices) -> None:
+        """Give the entries that name recut samples and clips by id to the rows that show the same footage now, in place."""
+        if self._is_recut is None:
+            return
+        lookup = self._lookup
+        for level in (MatchLevel.SAMPLE, MatchLevel.CLIP):
+            entry_by_row = entry_by_level[level, :-1]
+            if not len(old_rows := np.flatnonzero(self._is_recut & (entry_by_row >= 0))):
+                continue
+            spans = self._spans.samples if level is MatchLevel.SAMPLE else self._spans.clips
+            overlaps = find_overlaps(spans.take(old_rows), spans)
+            is_allowed = ~self._is_recut[overlaps.row] & (entry_by_row[overlaps.row] < 0)
 
-def _assign_entries_to_rows(
-    finder: "_LedgerLookup", entry_by_level: NDArray[np.int64], unmatched_rows: list[UnmatchedRow], headings: set[str]
-) -> RowMatches:
-    """Give each ledger row its most specific entry, and add notes on entries that reach fewer samples than the user may
-    expect.
+            # The file must be unchanged, and a sample must show the same lane (one face, tracked through one shot).
+            for column in ("file_checksum", "lane") if level is MatchLevel.SAMPLE else ("file_checksum",):
+                cells = lookup.read(column)
+                is_equal = pc.equal(cells.take(old_rows[overlaps.wanted]), cells.take(overlaps.row))
+                is_allowed &= to_numpy_mask(is_equal.fill_null(True))
+            best = overlaps.choose_best(is_allowed, len(entry_by_row))
+            entry_by_row[best >= 0] = entry_by_row[old_rows[best[best >= 0]]]
 
-    Args:
-        entry_by_level: Element ``[level, number]`` is the index of the entry about that sample, clip or video, or -1.
-            The row for videos is changed in place.
-    """
-    clip_ids = finder.read("clip_id")
-    rows = np.arange(entry_by_level.shape[1] - 1)
+    def _assign_excerpts(
+        self, entry_by_excerpt: Mapping[_Target, int], video_entry: Indices
+    ) -> tuple[Indices, NDArray[np.bool_]]:
+        """Return for each ledger row the entry of the excerpt that fits it best, or -1, and whether any overlaps it.
 
-    # ``clip_row`` is the row of a further sample's clip, and -1 for the row of a clip itself.
-    clip_row = np.asarray(pc.index_in(finder.read("of_clip"), clip_ids).fill_null(-1))
-    sample_entry = entry_by_level[_MatchLevel.SAMPLE, rows]
-    clip_entry = entry_by_level[_MatchLevel.CLIP, np.where(clip_row < 0, rows, clip_row)]
-    video_entry = entry_by_level[_MatchLevel.VIDEO]
-    if (video_entry >= 0).any():
-        # A duplicate of an earlier file has no samples of its own, so its entry goes to the original if that has none.
-        original_row = np.asarray(
-            pc.index_in(finder.qualify("duplicate_of"), finder.qualify("source_key")).fill_null(-1)
+        Args:
+            video_entry: At the index of each video, the entry about all of it, or -1.
+        """
+        num_rows = len(self._is_kept)
+        is_overlapped = np.zeros(num_rows, bool)
+        if not entry_by_excerpt:
+            return np.full(num_rows, -1), is_overlapped
+
+        # A duplicate of an earlier file has no samples of its own, so its entries go to the original if that has none.
+        described_videos = {target.number for target in entry_by_excerpt}
+        excerpts = list(entry_by_excerpt.items())
+        for target, index in entry_by_excerpt.items():
+            original = int(self._lookup.original[target.number])
+            if original >= 0 and original not in described_videos and video_entry[original] < 0:
+                excerpts.append((target._replace(number=original), index))
+
+        start_s, end_s = np.array([target.span_s or (0, np.inf) for target, _ in excerpts], np.float64).T
+        wanted = Spans(np.array([target.number for target, _ in excerpts]), start_s, end_s)
+        overlaps = find_overlaps(wanted, self._spans.samples)
+        people = np.array([target.person for target, _ in excerpts], object)[overlaps.wanted]
+        is_allowed = (people == "") | (people == self._lookup.people[overlaps.row])
+        is_overlapped[overlaps.row[is_allowed]] = True
+        entry_indices = np.array([*(index for _, index in excerpts), -1])
+        return entry_indices[overlaps.choose_best(is_allowed, num_rows)], is_overlapped
+
+    def _apply_precedence(self, entry_by_level: Indices, excerpt_entry: Indices) -> tuple[Indices, list[str]]:
+        """Return the most specific entry for each ledger row, and notes on entries that reach less than they seem to.
+
+        Args:
+            entry_by_level: For each level and ledger row, the entry that names it, or -1. It has one extra column.
+            excerpt_entry: For each ledger row, the entry of the excerpt that fits it, or -1.
+        """
+        lookup = self._lookup
+        is_kept = self._is_kept
+        rows = np.arange(len(is_kept))
+        clip_row = np.asarray(pc.index_in(lookup.read("of_clip"), lookup.read("clip_id")).fill_null(-1))
+        sample_entry = entry_by_level[MatchLevel.SAMPLE, rows]
+        clip_entry = entry_by_level[MatchLevel.CLIP, np.where(clip_row < 0, rows, clip_row)]
+        video_entry = entry_by_level[MatchLevel.VIDEO]
+        if (video_entry >= 0).any():
+            # A duplicate of an earlier file has no samples of its own, so its entry goes to the original if that has none.
+            original = lookup.original
+            passes_entry_on = (original >= 0) & (video_entry[lookup.video] >= 0) & (video_entry[original] < 0)
+            video_entry[original[passes_entry_on]] = video_entry[lookup.video[passes_entry_on]]
+        entry_of = video_entry[lookup.video]
+        for specific_entry in (excerpt_entry, clip_entry, sample_entry):
+            entry_of = np.where(specific_entry >= 0, specific_entry, entry_of)
+
+        notes = []
+        # Count the entries about clips and videos that more specific entries override for all their samples.
+        broad_entries = np.setdiff1d(
+            np.concatenate([clip_entry[is_kept], excerpt_entry[is_kept], video_entry[lookup.video[is_kept]]]), [-1]
         )
-        passes_entry_on = (original_row >= 0) & (video_entry[finder.video] >= 0) & (video_entry[original_row] < 0)
-        video_entry[original_row[passes_entry_on]] = video_entry[finder.video[passes_entry_on]]
-    entry_of = np.where(
-        sample_entry >= 0, sample_entry, np.where(clip_entry >= 0, clip_entry, video_entry[finder.video])
+        if num_outranked := len(np.setdiff1d(broad_entries, entry_of[is_kept])):
+            notes.append(
+                f"not used: {pluralize(num_outranked, 'row', grouped=True)} whose samples all have rows of their own"
+            )
+
+        # A clip shares its id with its first sample. If no further sample has an entry, the user may have meant whole
+        # clips.
+        is_further_sample = is_kept & (clip_row >= 0)
+        if (entry_of[is_further_sample] < 0).all() and (
+            num_unreached := int((sample_entry[clip_row[is_further_sample]] >= 0).sum())
+        ):
+            notes.append(
+                f"an id means one sample, so no row reaches {pluralize(num_unreached, 'further sample', grouped=True)} "
+                "of these clips; to mean whole clips, call the column of_clip"
+            )
+        return entry_of, notes
+
+    def _describe_excerpts(
+        self, entry_by_excerpt: Mapping[_Target, int], excerpt_entry: Indices, is_grazed: NDArray[np.bool_]
+    ) -> Iterator[str]:
+        """Yield notes on the time spans that were not used, or that leave out samples which they overlap.
+
+        Args:
+            excerpt_entry: For each ledger row, the entry of the excerpt that fits it, or -1.
+            is_grazed: For each ledger row, whether it has no entry although an excerpt overlaps it.
+        """
+        if self._trimmed_entries:
+            yield (
+                f"the times of {_format_row_count(len(self._trimmed_entries))} seem to say where the file was cut from, "
+                f"as in line {self._entries[self._trimmed_entries[0]].line}; such a row reaches its whole video"
+            )
+        if not entry_by_excerpt:
+            return
+        if len(unused_entries := np.setdiff1d(list(entry_by_excerpt.values()), excerpt_entry)):
+            yield (
+                f"not used: {_format_row_count(len(unused_entries))} whose times have no sample, or only samples that "
+                f"another row fits better, such as line {self._entries[unused_entries[0]].line}"
+            )
+        if len(grazed_rows := np.flatnonzero(is_grazed & self._is_kept)):
+            yield (
+                f"no row reaches {pluralize(len(grazed_rows), 'sample', grouped=True)} that the rows' times cover by less "
+                f"than half, such as {self._lookup.read('clip_id')[grazed_rows[0]].as_py()}"
+            )
+
+    @cached_property
+    def _unused_headings(self) -> list[str]:
+        """The headings of the columns that might say which footage an entry means, but are not read for that."""
+        if not self._columns or not self._video_matches:
+            return []
+        return [
+            heading for heading in self._columns.list_unused(self._lookup.group_names) if heading not in self.headings
+        ]
+
+    def _describe_unused_columns(self) -> Iterator[str]:
+        """Yield a note for each column that might have narrowed a match, but did not."""
+        for heading in self._unused_headings:
+            yield f"the column {heading!r} was not used to find the footage; each row reaches all that its name fits"
+        unconfirmed_by_heading = defaultdict[str, list[tuple[int, GroupCell]]](list)
+        for index, match in self._video_matches.items():
+            for cell in match.unconfirmed:
+                unconfirmed_by_heading[cell.heading].append((index, cell))
+        for heading, unconfirmed in unconfirmed_by_heading.items():
+            index, cell = unconfirmed[0]
+            yield (
+                f"the {cell.kind} in the column {heading!r} was not used for {_format_row_count(len(unconfirmed))}: "
+                f"line {self._entries[index].line} has {cell.text!r}, and reaches "
+                f"{self._lookup.show(self._matches[index].number, with_dataset=True)} by its name alone"
+            )
+
+    def list_context_headings(self) -> set[str]:
+        """Return the headings of the columns of times, and of the columns of groups that fit a matched video."""
+        headings = {
+            cell.heading
+            for index, match in self._video_matches.items()
+            for cell in self._entries[index].context.groups
+            if cell not in match.unconfirmed
+        }
+        return headings.union(self._columns.time_headings if self._columns and self._video_matches else ())
+
+
+def _advise_on_conflict(unused_headings: Sequence[str]) -> str:
+    """Return the advice for two rows that disagree about the same footage, given the columns that were not compared."""
+    if not unused_headings:
+        return "remove one of them"
+    return (
+        f"the column {unused_headings[0]!r} is not used to tell them apart, so if they are about different footage, name "
+        "it by its whole path, by start and end, or by clip_id; otherwise remove one of them"
     )
-
-    is_kept = to_numpy_mask(pc.equal(finder.read("outcome"), "kept"))
-    notes = []
-
-    # Count the entries about clips and videos that more specific entries override for all their samples.
-    broad_entries = np.setdiff1d(np.concatenate([clip_entry[is_kept], video_entry[finder.video[is_kept]]]), [-1])
-    if num_outranked := len(np.setdiff1d(broad_entries, entry_of[is_kept])):
-        notes.append(
-            f"not used: {pluralize(num_outranked, 'row', grouped=True)} whose samples all have rows of their own"
-        )
-
-    # A clip shares its id with its first sample. If no further sample has an entry, the user may have meant whole
-    # clips.
-    is_further_sample = is_kept & (clip_row >= 0)
-    if (entry_of[is_further_sample] < 0).all() and (
-        num_unreached := int((sample_entry[clip_row[is_further_sample]] >= 0).sum())
-    ):
-        notes.append(
-            f"an id means one sample, so no row reaches {pluralize(num_unreached, 'further sample', grouped=True)} "
-            "of these clips; to mean whole clips, call the column of_clip"
-        )
-    return RowMatches(entry_of, unmatched_rows, headings, notes)
 
 
 def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[str]:
@@ -242,220 +430,6 @@ def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[
         )
 
 
-def parse_clip_id(text: str) -> str | None:
-    """Return the clip id in ``text``, which may be quoted or part of a file's path. Return None if there is none."""
-    return match[1] if (match := _CLIP_ID_PATTERN.fullmatch(text.lower())) else None
-
-
-def get_exact_name(entry: UserTableRow) -> str:
-    """Return the clip id of an entry or, if it has none, the name that is most likely a source key."""
-    names = {plain(heading): name for heading, name in entry.names.items()}
-    clip_ids = (parse_clip_id(names.get(id_heading, "")) for id_heading in _ID_HEADINGS)
-    return next(filter(None, (*clip_ids, *map(names.get, _SOURCE_KEY_HEADINGS), *names.values())))
-
-
-class _LedgerLookup:
-    """Looks up the names of a table's entries in a ledger. A video is identified by the index of its first ledger row.
-
-    Attributes:
-        video: The video of each ledger row.
-    """
-
-    def __init__(self, path: Path, entries: Sequence[UserTableRow], ledger: pa.Table) -> None:
-        self._ledger = ledger
-        self._entries = entries
-        self._table_folder = normalise_source_path(str(path.absolute().parent))
-        self._table_name = f"{self._table_folder.rpartition('/')[2]}/{path.name}"
-        """The table's file name, preceded by the name of its folder."""
-        sources = self.qualify("source_key")
-        self.video = np.asarray(pc.index_in(sources, sources), np.int64)
-        clip_ids = list(
-            {clip_id for entry in entries for name in entry.names.values() if (clip_id := parse_clip_id(name))}
-        )
-        rows = pc.index_in(pa.array(clip_ids, pa.string()), self.read("clip_id")).to_pylist()
-        self._row_by_clip_id = {clip_id: row for clip_id, row in zip(clip_ids, rows, strict=True) if row is not None}
-        self._plain_headings = {
-            heading: plain(heading) for heading in {entry_heading for entry in entries for entry_heading in entry.names}
-        }
-        self._names: dict[int, tuple[str, str, str]] = {}
-        """For each indexed video: its source key, the key prefixed with its dataset, and its path."""
-        # Cache the search, because a name such as 001.mp4 may match a large part of a corpus.
-        self._find_videos_cached = cache(self._find_videos)
-
-    def read(self, column: str) -> pa.Array:
-        """Return a ledger column as strings, or nulls if the version that wrote the ledger did not have it."""
-        if column not in self._ledger.column_names:
-            return pa.nulls(len(self._ledger), pa.string())
-        return self._ledger[column].cast(pa.string()).combine_chunks()
-
-    def qualify(self, column: str) -> pa.Array:
-        """Return the source keys in a ledger column as ``dataset/key``."""
-        return pc.binary_join_element_wise(self.read("dataset").fill_null(""), self.read(column), "/")
-
-    def show(self, video: int) -> str:
-        """Return the quoted key of an indexed video for a message. It includes the dataset if the key alone is ambiguous."""
-        key, qualified_key, _ = self._names[video]
-        return repr(qualified_key if len(self._index.by_key[_loosen_name(key)]) > 1 else key)
-
-    def find(self, entry: UserTableRow) -> _EntryMatch | UnmatchedRow:
-        """Return what the most specific name of an entry refers to, or the reason why it cannot be matched.
-
-        If that name matches nothing, the entry's vaguer names are not tried.
-        """
-        # A "kind" is a normalised heading. The order is reversed so that the first of two such headings wins.
-        heading_by_kind = {self._plain_headings[heading]: heading for heading in reversed([*entry.names])}
-        id_headings = [heading_by_kind[kind] for kind in _ID_HEADINGS if kind in heading_by_kind]
-        key_headings = [heading_by_kind[kind] for kind in _SOURCE_KEY_HEADINGS if kind in heading_by_kind]
-        known_id_headings = (
-            column_heading
-            for kind, column_heading in heading_by_kind.items()
-            if kind != "ofclip" and parse_clip_id(entry.names[column_heading]) in self._row_by_clip_id
-        )
-
-        # Choose the column that decides. The first choice is an id column with a well-formed id, followed by any column
-        # other than ``of_clip`` with an id that the ledger has, by ``of_clip``, by an exact source key, and last by the
-        # entry's first name.
-        if not (
-            exact_headings := [heading for heading in id_headings if parse_clip_id(entry.names[heading])]
-            or [*known_id_headings]
-        ):
-            if "ofclip" in heading_by_kind:
-                exact_headings = [heading_by_kind["ofclip"]]
-            elif key_headings := [heading for heading in key_headings if self._is_key(entry.names[heading])]:
-                # If the entry has both a source and a clip, the clip's id is mistyped. It must not stand for the whole
-                # source.
-                has_source_column = any(kind.startswith("source") for kind in heading_by_kind)
-                exact_headings = [
-                    column_heading
-                    for column_heading in id_headings
-                    if has_source_column and self._plain_headings[column_heading] != "id"
-                ] or key_headings
-        heading = (*exact_headings, *entry.names)[0]
-        name = entry.names[heading]
-
-        # Try the chosen name as a clip id, and then as the name of a video.
-        if (row := self._row_by_clip_id.get(parse_clip_id(name) or "")) is not None:
-            return _EntryMatch(
-                _MatchLevel.CLIP if self._plain_headings[heading] == "ofclip" else _MatchLevel.SAMPLE, row, heading
-            )
-        videos, looseness = self._find_videos_cached(
-            normalise_source_path(name), is_key=heading in key_headings and self._is_key(name)
-        )
-        if len(videos) == 1:
-            return _EntryMatch(_MatchLevel.VIDEO, videos[0], heading, looseness)
-        if videos:
-            examples = " and ".join(map(self.show, videos[:2])) + (
-                f" and {len(videos) - 2:,} more" if videos[2:] else ""
-            )
-            return UnmatchedRow(
-                entry.line, heading, name, f"fits {examples}; write it like one of these", is_ambiguous=True
-            )
-
-        # Nothing matches, so look for a hint that helps the user to correct the name.
-        namesakes = self._index.by_end.get(_loosen_name(normalise_source_path(name).rpartition("/")[2]), [])
-        hint = (
-            f"is in another folder than {self.show(namesakes[0])}; if it means that, write it so"
-            if len(namesakes) == 1
-            else ""
-        )
-        if normalise_source_path(name).rstrip("/").rpartition("/")[2].casefold() in self._index.folders:
-            hint = "is a folder; list its videos instead"
-        return UnmatchedRow(entry.line, heading, name, hint)
-
-    def _is_key(self, name: str) -> bool:
-        """Return whether ``name``, after normalisation, is exactly the source key of a video."""
-        name = normalise_source_path(name)
-        return any(self._names[video][0] == name for video in self._index.by_key.get(_loosen_name(name), ()))
-
-    def _find_videos(self, name: str, *, is_key: bool) -> tuple[list[int], int]:
-        """Return the videos that a normalised name may refer to, and the looseness of the match (see
-        :class:`_EntryMatch`).
-
-        The name is first resolved against the table's folder, and then compared with the ends of keys and paths. Both
-        are tried with the name as it is spelt, before letter case and video extensions are ignored.
-
-        Args:
-            is_key: The name is known to be a source key, so it is not resolved against the table's folder.
-        """
-        index = self._index
-
-        # Keys are relative to an unknown folder, so try each tail of ``TABLE_FOLDER/name`` as a key, longest first. The
-        # shortest tail is the whole name, unless the name's leading folders may be those of another machine.
-        segments = f"{self._table_folder}/{name}".split("/")
-        starts = range(len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2)
-        tails = [name] if is_key else ["/".join(segments[start:]) for start in starts]
-        key_matches = [videos for tail in tails if (videos := index.by_key.get(_loosen_name(tail)))]
-
-        def iter_candidate_groups() -> Iterator[list[int]]:
-            yield from key_matches
-
-            # The folders of a corpus's splits, such as train and test, may each have a ``0.mp4``. So skip the videos
-            # that lie in another split than the table or the name.
-            suffix_matches = index.by_end.get(_loosen_name(name), ())
-            yield [
-                video for video in suffix_matches if not crosses_splits(self._table_name, name, self._names[video][0])
-            ]
-
-        def matches_spelling(video: int) -> bool:
-            forms = (form for video_name in self._names[video] for form in (video_name, video_name.rpartition(".")[0]))
-            return any(f"/{form}".endswith(f"/{name}") or name.endswith(f"/{form}") for form in forms)
-
-        for looseness in (1, 2):
-            for group in iter_candidate_groups():
-                if videos := [video for video in group if looseness == 2 or matches_spelling(video)]:
-                    # If the name is the full path of some of the videos, prefer these. A full path or key counts as an
-                    # exact match.
-                    path_matches = [
-                        video for video in videos if self._names[video][2] in (name, f"{self._table_folder}/{name}")
-                    ]
-                    videos = path_matches or videos
-                    return videos, 0 if path_matches or name in self._names[videos[0]] else looseness
-        return [], 0
-
-    @cached_property
-    def _index(self) -> "_VideoIndex":
-        """The index of the videos whose file name occurs in an entry. Building it also fills ``_names``.
-
-        To stay small, it has only those ends of keys and paths that occur in an entry.
-        """
-        names = {_loosen_name(normalise_source_path(name)) for entry in self._entries for name in entry.names.values()}
-        names |= {name.rstrip("/").rpartition("/")[2] for name in names}
-        index = _VideoIndex({}, {}, set())
-        videos = np.unique(self.video)
-        columns = self.read("source_key"), self.qualify("source_key"), self.read("path").fill_null("")
-        for video, *raw_names in zip(
-            videos.tolist(), *(column.take(videos).to_pylist() for column in columns), strict=True
-        ):
-            key, qualified_key, path = map(normalise_source_path, raw_names)
-            index.folders.update(names.intersection(key.casefold().split("/")[:-1]))
-            loose_names = {_loosen_name(qualified_key), _loosen_name(path)}
-            if not any(loose_name.rpartition("/")[2] in names for loose_name in loose_names):
-                continue
-            self._names[video] = key, qualified_key, path
-            index.by_key.setdefault(_loosen_name(key), []).append(video)
-            segment_lists = (loose_name.split("/") for loose_name in loose_names)
-            for suffix in names.intersection(
-                "/".join(segments[start:]) for segments in segment_lists for start in range(len(segments))
-            ):
-                index.by_end.setdefault(suffix, []).append(video)
-        return index
-
-
-class _VideoIndex(NamedTuple):
-    """Lookup tables for videos. Their keys are normalised by :func:`_loosen_name`.
-
-    Attributes:
-        by_key: The videos with each source key.
-        by_end: The videos whose path or ``dataset/key`` ends with the given path segments.
-    """
-
-    by_key: dict[str, list[int]]
-    by_end: dict[str, list[int]]
-    folders: set[str]
-    """The names in the user's table that are folders in some source key."""
-
-
-def _loosen_name(name: str) -> str:
-    """Return ``name`` case-folded, and without its extension if that is a video's."""
-    stem, dot, extension = (name := name.casefold()).rpartition(".")
-    return stem if dot + extension in VIDEO_SUFFIXES else name
+def _format_row_count(count: int) -> str:
+    """Format a number of rows, such as ``1 row`` or ``3 rows``."""
+    return pluralize(count, "row", grouped=True)

@@ -23,7 +23,7 @@ landmarks
 shards: _format _side_tables _decisions _contents _reading _deriving _selecting _repairing
 curation: footage manifest _planning _networks _frames face_tokens flow character motion crop _quality _shots _overlays
 curation: _audio measure rules _analyse _select _best _cut _pipeline _time _card _running _repair
-managing: _copies _people _lineage _splitting _amending _stills captions adding
+managing: _table_rows _copies _people _lineage _splitting _amending _stills captions adding
 exports
 audit
 _takedown

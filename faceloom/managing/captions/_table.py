@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -19,7 +20,9 @@ from faceloom._text.captions import SEVERAL_CAPTIONS_NOTE, find_captions
 from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
 from faceloom.inputs._caption_tables import CaptionTable
-from faceloom.managing._matching import COLUMNS, UserTableRow, describe_unmatched_rows, match_rows
+from faceloom.managing._matching import describe_unmatched_rows, list_ledger_columns, match_rows
+from faceloom.managing._table_rows.context import ContextColumns
+from faceloom.managing._table_rows.entries import UserTableRow
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX
@@ -102,44 +105,72 @@ class CaptionTableMatch:
             yield f"not used: {_format_row_count(num_rows)} where {explanation}"
 
 
-def read_caption_table(path: Path) -> tuple[list[UserTableRow], list[str]]:
-    """Return the rows of a table that have a caption, and notes on the rows and columns that are not used.
+class ParsedCaptionTable(NamedTuple):
+    """The content of a table of captions.
+
+    Attributes:
+        entries: The rows that have a caption.
+        notes: Notes on the rows and columns that are not used.
+        columns: The columns that narrow what the names mean.
+    """
+
+    entries: list[UserTableRow]
+    notes: list[str]
+    columns: ContextColumns
+
+
+def read_caption_table(path: Path) -> ParsedCaptionTable:
+    """Read a table of captions.
 
     Raises:
-        UserError: If the table cannot be read, if a row names no clip, or if two rows with the same names have
-            different captions.
+        UserError: If the table cannot be read, if a row names no clip, or if two rows differ only in their captions.
     """
     # With `given`, a column whose heading suggests captions is used even if its texts do not look like them.
     # `table.captions` has the caption columns, best first, and `passed_over` the others that may hold captions.
     table = CaptionTable(path, given=True)
+    other_headings = [heading for heading in table.headings if heading not in (*table.captions, *table.passed_over)]
+    columns = ContextColumns(other_headings, table.rows)
     entries = list[UserTableRow]()
-    num_empty = 0
+    empty_lines = list[int]()
     notes = {f"not used: the column {column!r}" for column in table.passed_over if column != table.captions[0]}
-    entry_by_names: dict[tuple[str, ...], UserTableRow] = {}
-    for row in table.rows:
+    broken_line = None
+    entry_by_names: dict[tuple[object, ...], UserTableRow] = {}
+
+    # With further columns, two rows with the same names may be about different footage, which only matching shows.
+    has_only_names = set(other_headings) <= set(table.files)
+    for row in columns.rows:
         if not (names := dict(table.list_names(row))):
             raise row.bad(table.captions[0], "belongs to no clip; fill in clip_id or source")
         if not (texts := find_captions(row.cells, table.captions)):
-            num_empty += 1
+            empty_lines.append(row.line)
+            if entries and len(row.cells) == 1:
+                broken_line = broken_line or row.line
             continue
         notes.update([SEVERAL_CAPTIONS_NOTE] * (len(texts) > 1))
-        entries.append(UserTableRow(row.line, names, texts[0]))
-        if (first_entry := entry_by_names.setdefault((*names, *names.values()), entries[-1])).value != texts[0]:
+        entries.append(entry := UserTableRow(row.line, names, texts[0], columns.read(row)))
+        if has_only_names and (first := entry_by_names.setdefault((*names, *names.values()), entry)).value != texts[0]:
             reason = (
-                f"differs from that of an earlier row about the same clip, in line {first_entry.line}; "
-                "remove one of them"
+                f"differs from that of an earlier row about the same clip, in line {first.line}; remove one of them"
             )
             raise row.bad(table.captions[0], reason)
-    return entries, [
-        *sorted(notes),
-        *[f"{_format_row_count(num_empty)} without a caption; an empty cell removes none"] * bool(num_empty),
-    ]
+
+    row_notes = []
+    if empty_lines:
+        row_count_text = _format_row_count(len(empty_lines))
+        row_notes.append(
+            f"{row_count_text} without a caption, such as line {empty_lines[0]}; an empty cell removes none"
+        )
+    if broken_line:
+        row_notes.append(
+            f"line {broken_line} has only one cell; if it is the rest of the caption above it, put quotes around that caption"
+        )
+    return ParsedCaptionTable(entries, [*sorted(notes), *row_notes], columns)
 
 
 def match_caption_table(
     path: Path,
     dataset: Path,
-    read: tuple[list[UserTableRow], list[str]] | None = None,
+    read: ParsedCaptionTable | None = None,
     parts: Sequence[int] | None = None,
 ) -> CaptionTableMatch:
     """Match the rows of a table of captions to the samples of a complete dataset.
@@ -153,12 +184,12 @@ def match_caption_table(
     """
     num_blocks = DatasetRecord.load_complete(dataset).manifest.blocks
     parts = range(num_blocks) if parts is None else parts
-    entries, notes = read or read_caption_table(path)
+    entries, notes, columns = read or read_caption_table(path)
 
     # The first of the columns that matching needs is `clip_id`, which `read` adds itself. `entry_of` has, for each
     # ledger row, the index of its entry, or -1. A row is a sample if its outcome is "kept".
-    ledger = ClipTable(dataset, parts).read(COLUMNS[1:])
-    matches = match_rows(path, entries, ledger, "caption")
+    ledger = ClipTable(dataset, parts).read(list_ledger_columns(entries)[1:])
+    matches = match_rows(path, entries, ledger, "caption", columns)
     has_entry = matches.entry_of >= 0
     is_captioned_sample = has_entry & np.asarray(pc.equal(ledger["outcome"], "kept"))
 

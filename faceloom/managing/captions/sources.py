@@ -9,6 +9,7 @@ import base64
 import io
 import re
 import threading
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -20,7 +21,7 @@ from PIL import Image
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.managing._matching import get_exact_name
+from faceloom.managing._table_rows.lookup import get_exact_name
 from faceloom.managing.captions._endpoint import ChatEndpoint
 from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX, is_refusal, unwrap_reply
 from faceloom.managing.captions._table import CaptionTableMatch, match_caption_table, read_caption_table
@@ -112,12 +113,15 @@ def of_table(path: AnyPath) -> CaptionSource:
     matches these names as ``faceloom captions --table`` does, and logs the rows that have no effect.
 
     Raises:
-        UserError: If a row has no name, or a different caption than an earlier row with the same name. The message
-            names the row.
+        UserError: If a row has no name, or differs from an earlier row only in its caption. The message names the row.
     """
     parsed_table = read_caption_table(path := location(path))
     # A caller who uses the source directly has no dataset to match against, so only the exact id or key counts there.
-    texts = {get_exact_name(entry): str(entry.value) for entry in parsed_table[0]}
+    # Rows that differ in their dataset, folder or times cannot be told apart there, so they give no caption.
+    texts_by_name = defaultdict[str, set[str]](set)
+    for entry in parsed_table.entries:
+        texts_by_name[get_exact_name(entry)].add(str(entry.value))
+    texts = {name: min(name_texts) for name, name_texts in texts_by_name.items() if len(name_texts) == 1}
     return replace(_make_table_source(texts), _match=partial(match_caption_table, path, read=parsed_table))
 
 

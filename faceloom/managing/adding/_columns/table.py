@@ -5,7 +5,7 @@ table of per-clip results. The values are stored in ``measures/NAME``, like thos
 samples), and queries see them as columns of the ledger. A *bare list* has only names, and adds one boolean column.
 
 In this module, an *entry* is a row of the user's table, and a *heading* is the name of one of its columns.
-``table.others`` has all headings, except those of row numbers. In the result of :func:`match_rows`, ``entry_of`` is the
+``table.others`` has all headings, except those of row numbers. In the result of :class:`RowMatcher`, ``entry_of`` is the
 index of each ledger row's entry or -1, and ``missed`` lists the unused entries. Their ``doubt`` says what a name nearly
 matches, if anything. A stored record without a ``declaration`` is an imported table, and one with it a measure.
 """
@@ -18,25 +18,21 @@ from typing import Any, cast
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
-from faceloom.inputs._caption_tables import choose_name_headings, list_names
+from faceloom.inputs._caption_tables import choose_name_headings
 from faceloom.inputs.tables import BadCell, Row, Table, plain
-from faceloom.managing import _matching
-from faceloom.managing._matching import (
-    RowMatches,
-    UnmatchedRow,
-    UserTableRow,
-    describe_unmatched_rows,
-    match_rows,
-    parse_clip_id,
-)
+from faceloom.managing._matching import RowMatcher, RowMatches, describe_unmatched_rows, list_ledger_columns
+from faceloom.managing._table_rows.entries import UnmatchedRow, UserTableRow
+from faceloom.managing._table_rows.lookup import parse_clip_id
 from faceloom.managing.adding._columns.cells import MANGLED_ID_MESSAGE, is_mangled_id, parse_column, read_cell_text
 from faceloom.managing.adding._columns.names import find_taken_columns, to_column_name
-from faceloom.managing.adding._columns.rows import make_no_header_error, open_table
+from faceloom.managing.adding._columns.rows import make_no_header_error, read_entries, split_off_labels
 from faceloom.runtime._runner import make_write_error
 from faceloom.shards._contents.clips import concat_ledger_rows
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._side_tables.measures import (
     MEASURES_FOLDER,
     MeasureColumn,
@@ -122,35 +118,42 @@ def join_table(
     DatasetRecord.load_complete(root)
     with measure_lease(root, name) as lease:
         base = DatasetRecord.load_complete(root)
-        table, entries = _read_entries(path)
+        table, entries, context_columns = read_entries(path, name)
 
         # Read the ledger block by block, without the rows that were *taken down* (removed for good), which must get no
-        # values.
+        # values. *Recut* rows were replaced by rows with other ids, to apply a reviewer's cut.
+        replaced = ReplacedRows(root, base)
+        ledger_columns = list_ledger_columns(entries, has_recut_rows=len(replaced.recut_ids) > 0)
         fragments = read_fragments(
-            [ledger_path(root, part) for part in range(base.manifest.blocks)], sorted({*COLUMNS, *_matching.COLUMNS})
+            [ledger_path(root, part) for part in range(base.manifest.blocks)], sorted({*COLUMNS, *ledger_columns})
         )
         remaining_fragments = list(map(kept_out(root).without, fragments))
         ledger = concat_ledger_rows(
-            remaining_fragments or [pa.schema(dict.fromkeys(_matching.COLUMNS, pa.string())).empty_table()]
+            remaining_fragments or [pa.schema(dict.fromkeys(ledger_columns, pa.string())).empty_table()]
         )
+        is_recut = np.asarray(pc.is_in(ledger["clip_id"], replaced.recut_ids))
 
-        # Match twice. The first pass ignores the values, because only matching shows which columns hold names. The
-        # second pass compares rows by the values of the other columns.
-        matches = match_rows(path, [entry._replace(value=()) for entry in entries], ledger)
+        # Assign the entries twice. The first pass ignores the values, because only matching shows which columns hold
+        # names. The second pass compares rows by the values of the other columns.
+        matcher = RowMatcher(path, entries, ledger, context_columns, is_recut)
+        matches = matcher.assign([()] * len(entries))
 
-        # If no line of a bare list even resembles a name, the file is probably a table without a header.
-        if table is None and (matches.entry_of < 0).all() and not any(miss.doubt for miss in matches.missed):
-            raise make_no_header_error(path)
+        # If no line of a bare list even resembles a name, its lines may end with labels. Failing that, the file is
+        # probably a table without a header.
+        if table is None and _resembles_nothing(matches):
+            table, entries, _ = split_off_labels(path, name, entries)
+            matcher = RowMatcher(path, entries, ledger, is_recut=is_recut)
+            if _resembles_nothing(matches := matcher.assign([()] * len(entries))):
+                raise make_no_header_error(path)
         _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
 
         # A table with columns of values adds these. One that has only names adds a single column that is true for them.
         owner_by_column = find_taken_columns(root, base, name)
-        if table and (heading_by_name := _choose_columns(table, columns, owner_by_column, matches.headings)):
+        if table and (heading_by_name := _choose_columns(table, columns, owner_by_column, matcher)):
             added_columns, column_values = _parse_columns(
                 table, entries, heading_by_name, {_find_heading(table, "--text", text) for text in texts}
             )
-            rows = zip(entries, zip(*column_values, strict=True), strict=True)
-            matches = match_rows(path, [entry._replace(value=value) for entry, value in rows], ledger)
+            matches = matcher.assign(list(zip(*column_values, strict=True)))
             _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
         elif name in owner_by_column or columns or texts:
             cause = (
@@ -195,31 +198,29 @@ def join_table(
 
     is_kept = np.asarray(pc.equal(ledger["outcome"], "kept"))
     num_not_kept = len(np.setdiff1d(matches.entry_of[has_row], matches.entry_of[is_kept]))
-    notes = (*describe_unmatched_rows(matches.missed), *matches.notes, *_describe_spellings(values))
+    notes = (
+        *describe_unmatched_rows(matches.missed),
+        *matches.notes,
+        *_describe_replaced_rows(entries, matches.entry_of, replaced.is_replaced(ledger)),
+        *_describe_spellings(values),
+    )
     return TableJoinResult(record, int((has_row & is_kept).sum()), int(is_kept.sum()), num_not_kept, notes, has_changed)
 
 
-def _read_entries(path: Path) -> tuple[Table | None, list[UserTableRow]]:
-    """Read a user's table. Raise :class:`UserError` if it has no column of names, no rows, or a row without a name.
+def _describe_replaced_rows(
+    entries: Sequence[UserTableRow], entry_of: NDArray[np.int64], is_replaced: NDArray[np.bool_]
+) -> Iterator[str]:
+    """Yield a note if some entries reach only ledger rows that no longer count, as ids do after their file has changed."""
+    if len(stranded_entries := np.setdiff1d(entry_of[is_replaced], [-1, *np.unique(entry_of[~is_replaced])])):
+        yield (
+            f"rows about clips that have been replaced or removed from their list: {len(stranded_entries):,}, such as "
+            f"line {entries[stranded_entries[0]].line}; to reach the present samples of a video, name the video"
+        )
 
-    Returns:
-        The table, or None for a bare list, and its entries. The ``value`` of an entry is the tuple of its cells, in the
-        order of ``table.others``.
-    """
-    if isinstance(table := open_table(path), list):
-        return None, table
-    if not (headings := choose_name_headings(table.others)):
-        raise make_no_header_error(path)
-    entries = []
-    for row in table:
-        if not (names := dict(list_names(row, headings))):
-            raise row.bad(
-                headings[0], "is empty or a list; fill in one clip's id or one video's name, or remove the row"
-            )
-        entries.append(UserTableRow(row.line, names, tuple(map(row.cells.get, table.others))))
-    if not entries:
-        raise UserError(f"{path} has no rows")
-    return table, entries
+
+def _resembles_nothing(matches: RowMatches) -> bool:
+    """Return whether no entry matches anything in the ledger, even nearly."""
+    return bool((matches.entry_of < 0).all()) and not any(miss.doubt for miss in matches.missed)
 
 
 def _find_heading(table: Table, option: str, requested: str) -> str:
@@ -237,24 +238,24 @@ def _find_heading(table: Table, option: str, requested: str) -> str:
 
 
 def _choose_columns(
-    table: Table, choices: Sequence[str], owner_by_column: Mapping[str, str], matched_headings: Collection[str]
+    table: Table, choices: Sequence[str], owner_by_column: Mapping[str, str], matcher: RowMatcher
 ) -> dict[str, str]:
     """Return the heading of each column to add, by the name that it gets in the ledger.
 
     Args:
         choices: The values of ``--column``. If there are none, all columns are added except those that name the rows.
         owner_by_column: The column names that are taken, each with its owner.
-        matched_headings: The headings of the columns by which rows were matched.
+        matcher: Says by which columns rows were matched.
 
     Raises:
         UserError: If a chosen column does not exist, or a name is empty, repeated or taken.
     """
-    # A column only names the rows if it was used for matching, or if it could have been and the ledger has it too.
+    # A column only names the rows if its names were matched, or if it helps to identify rows and the ledger has it too.
     name_headings = {
-        *matched_headings,
+        *matcher.headings,
         *(
             heading
-            for heading in choose_name_headings(table.others)
+            for heading in (*choose_name_headings(table.others), *matcher.list_context_headings())
             if owner_by_column.get(to_column_name(heading)) == "the ledger"
         ),
     }
