@@ -1,4 +1,4 @@
-"""Refuse a *mix* (several datasets read as one) whose face tokens or latents come from different models.
+"""Refuse a *mix* (several datasets read as one) whose face tokens, latents or users' arrays come from different models.
 
 Such arrays have the same shape whatever model has made them, so nothing else would reveal the mistake. A *layer* is a
 group of fields with its own tars, such as latents, and its *record* holds the settings with which it was made.
@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import combinations
 
 from faceloom.errors import UserError
+from faceloom.shards._format.own_arrays import OWN_PREFIX, find_own_layer
 from faceloom.shards._reading.files import load_records
 from faceloom.shards.schema import TOKENS_LAYER
 
@@ -22,6 +23,7 @@ def describe_encoders(root: str, fields: Collection[str], *, has_tokens_layer: b
         has_tokens_layer: Whether face tokens are read from the layer that ``faceloom add`` has made.
     """
     layers = {field.partition("/")[0] for field in fields if "/" in field}
+    layers.update(filter(None, map(find_own_layer, fields)))
     reads_tokens = _FACE_TOKENS_FIELD in fields or TOKENS_LAYER in layers
     if not layers and not reads_tokens:
         return {}
@@ -43,6 +45,8 @@ def describe_encoders(root: str, fields: Collection[str], *, has_tokens_layer: b
     # landmarks matter only if a landmark field is read.
     landmark_keys = ["landmarks"] * any("/landmark" in field for field in fields)
     for layer in sorted(layers.intersection(records)):
+        if layer.startswith(OWN_PREFIX):  # This hashes the code, the settings and the weights of a user's layer.
+            facts[f"the fingerprint of the layer {layer}"] = records[layer].fingerprint[:12]
         for key in ("codec_fingerprint", "layout", *landmark_keys):
             facts[f"{key} of the layer {layer}"] = records[layer].config.get(key)
     return facts
