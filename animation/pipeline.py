@@ -34,6 +34,7 @@ from faceloom.curation.face_tokens._face_tokens import PatchTokens, siglip_pixel
 from faceloom.errors import UserError
 from faceloom.host._cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
 from faceloom.host._old_gpus import is_old_gpu
+from faceloom.host._torch_defaults import use_torch_defaults
 from faceloom.host.device import Device, repeatable_inference, torch_device
 from faceloom.shards.schema import FACE_SIZE, LATENT_FRAMES
 from faceloom.training._stand_ins.preview.animating import animate_portrait
@@ -125,6 +126,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         return pipeline.to(target_device)  # type: ignore[no-any-return]
 
     @classmethod
+    @use_torch_defaults()
     def _load(cls, checkpoint: Found, dtype: torch.dtype) -> Self:
         """Load all parts of a checkpoint into main memory, and assemble the pipeline."""
         model = load_model(checkpoint, dtype)
@@ -204,7 +206,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         """Return an iterator over the generated frames, uint8 ``[H, W, 3]``, one for each drawing.
 
         Each window is computed when its frames are needed. On one machine and with the same number of threads, the same
-        arguments give bit-identical frames.
+        arguments give bit-identical frames, whatever the caller's autocast, TF32 and default dtype.
 
         The small CPU model of ``--config preview`` has no windows and no denoising. It uses only ``canvas``, the
         drawings and ``on_step``, which then counts frames. It raises :class:`UserError` if the portrait is in profile,
@@ -268,6 +270,11 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         with repeatable_inference():
             face_tokens = self._face_tokens(face).to(device, self.transformer.dtype)
 
+        # TF32 concerns only float32. It stays on for other dtypes, because `torch.compile(mode="max-autotune")` reads a
+        # flag that raises an error while it is off.
+        parts = [part for part in (self.transformer, self.guider, self.vae) if part is not None]
+        allows_tf32 = all(weight.dtype != torch.float32 for part in parts for weight in part.parameters())
+
         # ``ties`` remembers the last latents of each window at every step, so that the next window can blend the
         # latents that they share. With ``faded`` seams, ``begin`` also gives these the same initial noise.
         ties = Ties(seams, steps)
@@ -279,12 +286,13 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             _warn_if_slow_on_cpu(self.transformer, num_steps * (2 if guidance > 1 else 1))
         with self.progress_bar(total=num_steps) as bar:
 
+            @use_torch_defaults()
             def generate_window(window: Window) -> np.ndarray:
                 """Denoise one window, and return its 49 decoded frames."""
                 nonlocal reference
                 # The release generates each window as if it were the first, so it samples the reference latent again.
                 if reference is None or seams == "release":
-                    with repeatable_inference():
+                    with repeatable_inference(tf32=allows_tf32):
                         reference = self._encode_reference(canvas, generator, model.latent_shape[0])
                 noise = ties.begin(window, torch.randn(1, *model.latent_shape, generator=generator))
 
@@ -300,7 +308,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                 drawing_frames = window_drawings(
                     window, drawings, reference_drawing if self.layout == "ref1+48" else None
                 )
-                with repeatable_inference():
+                with repeatable_inference(tf32=allows_tf32):
                     landmarks = model.landmark_latents(torch.from_numpy(drawing_frames)[None].to(device))
                     latents = sample(
                         model,

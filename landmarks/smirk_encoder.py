@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from torch import nn
 
 from faceloom.errors import UserError
+from faceloom.host._torch_defaults import use_torch_defaults
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.smirk_crop import cut, face_crop
 from faceloom.landmarks.smirk_motion import EYELIDS, JAW, PARAMETERS, SHAPE, SmirkMotion
@@ -33,12 +34,14 @@ _JAW_LIMIT = 0.2
 class SmirkEncoder:
     """SMIRK's encoder, loaded from ``checkpoint`` onto ``device``."""
 
+    @use_torch_defaults()
     def __init__(self, checkpoint: AnyPath, device: str | torch.device = "cpu") -> None:
         self._device = torch.device(device)
         self._network = _Network()
         _load_weights(self._network, location(checkpoint))
         self._network.to(self._device).eval()
 
+    @use_torch_defaults()
     @torch.inference_mode()
     def encode(
         self,

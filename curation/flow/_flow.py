@@ -31,6 +31,7 @@ from faceloom.curation.flow._pair_flow import iter_pair_flows
 from faceloom.curation.flow._raft import _convolve_in_bfloat16, _optimise_raft_layers
 from faceloom.curation.flow._raft import load_raft as load_raft
 from faceloom.curation.flow._raft import torchvision_name as torchvision_name  # its former place
+from faceloom.host._torch_defaults import set_cudnn_flags
 from faceloom.host.device import Device, computes_bfloat16, repeatable_inference, torch_device
 
 if TYPE_CHECKING:
@@ -312,7 +313,7 @@ def raft_flow(
     # Disable cuDNN only where it would fail, because torch's own sampler may round differently.
     exceeds_cudnn_batch = origin[:, 0].numel() >= _CUDNN_BATCH
     for _ in range(iterations):
-        with torch.backends.cudnn.flags(enabled=False) if exceeds_cudnn_batch else nullcontext():
+        with set_cudnn_flags(enabled=False) if exceeds_cudnn_batch else nullcontext():
             correlation = raft.corr_block.index_pyramid(centroids_coords=target)
         hidden, delta = raft.update_block(hidden, context, correlation, target - origin)
         target = target + delta

@@ -4,13 +4,14 @@ import os
 import socket
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import cache
 from logging import getLogger
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from faceloom.host._gpu_errors import GpuError
+from faceloom.host._torch_defaults import disable_cudnn_tf32, set_cudnn_flags, use_torch_defaults
 
 # Importing torch costs seconds and hundreds of MB, and processes that only read the config do not need it.
 if TYPE_CHECKING:
@@ -92,13 +93,18 @@ def repeatable_inference(*, tf32: bool = False) -> Iterator[None]:
     """Run the ``with`` block without gradients, and with deterministic cuDNN kernels in full float32 precision.
 
     A GPU then reproduces its results bit for bit, and they stay close to the CPU's. The CPU reproduces its results bit
-    for bit if the process always uses the same number of threads.
+    for bit if the process always uses the same number of threads. The caller's autocast, default dtype and precision
+    settings do not apply within the block, and are restored after it.
 
     Args:
         tf32: Let a GPU run convolutions on its tensor cores, which round the factors to 10 bits of mantissa.
     """
     import torch
 
-    # `flags` would disable cuDNN without `enabled=True`.
-    with torch.inference_mode(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=tf32):
+    with (
+        use_torch_defaults(),
+        torch.inference_mode(),
+        set_cudnn_flags(deterministic=True),
+        nullcontext() if tf32 else disable_cudnn_tf32(),
+    ):
         yield

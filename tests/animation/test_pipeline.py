@@ -24,6 +24,7 @@ from faceloom.animation.windows import cross_faded, windows
 from faceloom.curation.face_tokens._face_tokens import siglip_pixels
 from faceloom.errors import UserError
 from tests.animation.exports import save_release_again
+from tests.torch_settings import read_settings, use_unusual_settings
 from tests.training.tiny import WEIGHTS
 
 HEIGHT, WIDTH = 32, 48
@@ -247,6 +248,19 @@ def test_a_seed_gives_its_bits_again_and_another_one_others(pipeline):
     first, again, other = (frames_of(pipeline, 2, steps=1, guidance=1.0, seed=seed) for seed in (0, 0, 1))
     assert np.array_equal(first, again)
     assert not np.array_equal(first, other)
+
+
+@pytest.mark.parametrize("dtype", [torch.float64, torch.bfloat16])
+def test_the_callers_torch_settings_change_no_frame_and_stay_as_they_are(pipeline, release, dtype):
+    expected = frames_of(pipeline, 50)
+    with use_unusual_settings(dtype):
+        before = read_settings()
+        other = PortraitAnimationPipeline.from_pretrained(release, device="cpu")
+        other.set_progress_bar_config(disable=True)
+        assert (frames_of(other, 50) == expected).all()
+        frames = other(**inputs(2), steps=1)
+        next(frames)
+        assert read_settings() == before
 
 
 def test_pictures_that_do_not_fit_are_refused_before_anything_is_computed(pipeline):

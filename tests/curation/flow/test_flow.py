@@ -339,7 +339,7 @@ def test_a_gpu_convolves_on_tensor_cores_only_if_asked(dtype, monkeypatch):
     monkeypatch.setattr(flow, "torch_device", lambda *_: torch.device("meta"))
     subject, allowed = estimator(dtype=dtype, iterations=1), set()
     for module in subject._raft.modules():
-        module.register_forward_pre_hook(lambda *_: allowed.add(torch.backends.cudnn.allow_tf32))
+        module.register_forward_pre_hook(lambda *_: allowed.add(torch.backends.cudnn.conv.fp32_precision == "tf32"))
     with pytest.raises(NotImplementedError, match="copy out of meta"):  # the finished flow
         next(subject.pairs(np.zeros((2, 128, 128, 3), np.uint8)))
     assert allowed == {dtype == "tf32"}
