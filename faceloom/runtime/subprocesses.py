@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext, suppress
 from multiprocessing.connection import Connection, wait
+from threading import Lock
 from types import ModuleType
 from typing import Any, Generic, TypeVar
 
@@ -16,6 +17,8 @@ ResultT = TypeVar("ResultT")
 
 _POLL_INTERVAL_S = 1.0
 """The longest wait for a result before the deadlines are checked."""
+_DAEMON_LOCK = Lock()
+"""Guards the daemon flag of this process while a child is started."""
 
 
 def apart(
@@ -101,7 +104,8 @@ class Child:
         spawn_context = multiprocessing.get_context("spawn")
         self.connection, child_end = spawn_context.Pipe()
         self._process = spawn_context.Process(target=serve, args=(child_end, *arguments), daemon=True)
-        self._process.start()
+        with _allow_children():
+            self._process.start()
         # If this copy stayed open, we would not notice the death of the process.
         child_end.close()
 
@@ -154,6 +158,23 @@ class _SubprocessWorker(Child, Generic[ItemT, ResultT]):
         except (EOFError, OSError):
             self.kill()
             return None, False
+
+
+@contextmanager
+def _allow_children() -> Iterator[None]:
+    """Let this process start others in the ``with`` block, even if it is a worker of a ``Pool`` or a ``DataLoader``.
+
+    Such workers are daemons, which ``multiprocessing`` forbids to have children, because these would be left behind
+    when the daemon is terminated. A :class:`Child` instead sees its connection close, and ends.
+    """
+    process = multiprocessing.current_process()
+    with _DAEMON_LOCK:
+        was_daemon = process.daemon
+        process.daemon = False
+        try:
+            yield
+        finally:
+            process.daemon = was_daemon
 
 
 @contextmanager
