@@ -15,6 +15,11 @@ _DISPLAYED_META_KEYS = ("source_key", "caption", "person", "person_name", "licen
 class NotebookSample(dict[str, Any]):
     """The fields of a sample by name, with its clip id under ``__key__``. A notebook displays it as a playing video."""
 
+    @property
+    def clip_id(self) -> str | None:
+        """The sample's id."""
+        return self.get("__key__")
+
     def decode(self) -> "NotebookSample":
         """Return a copy of the sample in which arrays and JSON are decoded."""
         # A name may begin with its layer (group of fields), as in `latents/...`, which `decode_field` does not expect.
@@ -25,16 +30,14 @@ class NotebookSample(dict[str, Any]):
 
     def __repr__(self) -> str:
         """List the names of the fields without their values, which take megabytes."""
-        return f"<sample {self.get('__key__')}: {', '.join(name for name in self if not name.startswith('__'))}>"
+        return f"<sample {self.clip_id}: {', '.join(name for name in self if not name.startswith('__'))}>"
 
     def _repr_html_(self) -> str:
         """Render the sample's video, if it was read, above a table of its main metadata."""
         meta = self.get("meta.json", {})
         video = self.get("video.mp4")
         meta = json.loads(meta) if isinstance(meta, bytes) else meta
-        table = render_html_table(
-            {"clip_id": self.get("__key__")} | {name: meta.get(name) for name in _DISPLAYED_META_KEYS}
-        )
+        table = render_html_table({"clip_id": self.clip_id} | {name: meta.get(name) for name in _DISPLAYED_META_KEYS})
         if not isinstance(video, bytes):
             return table
         source = f"data:video/mp4;base64,{base64.b64encode(video).decode()}"

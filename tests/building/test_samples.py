@@ -1,5 +1,8 @@
 """``make_samples``: the fields of a sample agree with its own pixels, and a user's networks take the place of ours."""
 
+import multiprocessing
+import pickle
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -19,6 +22,7 @@ from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.schema import decode_field
 from faceloom.shards.video import decode_video
 from tests import fetched
+from tests.torch_settings import read_settings, use_unusual_settings
 from tests.videos import write
 
 SMALL = {"character.min_face_px": 36, "crop.max_upscale": 6, "motion.max_roll_deg": 40, "measures.picture": False}
@@ -48,14 +52,19 @@ def write_man(folder, rate):
 
 
 @pytest.fixture(scope="module")
-def sample(tmp_path_factory):
+def made_sample(tmp_path_factory):
     video = write_man(tmp_path_factory.mktemp("man"), 28)
     settings = SMALL | {"flow.scale": 1, "flow.subtract_camera": False}
     with ThreadPoolExecutor(1) as thread:
         made = faceloom.make_samples(video, settings=settings, flow=move_top, encoder=mean_red)
         ((decision, fields),) = thread.submit(list, made).result()
     assert fields, decision.outcome
-    return {name: decode_field(name, data) for name, data in fields.items()}
+    return fields
+
+
+@pytest.fixture(scope="module")
+def sample(made_sample):
+    return {name: decode_field(name, data) for name, data in made_sample.items()}
 
 
 @pytest.fixture(scope="module")
@@ -95,6 +104,71 @@ def test_own_flow_is_stored_between_the_bars_and_named(sample):
 def test_own_tokens_are_of_the_stored_face_and_named(sample):
     assert sample["face_tokens.npy"][0, 0] == pytest.approx(decode_face(sample)[..., 0].mean(), abs=1)
     assert sample["meta.json"]["face_encoder"] == "own:mean_red"
+
+
+def test_a_sample_is_a_dictionary_of_bytes_that_prints_briefly(made_sample, sample):
+    assert isinstance(made_sample, dict)
+    assert {type(value) for value in made_sample.values()} == {bytes}
+    restored = pickle.loads(pickle.dumps(made_sample))  # noqa: S301
+    assert restored == dict(made_sample)
+    assert repr(restored) == f"<sample {sample['meta.json']['clip_id']}: {', '.join(sample)}>"
+
+
+def test_a_sample_decodes_to_the_inputs_of_a_model(made_sample, sample):
+    meta = sample["meta.json"]
+    tensors = made_sample.torch()
+    assert list(tensors) == ["__key__", "video", "landmarks", "valid", "prompt"]
+    assert (tensors["__key__"], int(tensors["valid"].sum())) == (meta["clip_id"], meta["n_valid"])
+    assert (tensors["video"].numpy() == decode_video(sample["video.mp4"])).all()
+    points = to_crop(dequantise(sample["landmarks.u16.npy"]), meta["source_wh"], meta["crop_xywh"], (720, 480))
+    assert tensors["landmarks"][..., :2].numpy() == pytest.approx(points, abs=1e-3)
+    assert made_sample.torch("flow")["flow"].shape == (13, 60, 90)
+    for field in ("vidoe", "depth.npy"):
+        with pytest.raises(UserError, match=f"has no field '{field}'"):
+            made_sample.torch(field)
+
+
+def test_the_callers_torch_settings_change_no_byte_and_hold_between_samples(tmp_path):
+    def multiply(face):
+        return (torch.tensor(face[:, :, 0].tolist()) / 3 @ torch.ones(512, 1152))[:1].float().expand(
+            729, -1
+        ).numpy() / 512
+
+    video = write_man(tmp_path, 28)
+    options = {"settings": SMALL | {"flow.model": "none"}, "encoder": multiply}
+    ((_, expected),) = faceloom.make_samples(video, **options)
+    with use_unusual_settings(torch.bfloat16):
+        before = read_settings()
+        seen = [(fields, read_settings()) for _, fields in faceloom.make_samples(video, **options)]
+        assert read_settings() == before
+    assert expected
+    assert seen == [(expected, before)]
+
+
+def write_blank(path, brightness):
+    path.parent.mkdir(parents=True)
+    return write(path, [np.full((360, 640, 3), brightness, np.uint8)] * 5)
+
+
+def list_clips(footage):
+    return [decision.clip for decision, _ in faceloom.make_samples(footage, settings=BARE)]
+
+
+def test_one_call_never_gives_an_id_twice(tmp_path):
+    jan, feb = (write_blank(tmp_path / f"{month}/videos/1.mp4", value) for month, value in (("jan", 0), ("feb", 99)))
+    backup = shutil.copytree(jan.parent, tmp_path / "backup/videos")
+    clips = list_clips([jan, feb.parent, backup])
+    assert [(clip.source_key, clip.path) for clip in clips] == [
+        ("jan/videos/1.mp4", str(jan)),
+        ("feb/videos/1.mp4", str(feb)),
+    ]
+    assert [clip.source_key for clip in list_clips([jan, backup])] == ["1.mp4"]
+
+
+def test_it_works_in_the_worker_of_a_pool(tmp_path):
+    video = write_blank(tmp_path / "videos/1.mp4", 0)
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        assert [clip.path for clip in pool.apply(list_clips, [video])] == [str(video)]
 
 
 def test_a_bad_answer_fails_one_sample_and_the_next_gets_its_own_tokens(tmp_path):
