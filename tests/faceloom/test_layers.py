@@ -27,8 +27,8 @@ managing: _table_rows _copies _people _lineage _splitting _amending _stills capt
 exports
 audit
 _takedown
-building: _forecast _sources _person _overview _neighbours _prompts _stills _decisions _finishing _reporting
 _opening
+building: _forecast _sources _person _overview _neighbours _prompts _stills _decisions _finishing _reporting
 _review
 evaluation
 training: encoding _stand_ins networks batches diffusion ranks _lora _steering _hosts _validating estimates
