@@ -31,16 +31,20 @@ _WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
 
 GPU_FLOW_SETTINGS = {"scale": 0.5, "dtype": "tf32"}
 """The default flow settings on GPUs. Frames are halved, because the full size takes four times the operations."""
-_GPU_GIB_PER_WORKER = 5
+GPU_GIB_PER_WORKER = 5
 """GPU memory for each worker. A flow worker's tensors take 3.2 GiB at full size; the rest is for CUDA itself."""
-_FLOW_CPU_FRACTION = 3 / 16
-"""The flow pool's fraction of all CPU time if RAFT runs on GPUs: 0.7 s for a sample, against 3 s in the face pool."""
+_FLOW_CPU_FRACTION = 1 / 8
+"""The fraction of the CPUs that the flow pool reserves if RAFT runs on GPUs.
+
+Flow workers use about a fifth of the CPU time on talks, and almost none on footage that is mostly rejected. A
+reservation is no limit, so a small one keeps the cores busy in both cases.
+"""
 _MAX_WORKERS_PER_GPU = 4
 _HELD_MIB_PER_CPU = 128
 """The minimum budget, per CPU of the cluster, for samples that are in progress or waiting to be written."""
 _MAX_KEPT_MIB = 2560
 """The largest default cache of decoded frames in a face worker. One piece of a long 1080p video fits into it."""
-_CPUS_PER_GPU_WORKER = 4
+_CPUS_PER_GPU_WORKER = 3
 """The CPUs per flow worker that the cluster needs before :func:`_choose_workers_per_gpu` lets several share a GPU.
 
 With fewer, the face workers could not feed them.
@@ -219,26 +223,27 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     """
     on_gpus = uses_gpus(config, hardware)
 
-    # Estimate the memory of one worker of each pool. Set aside what the measure workers need, and what the flow workers
-    # of a node share.
     face_gib, flow_gib = estimate_worker_gib(config, on_gpus)
-    totals = {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
-    num_measure_workers = _count_measure_workers(config, totals) if totals.get("GPU") else 0
+
+    # If another pool uses the GPUs too, a flow worker takes at most half of one by default.
+    has_measure_pool = bool(hardware.total("GPU") and _list_pool_measures(config))
+    min_workers_per_gpu = 2 if config.run.face.gpus or has_measure_pool else 1
+    flow_gpus = config.run.flow.gpus or 1 / max(_choose_workers_per_gpu(hardware, flow_gib), min_workers_per_gpu)
+
+    # Set aside the memory that the measure workers need, and what the flow workers of a node share.
+    num_measure_workers = (
+        _count_measure_workers_beside(config, hardware, flow_gpus * on_gpus) if has_measure_pool else 0
+    )
     face_hardware = hardware.subtract_reserved(
         0, num_measure_workers * estimate_measure_worker_gib(config), estimate_shared_gib(config, on_gpus)
     )
-
-    # If another pool uses the GPUs too, a flow worker takes at most half of one by default.
-    workers_per_gpu = max(
-        _choose_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus or num_measure_workers else 1
-    )
-    flow_gpus = config.run.flow.gpus or 1 / workers_per_gpu
     if on_gpus:
         free_gpus = hardware.total("GPU") - num_measure_workers * config.run.measure.gpus
         num_flow_workers = config.run.flow.workers or max(1, fits(free_gpus, flow_gpus))
-        # Face workers set the pace, so flow workers are often idle and may reserve less than a CPU, in steps of a
-        # quarter.
-        flow_cpus = min(1.0, math.ceil(_FLOW_CPU_FRACTION * hardware.total("CPU") / num_flow_workers * 4) / 4) or 1.0
+        # Face workers set the pace, so flow workers are often idle and may reserve less than a CPU, in sixteenths. A
+        # cluster without nodes has no CPUs to divide yet.
+        num_sixteenths = math.floor(_FLOW_CPU_FRACTION * hardware.total("CPU") / num_flow_workers * 16)
+        flow_cpus = min(1.0, max(0.25, num_sixteenths / 16)) if hardware.nodes else 1.0
         face_hardware = face_hardware.subtract_reserved(num_flow_workers * flow_cpus, num_flow_workers * flow_gib)
         face_cpus = _compute_cpu_reservation(face_gib, face_hardware.nodes, 1.0)
     else:
@@ -300,6 +305,15 @@ def describe_cpu_whisper(config: CurationConfig, hardware: ClusterHardware) -> s
         else None
     )
     return f"{cost or 'Whisper runs on CPUs'}, because {fault}" if fault else cost
+
+
+def _count_measure_workers_beside(config: CurationConfig, hardware: ClusterHardware, flow_gpus: float) -> int:
+    """Return the size that the measure pool will have once each flow worker reserves ``flow_gpus`` of a GPU."""
+    flow_pool = config.run.flow.model_copy(update={"gpus": flow_gpus})
+    planned_config = config.model_copy(update={"run": config.run.model_copy(update={"flow": flow_pool})})
+    return _count_measure_workers(
+        planned_config, {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
+    )
 
 
 def _find_cuda_fault(hardware: ClusterHardware) -> str | None:
@@ -366,7 +380,7 @@ def _estimate_gpu_capacity(hardware: ClusterHardware) -> float:
 
     Ray does not report the memory of other machines' GPUs, so those are assumed to be large.
     """
-    return min([_MAX_WORKERS_PER_GPU, *((gpu.free_mib or 0) / 1024 / _GPU_GIB_PER_WORKER for gpu in hardware.gpus)])
+    return min([_MAX_WORKERS_PER_GPU, *((gpu.free_mib or 0) / 1024 / GPU_GIB_PER_WORKER for gpu in hardware.gpus)])
 
 
 def _get_whisper_model(config: CurationConfig) -> str | None:

@@ -91,9 +91,9 @@ def test_a_build_that_began_at_full_size_stays_so():
 
 
 @pytest.mark.parametrize(("nodes", "gib"), [(1, 700), (1, 350), (4, 700)])
-def test_four_flow_workers_share_a_gpu_and_three_cores(nodes, gib):
+def test_four_flow_workers_share_a_gpu_and_two_cores(nodes, gib):
     _, sizes = chosen(ClusterHardware([node(128, gib, 8)] * nodes, [A800] * 8 if nodes == 1 else []))
-    assert (sizes.face, sizes.flow) == (104 * nodes, 32 * nodes)
+    assert (sizes.face, sizes.flow) == (112 * nodes, 32 * nodes)
 
 
 @given(cpus=st.integers(1, 256), gib=st.integers(8, 1024), gpus=st.integers(1, 8))

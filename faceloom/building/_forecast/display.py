@@ -9,10 +9,11 @@ A *plan* lists the clips of a run, and ``plan.done`` holds the blocks that earli
 is None unless long clips are split, and ``plan._original_manifest`` lists the clips before that split.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from faceloom.building._exporting import make_precutter
 from faceloom.building._forecast import overhead
+from faceloom.building._forecast.capacity import advise_on_pool, count_startable_workers, warn_of_surplus_workers
 from faceloom.building._forecast.footage import FootageSize, estimate_remaining_footage
 from faceloom.building._forecast.gpus import A800
 from faceloom.building._forecast.machines import find_slowest_gpu
@@ -48,15 +49,15 @@ _REMEDIES = {
     CORES_LABEL: "more of them would help",
     GPUS_LABEL: "more of them would help, or less work for them, such as a lower flow.scale",
     FACE: "more cores, and memory for them, would help",
-    FLOW: "more of them would help (run.flow.workers), if there is memory for them",
-    MEASURE_WORKERS_LABEL: "more of them would help (run.measure.workers)",
     LONGEST_PIECE_LABEL: "there is too little footage for all workers; --hours computes for more",
     overhead.WRITERS_LABEL: "more nodes would help",
     overhead.NETWORK_LABEL: "more nodes would help",
     overhead.DISPATCH_LABEL: "more and smaller nodes would help",
     overhead.DRIVER_LABEL: "several builds side by side would help",
 }
-"""The advice for each resource that can be the bottleneck."""
+"""The advice for each resource that can be the bottleneck, except the pools whose advice depends on their settings."""
+_LOW_YIELD = 0.01
+"""The fraction of an unfiltered web crawl that becomes samples. It was measured on 132 clips of such a corpus."""
 
 
 def format_forecast(
@@ -78,19 +79,39 @@ def format_forecast(
         return [f"no forecast: {'no clip that is left has a known length' if plan.blocks_left else 'no clip is left'}"]
     footage = footage.scale_to_duration(3600 * hours) if hours else footage
     gpu = find_slowest_gpu(hardware)
-    work = estimate_curation_work(footage, plan.config, gpu or A800, MEASURED_COSTS)
-    if request.target is not None and options is not None:
-        precutter = make_precutter(request, options, plan.config)
-        # An export with references has to read the source again, so it does not count as precut.
-        is_precut = precutter is not None and "reference" not in precutter.target.parts
-        work = add_export_work(work, options.make_target(request.target), options, MEASURED_COSTS, is_precut=is_precut)
-    run_size = _estimate_run_size(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
-    overhead_estimate = overhead.estimate_overhead(
-        run_size, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU"))
-    )
-    wall_time = estimate_wall_time(work, footage, hardware, plan.config.run, sizes, overhead_estimate)
+    config = plan.config
+    startable = count_startable_workers(sizes, config.run, hardware)
 
-    rows = _format_rows(footage, work, wall_time)
+    def estimate(usable_fraction: float) -> tuple[WorkEstimate, overhead.RunSize, WallTimeEstimate]:
+        """Estimate the build if only this fraction of the footage yields samples."""
+        work = estimate_curation_work(footage, config, gpu or A800, MEASURED_COSTS, usable_fraction)
+        if request.target is not None and options is not None:
+            precutter = make_precutter(request, options, config)
+            # An export with references has to read the source again, so it does not count as precut.
+            is_precut = precutter is not None and "reference" not in precutter.target.parts
+            target = options.make_target(request.target)
+            work = add_export_work(work, target, options, MEASURED_COSTS, is_precut=is_precut)
+        run_size = _estimate_run_size(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
+        overhead_estimate = overhead.estimate_overhead(
+            run_size, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU"))
+        )
+        return work, run_size, estimate_wall_time(work, footage, hardware, config.run, startable, overhead_estimate)
+
+    remedies = {
+        **_REMEDIES,
+        FLOW: advise_on_pool("flow", startable, config.run, hardware),
+        MEASURE_WORKERS_LABEL: advise_on_pool("measure", startable, config.run, hardware),
+    }
+    work, run_size, wall_time = estimate(1.0)
+    rows = _format_rows(footage, work, wall_time, remedies)
+
+    # The yield is the least certain input, so state it, and show the result for a much lower one.
+    assumed_yield = work.samples * work.filled * config.window.frames / config.video.fps / footage.seconds
+    rows["yield"] = f"assumes that {100 * assumed_yield:.0f} % of the footage becomes samples, as in clean talks"
+    if assumed_yield > _LOW_YIELD:
+        low_work, _, low_wall_time = estimate(_LOW_YIELD / assumed_yield)
+        rows["low yield"] = _describe_low_yield(low_work, low_wall_time)
+    rows["based on"] = f"the yield and CPU times of {MEASURED_COSTS.source}"
 
     # ``busy_s`` lists only the resources that have work, so this tests whether any GPU is used.
     if GPUS_LABEL in wall_time.busy_s:
@@ -103,11 +124,12 @@ def format_forecast(
             f"{_format_size(overhead.STREAM_BYTES_PER_S)}/s per transfer, "
             f"{_format_size(overhead.NODE_BYTES_PER_S)}/s per node{fetched_text}"
         )
-    uncounted = [*list_unknown_costs(plan.config), *_iter_uncounted_effects(request, options, plan)]
+    uncounted = [*list_unknown_costs(config), *_iter_uncounted_effects(request, options, plan)]
     rows["not counted"] = "; ".join([*uncounted, "model downloads, slow disks and retries"])
     return [
         "forecast (computed, not measured; --plan --sample N measures your footage on your hardware):",
         *(f"  {name + ':':13}{text}" for name, text in rows.items()),
+        *warn_of_surplus_workers(sizes, config.run, hardware),
     ]
 
 
@@ -154,7 +176,9 @@ def _estimate_run_size(
     )
 
 
-def _format_rows(footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEstimate) -> dict[str, str]:
+def _format_rows(
+    footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEstimate, remedies: Mapping[str, str]
+) -> dict[str, str]:
     """Return the text of each main row of the forecast, by its heading."""
     length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _format_time(footage.seconds)
     size_text = "of unknown size, taken to be"
@@ -184,19 +208,27 @@ def _format_rows(footage: FootageSize, work: WorkEstimate, wall_time: WallTimeEs
         "of that": ", ".join(f"{name} {_format_time(seconds)}" for name, seconds in phase_seconds.items() if seconds),
         "samples": _format_two_digits(round(work.samples)),
         "storage": _format_size(work.dataset_bytes + work.export_bytes) + export_text,
-        "bottleneck": _describe_bottleneck(wall_time),
+        "bottleneck": _describe_bottleneck(wall_time, remedies),
         "busy": ", ".join(f"{name} {percent:.0f} %" for name, percent in busy_percent.items()) + " during curation",
-        "based on": f"the yield and CPU times of {MEASURED_COSTS.source}",
     }
 
 
-def _describe_bottleneck(wall_time: WallTimeEstimate) -> str:
+def _describe_low_yield(work: WorkEstimate, wall_time: WallTimeEstimate) -> str:
+    """Summarise the forecast for footage of which only :data:`_LOW_YIELD` is kept."""
+    return (
+        f"at {100 * _LOW_YIELD:g} %, as in a web crawl: {_format_two_digits(round(work.samples))} samples, and at most "
+        f"{_format_size(work.dataset_bytes + work.export_bytes)} and {_format_time(wall_time.seconds)}, "
+        f"with curation limited by {wall_time.bottleneck}"
+    )
+
+
+def _describe_bottleneck(wall_time: WallTimeEstimate, remedies: Mapping[str, str]) -> str:
     """Name what limits the longest of curation, export and closing steps, and say what would help."""
     if wall_time.added_s[overhead.CLOSING_STEPS_LABEL] > max(wall_time.curation_s, wall_time.export_s):
-        return f"the {overhead.CLOSING_STEPS_LABEL}; {_REMEDIES[overhead.DRIVER_LABEL]}"
+        return f"the {overhead.CLOSING_STEPS_LABEL}; {remedies[overhead.DRIVER_LABEL]}"
     if wall_time.export_s > wall_time.curation_s:
-        return f"cores, in the export; {_REMEDIES[CORES_LABEL]}"
-    return f"{wall_time.bottleneck}; {_REMEDIES[wall_time.bottleneck]}"
+        return f"cores, in the export; {remedies[CORES_LABEL]}"
+    return f"{wall_time.bottleneck}; {remedies[wall_time.bottleneck]}"
 
 
 def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None, plan: CurationPlan) -> Iterator[str]:

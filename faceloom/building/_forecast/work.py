@@ -79,18 +79,20 @@ class WorkEstimate:
 
 
 def estimate_curation_work(
-    footage: FootageSize, config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts
+    footage: FootageSize, config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts, usable_fraction: float = 1.0
 ) -> WorkEstimate:
     """Estimate the work of making the dataset, without an export.
 
     Args:
         gpu: The GPU model. It matters only for the workers to which ``config`` assigns GPUs.
+        usable_fraction: The fraction of the footage that yields as much as the benchmark's. The rest gives no sample,
+            but is charged the full analysis, so the work is an upper bound.
     """
     # Only a build for a trainer has export sizes.
     build_costs = costs.for_trainer if config.export.sizes else costs.dataset
     footage_s = footage.seconds
     sample_yield = estimate_yield(footage, config, build_costs.kept, costs.faces)
-    num_samples = sample_yield.samples
+    num_samples = usable_fraction * sample_yield.samples
     window_s = sample_yield.filled * config.window.frames / config.video.fps
     decoding_s = build_costs.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9
 

@@ -183,3 +183,44 @@ def test_refusals(run, footage, tmp_path, options, cause):
     assert code
     assert cause in errors
     assert not (tmp_path / "out").exists()
+
+
+def hours_of(told):
+    return float(re.match(r"([\d.,]+) h,", row(told, "time"))[1].replace(",", ""))
+
+
+def test_the_advice_for_busy_flow_workers_shortens_the_build(plan):
+    options = ["--machine", "cores=192,gib=1500,gpus=8,gpu=H100", "--hours", 1000, "--set", "run.flow.gpus=1"]
+    before = plan(*options)
+    assert row(before, "bottleneck").startswith("flow workers")
+    after = plan(*options, "--set", re.search(r"--set (\S+),", row(before, "bottleneck"))[1])
+    assert hours_of(after) < 0.6 * hours_of(before)
+    assert "warning" not in before + after
+
+
+def test_workers_without_a_gpu_are_named_and_not_counted(plan):
+    options = ["--machine", "cores=192,gib=1500,gpus=8,gpu=H100", "--hours", 1000, "--set", "run.flow.gpus=1"]
+    fitting, surplus = (plan(*options, "--set", f"run.flow.workers={workers}") for workers in (8, 32))
+    assert "warning" not in fitting
+    assert re.search(r"warning: only 8 of the 32 flow workers .* 1 GPU .* has 8\..* run\.flow\.gpus", surplus)
+    assert hours_of(surplus) == hours_of(fitting)
+
+
+def test_workers_without_a_core_are_named(plan):
+    told = plan("--machine", "cores=8", "--for", "musubi", "--set", "run.face.workers=64", "--set", "run.face.cpus=1")
+    assert re.search(r"warning: only 8 of the 64 face workers .* run\.face\.cpus", told)
+
+
+def test_no_more_workers_are_advised_than_a_gpu_has_memory_for(plan):
+    told = plan("--machine", "cores=192,gib=1500,gpus=8,gpu=T4", "--hours", 1000, "--set", "flow.scale=0.1")
+    assert row(told, "bottleneck").startswith("flow workers; more GPUs")
+
+
+def test_the_yield_is_stated_beside_a_low_one(plan):
+    told = plan("--machine", NODE, "--hours", 1000)
+    samples = int(row(told, "samples").replace(",", ""))
+    percent = int(re.search(r"(\d+) %", row(told, "yield"))[1])
+    low_samples = int(re.search(r"at 1 %.*: ([\d,]+) samples", row(told, "low yield"))[1].replace(",", ""))
+    assert percent == pytest.approx(100 * samples * 49 / 12 / 3.6e6, rel=0.03)
+    assert low_samples == pytest.approx(samples / percent, rel=0.05)
+    assert row(told, "low yield").endswith("face workers")

@@ -174,6 +174,18 @@ def test_short_clips_keep_the_cores_busy_with_3_gib_for_each(machine):
     assert pace.busy_s["cores"] >= 0.8 * pace.curation_s
 
 
+@pytest.mark.parametrize("gpus", [1, 4, 8])
+@pytest.mark.parametrize("cores_per_gpu", [12, 13, 14, 15, 16])
+@pytest.mark.parametrize("usable_fraction", [1, 0.3])
+def test_common_gpu_nodes_keep_their_cores_busy(gpus, cores_per_gpu, usable_fraction):
+    hardware = parse_machine_spec(f"cores={gpus * cores_per_gpu},gib={gpus * 128},gpus={gpus},gpu=A800")
+    config = BuildRecipe().make_config(hardware)
+    sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "GPU", "memory")}, config)
+    work = estimate_curation_work(FOOTAGE, config, A800, MEASURED, usable_fraction)
+    pace = estimate_wall_time(work, FOOTAGE, hardware, config.run, sizes, BuildOverhead({}, {}))
+    assert pace.busy_s["cores"] >= 0.9 * pace.curation_s
+
+
 def test_decoding_grows_with_the_pixels():
     costs = replace(COSTS, dataset=replace(FREE, decoding_s=4))
     assert work_of(footage=FootageSize(100, 2, 60, 5e7), costs=costs).face_s == pytest.approx(20)
