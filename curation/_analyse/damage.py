@@ -62,6 +62,16 @@ class DamageSplitter:
             frame_indices = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
             self._inspection = DamageInspection(probed, int(frame_indices[0]), int(frame_indices[-1]))
 
+    @property
+    def sole_part(self) -> SourceSegment | None:
+        """The clip as one part, or None if it has several or is known to be damaged."""
+        return self._intact[0] if len(self._intact) == 1 and not self._damaged else None
+
+    @property
+    def is_inspected(self) -> bool:
+        """Whether the clip needs no inspection, for example because an earlier build has stored its result."""
+        return self._inspection is None
+
     def lend_clean_part(self) -> SourceSegment | None:
         """Return the clip as one part whose frames are borrowed from the inspection, if it looks clean so far.
 
@@ -69,11 +79,8 @@ class DamageSplitter:
         :meth:`confirm_clean` agrees. Returns None if there is nothing to inspect, if the clip has damaged parts or several
         intact ones, or if the store has the parts of an earlier build.
         """
-        if self._inspection is None or len(self._intact) > 1 or self._damaged:
+        if self._inspection is None or (part := self.sole_part) is None or self._store.list_earlier_results(PARTS):
             return None
-        if self._store.list_earlier_results(PARTS):
-            return None
-        (part,) = self._intact
         return replace(part, probed=replace(part.probed, _lend=self._inspection.lend_frames))
 
     def confirm_clean(self) -> bool:

@@ -109,9 +109,25 @@ def select_best_observations(
     timed_faces = [
         (float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face
     ]
+    return select_among_faces(timed_faces, census.size, canonical, geometry, max_observations)
+
+
+def select_among_faces(
+    timed_faces: Sequence[tuple[float, Face]],
+    size: tuple[int, int],
+    canonical: CanonicalFace,
+    geometry: HeadGeometry,
+    max_observations: int,
+) -> list[FaceObservation]:
+    """Split one person's detections into consecutive groups, and return the best observation of each.
+
+    Args:
+        timed_faces: The time and the face of each detection, in chronological order.
+        size: The width and height of the frames.
+    """
     points = np.array([face.points for _, face in timed_faces])
-    heights_px = face_height_px(points, *census.size).tolist()
-    turns_deg = geometry.measure_turns_deg(points, census.size, canonical).tolist()
+    heights_px = face_height_px(points, *size).tolist()
+    turns_deg = geometry.measure_turns_deg(points, size, canonical).tolist()
     observations = [
         FaceObservation(time_s, face, height, turn)
         for (time_s, face), height, turn in zip(timed_faces, heights_px, turns_deg, strict=True)

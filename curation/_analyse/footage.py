@@ -31,6 +31,7 @@ import numpy as np
 
 from faceloom.curation._analyse.census import census_times
 from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneObservations, embed_lanes
+from faceloom.curation._analyse.first_look import compute_look_gap_s
 from faceloom.curation._analyse.looks import CensusFrames, PanelLocator, scan_census_frames
 from faceloom.curation._analyse.parts import SourceSegment
 from faceloom.curation._analyse.people import PersonInShot
@@ -43,6 +44,7 @@ from faceloom.curation._analyse.tables import (
     CHANGES_TABLE,
     EMBLEMS_TABLE,
     LANE_EMBEDDINGS_TABLE,
+    LOOKS_TABLE,
     MISHAPS_TABLE,
     OVERLAYS_TABLE,
     PANELS_TABLE,
@@ -134,6 +136,13 @@ class SegmentReader:
     def has_transparency(self) -> bool:
         """Whether a frame that was decoded so far has transparent areas."""
         return self.reader.transparent
+
+    def get_looks(self) -> CensusFrames | None:
+        """Return the detections for which the part was skipped, or None if they were made with other settings."""
+        key = get_looks_key(self.part, self._config)
+        if self.part.looks is None:
+            return self.store.peek(LOOKS_TABLE, key)
+        return self.store.record_result(LOOKS_TABLE, key, self.part.looks)
 
     def detect_shots(self) -> list[tuple[int, int]]:
         """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames.
@@ -255,7 +264,7 @@ class SegmentReader:
         # Two census settings stay out of the key: ``fps`` is implied by the times, and ``rest`` only affects tracking.
         inputs: list[object] = [
             frames_key,
-            self._get_census_model_key(),
+            _get_census_model_key(self._config),
             config.census.model_dump(mode="json", exclude={"fps", "rest"}),
         ]
         if wants_silhouettes:
@@ -292,7 +301,9 @@ class SegmentReader:
 
         boxes = [[face.box for face in frame_faces] for frame_faces in faces]
         try:
-            return self.store.get(MISHAPS_TABLE, [times_s, self._size, boxes, self._get_census_model_key()], find)
+            return self.store.get(
+                MISHAPS_TABLE, [times_s, self._size, boxes, _get_census_model_key(self._config)], find
+            )
         except NotAnalysed:
             return {}
 
@@ -644,7 +655,7 @@ class SegmentReader:
             "frames": self._get_sampling_key(sampling),
             "census": [cast.times_s, [face and [face.box, face.enlarged] for face in cast.main]],
             "networks": [
-                self._get_census_model_key(),
+                _get_census_model_key(self._config),
                 recognition_model and file_sha256(user_path(recognition_model.file, MODEL_KEY)),
             ],
             "rest": config.census.rest,
@@ -739,14 +750,26 @@ class SegmentReader:
         """Return the values that identify the frames of ``sampling`` in a key of the store."""
         return [sampling.times_s, sampling.fps, self._size]
 
-    def _get_census_model_key(self) -> list[str]:
-        """Return the values that identify the face models and their runtime in a key of the store."""
-        return [self._config.landmarks.runtime, *map(sha256_of, census_weights(self._config))]
-
     def _plan_census(self, sampling: Sampling) -> None:
         """Tell the reader to cache the frames of ``sampling``, and to prefer the census frames if not all of them fit."""
         times_s = census_times(sampling.times_s, sampling.fps, self._config)
         self.reader.plan_span(sampling.indices, np.searchsorted(self.part.probed.pts_s, times_s))
+
+
+def get_looks_key(part: SourceSegment, config: CurationConfig) -> list[Any]:
+    """Return the values that identify the sparse search for a usable face in ``part``, in a key of the store."""
+    return [
+        part.sampling.times_s,
+        (part.probed.width, part.probed.height),
+        compute_look_gap_s(config, part.sampling.fps),
+        _get_census_model_key(config),
+        config.census.model_dump(mode="json", exclude={"fps", "rest"}),
+    ]
+
+
+def _get_census_model_key(config: CurationConfig) -> list[str]:
+    """Return the values that identify the face models and their runtime in a key of the store."""
+    return [config.landmarks.runtime, *map(sha256_of, census_weights(config))]
 
 
 def _list_nearest_faces(

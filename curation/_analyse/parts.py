@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from faceloom.curation._analyse.looks import CensusFrames
 from faceloom.curation._analyse.sampling import Sampling, _split_by_frame_size, probe_statistics, sample
 from faceloom.curation.footage.video import Probe, VideoConfig
 from faceloom.curation.manifest.clips import Clip
@@ -15,11 +16,14 @@ class SourceSegment:
         probed: The properties of the source file, with the width and height of this part.
         sampling: The frames to analyse.
         statistics: The statistics of the part as a whole, such as its size and duration.
+        looks: If the part is skipped for lack of a usable face, the detections that show this. They are not stored with
+            the part.
     """
 
     probed: Probe
     sampling: Sampling
     statistics: dict[str, float]
+    looks: CensusFrames | None = None
 
     @property
     def end_s(self) -> float:

@@ -273,6 +273,12 @@ They are never rounded. Tracks and embeddings start from their points, so roundi
 impossible to reuse.
 """
 
+LOOKS_TABLE = replace(CENSUS_TABLE, name="looks")
+"""The sparse detections in a part that was skipped because they show no usable face."""
+
+SKIPPED_SPANS_TABLE = replace(SHOTS_TABLE, name="skipped")
+"""The spans of a clip that were skipped, as ``(start, stop)`` spans of its sampled frames. There may be none."""
+
 PANELS_TABLE: AnalysisTable[tuple[Region, float]] = AnalysisTable(
     "panels",
     1,

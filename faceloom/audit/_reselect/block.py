@@ -25,6 +25,7 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.audit._reselect.outlook import PredictedSample, ReselectionTotals
+from faceloom.curation._analyse.first_look import SKIPPED_KEY
 from faceloom.curation._analyse.lanes import NOT_ANALYSED
 from faceloom.curation._analyse.parts import SourceSegment
 from faceloom.curation._analyse.store import AnalysisStore, NotAnalysed, iter_stored_results
@@ -203,8 +204,10 @@ def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
 
     # A clip that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
     # half a source frame.
-    fps = analysis_fps(sampling.duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
-    return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None
+    # A clip is sampled before its faceless spans are split off, so its pieces have the rate of the whole.
+    duration_s = part.statistics["duration_s"] if SKIPPED_KEY in part.statistics else sampling.duration_s
+    fps = analysis_fps(duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
+    return fps == sampling.fps or first_failure({"duration_s": duration_s}, config) is not None
 
 
 def _iter_predicted_samples(

@@ -1,0 +1,188 @@
+"""Footage without a usable face is skipped. The reference is the full analysis of the same file, with the real models."""
+
+from itertools import pairwise
+from unittest.mock import patch
+
+import cv2
+import numpy as np
+import pytest
+
+from faceloom import config
+from faceloom.audit._reselect.block import _reselect_clip
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
+from faceloom.curation._analyse.tables import LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation._clock import StepClock
+from faceloom.curation._frames.changes import ChangeFinder
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import probe
+from faceloom.curation.manifest.clips import Clip
+from tests import videos
+from tests.damage import list_packets
+
+FPS, WIDTH, HEIGHT = 12, 384, 288
+SETTINGS = [
+    *("window.frames=24", "window.min_frames=24", "measures={}", "occlusion.hands=false", "crop.max_upscale=6"),
+    *("motion.min_head_range_deg=1", "motion.max_roll_deg=45", "character.silhouettes=false", "overlays.find=false"),
+    "edits.replays=false",
+]
+
+
+def settings(*more):
+    return config.load(CurationConfig, "build", [*SETTINGS, *more])
+
+
+@pytest.fixture(scope="module")
+def tools(task_file):
+    return FaceTools.load(task_file, settings())
+
+
+@pytest.fixture(scope="module")
+def talk(man):
+    """Four seconds of a man whose face is about 115 px high."""
+    frames = man[np.arange(0, len(man), 2.5).astype(int)]
+    return [cv2.resize(frame[:, :174], (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC) for frame in frames]
+
+
+def scenery(seconds):
+    """A slow pan over a texture, in one shot."""
+    noise = np.random.default_rng(0).integers(20, 120, (18, 48, 3), np.uint8)
+    wall = cv2.resize(noise, (2 * WIDTH, HEIGHT), interpolation=cv2.INTER_NEAREST)
+    return [wall[:, at // 4 : at // 4 + WIDTH] for at in range(round(seconds * FPS))]
+
+
+def shrink(frames, factor):
+    """The same frames, smaller, before a grey wall."""
+    small = [cv2.resize(frame, None, fx=factor, fy=factor, interpolation=cv2.INTER_AREA) for frame in frames]
+    below, beside = HEIGHT - small[0].shape[0], WIDTH - small[0].shape[1]
+    padding = (below // 2, below - below // 2), (beside // 2, beside - beside // 2), (0, 0)
+    return [np.pad(frame, padding, constant_values=110) for frame in small]
+
+
+@pytest.fixture
+def film(tmp_path):
+    def film(frames, name="a.mp4", **options):
+        return Clip("set", "a", str(videos.write(tmp_path / name, frames, rate=FPS, **{"gop": 48, **options})))
+
+    return film
+
+
+@pytest.fixture
+def select(tools):
+    def select(clip, *more, earlier=None):
+        pipeline = ClipPipeline(clip, tools, settings(*more), StepClock(), AnalysisStore(clip.clip_id, "a", earlier))
+        return pipeline.select_windows(probe(clip.path, salvage=True)), pipeline.get_analysis_tables()
+
+    return select
+
+
+@pytest.fixture
+def select_all(select):
+    def select_all(clip, *more):
+        with patch.object(ClipPipeline, "_look_for_faces", return_value=None):
+            return select(clip, *more)
+
+    return select_all
+
+
+def samples(selection):
+    return [
+        (sample.clip, sample.lane.sampling.indices[sample.window.start : sample.window.stop].tolist(), sample.window.crop)
+        for sample in selection.chosen
+    ]
+
+
+def outcomes(selection):
+    return [(stretch.rule or stretch.outcome, round(stretch.t0_s, 1)) for stretch in selection.stretches]
+
+
+def skipped_s(tables):
+    parts = [part for _, part in iter_stored_results(tables, PARTS) if part.statistics.get("skipped")]
+    return sum(part.end_s - part.sampling.times_s[0] for part in parts)
+
+
+def test_footage_without_a_face_gets_no_pass_over_its_frames(film, select, select_all):
+    clip = film(scenery(8))
+    with patch.object(ChangeFinder, "add", side_effect=AssertionError):
+        selection, tables = select(clip)
+    assert selection.stretches == select_all(clip)[0].stretches
+    assert (selection.rejected.rule, set(tables)) == ("no_face", {"parts", "looks", "skipped"})
+
+
+@pytest.mark.parametrize("gop", [6, 48])
+def test_scenery_between_talks_is_skipped_with_the_same_samples_and_reasons(film, select, select_all, talk, gop):
+    clip = film([*scenery(5), *talk, *scenery(12), *talk[::-1], *scenery(9)], gop=gop)
+    (selection, tables), (reference, _) = select(clip), select_all(clip)
+    assert len(samples(selection)) >= 2
+    assert (samples(selection), outcomes(selection)) == (samples(reference), outcomes(reference))
+    assert all(before.t1_s == pytest.approx(after.t0_s) for before, after in pairwise(selection.stretches))
+    assert 19 < skipped_s(tables) < 26
+    assert _reselect_clip(clip, tables, settings()).stretches == selection.stretches
+    with patch.object(FaceFinder, "_detect_large_faces", side_effect=AssertionError):
+        assert select(clip, earlier=tables)[1] == tables
+
+
+@pytest.mark.parametrize("before_s", [3, 3.33, 3.67])
+def test_a_face_that_lasts_exactly_one_window_is_kept(film, select, select_all, talk, before_s):
+    clip = film([*scenery(before_s), *talk[:24], *scenery(4)], options={"sc_threshold": "0"}, gop=250)
+    selection, tables = select(clip)
+    assert len(selection.chosen) == 1
+    assert samples(selection) == samples(select_all(clip)[0])
+    assert skipped_s(tables) >= 2
+
+
+def test_a_face_at_the_limit_is_analysed(film, select, select_all, talk):
+    clip = film(shrink(talk, 0.68))
+    selection, tables = select(clip)
+    assert not skipped_s(tables)
+    assert selection.stretches == select_all(clip)[0].stretches
+    assert 72 < selection.statistics["face_height_px"] < 85
+
+
+def test_a_small_face_keeps_its_reason_and_its_embedding(film, select, select_all, talk):
+    clip = film(shrink(talk, 0.45))
+    (selection, tables), (reference, full_tables) = select(clip), select_all(clip)
+    assert skipped_s(tables) == pytest.approx(4)
+    assert outcomes(selection) == outcomes(reference) == [("face_too_small", 0)]
+    assert selection.rejected.value == pytest.approx(reference.rejected.value, abs=3)
+    (ours,), (theirs,) = (iter_stored_results(stored, LANE_EMBEDDINGS_TABLE) for stored in (tables, full_tables))
+    assert np.linalg.norm(ours.embedding - theirs.embedding) < 0.35  # two people are at least 0.45 apart
+    assert (ours.t0_s, ours.t1_s, *ours.face) == pytest.approx((0, 4, *selection.stretches[0].face))
+
+
+def test_a_looser_limit_is_open_without_the_footage_and_as_a_fresh_build_with_it(film, select, talk):
+    clip = film([*shrink(talk, 0.45), *scenery(6)])
+    looser = ("character.min_face_px=40", "character.min_face_window_share=0")
+    _, tables = select(clip)
+    assert [rule for rule, _ in outcomes(_reselect_clip(clip, tables, settings(*looser)))] == ["not_analysed", "no_face"]
+    assert outcomes(_reselect_clip(clip, tables, settings("census.tiles=3"))) == [("not_analysed", 0)]
+    (reused, reused_tables), (fresh, fresh_tables) = select(clip, *looser, earlier=tables), select(clip, *looser)
+    assert skipped_s(fresh_tables) < skipped_s(tables)
+    assert (samples(reused), reused.stretches, reused_tables) == (samples(fresh), fresh.stretches, fresh_tables)
+
+
+def test_sideways_footage_keeps_its_reason(film, select, talk):
+    assert select(film([np.rot90(frame) for frame in talk]))[0].rejected.rule == "sideways"
+
+
+def test_damage_beside_a_skipped_span_is_found(film, select, select_all, talk, tmp_path):
+    clip = film([*scenery(6), *talk, *talk[::-1]], gop=12, container_options={"movflags": "faststart"})
+    data = bytearray((tmp_path / "a.mp4").read_bytes())
+    at, size, _ = list_packets(tmp_path / "a.mp4")[6 * FPS + 12]
+    data[at + size // 2 : at + size // 2 + 3] = b"\0\0\2"
+    (tmp_path / "a.mp4").write_bytes(data)
+    selection, _ = select(clip)
+    assert "damaged" in dict(outcomes(selection))
+    assert selection.stretches == select_all(clip)[0].stretches
+
+
+def test_a_file_without_timestamps_is_skipped_only_as_a_whole(film, select, talk):
+    assert skipped_s(select(film(scenery(7), "a.avi", codec="mpeg4"))[1]) == pytest.approx(7)
+    assert not skipped_s(select(film([*scenery(7), *talk], "b.avi", codec="mpeg4"))[1])
+
+
+@pytest.mark.parametrize("setting", ["history.fixes=1", "people.short_shots=true"])
+def test_begun_builds_and_those_with_stills_skip_nothing(film, select, setting):
+    assert {"looks", "skipped"}.isdisjoint(select(film(scenery(4)), setting)[1])
