@@ -2,6 +2,8 @@
 
     python -m bench.cutting FOOTAGE [--before CHECKOUT] [--dataset] [--size WxH] [--rounds 1] [--together] [--keep DIR]
     python -m bench.cutting TALK [--minutes 10] ...
+    python -m bench.cutting TALKS --user-script
+    python -m bench.cutting TALKS --crawl FACELESS [MORE ...] --before CHECKOUT
 
 The folder FOOTAGE is taken as it is. Of a single video TALK, the first 16 s are played forwards and backwards at 720 lines.
 The build is ``--for musubi`` or, with ``--dataset``, the paper's dataset. CPU time is that of each command with all its
@@ -19,6 +21,13 @@ Ratios are per delivered second: of exported clips, or of the dataset's samples.
 
 A second table has the steps of the telemetry, and the rest by kind of process. ``ffmpeg`` must be on the path. ``--keep``
 keeps all results in a new folder, with the last round's builds in ``build`` and ``before``.
+
+``--user-script`` instead compares ``user_script.py``, which does the paper's checks with decord, MediaPipe, OpenCV and
+FFmpeg, with the default build, and with a build whose other checks are off. *Work* is the CPU time of a build's steps, or
+of the script without its imports.
+
+``--crawl`` instead compares the CPU time of two checkouts' steps on each kind of footage in a web crawl: the talks, the
+folder of videos without a face, any further folders, and videos that are edited from 8 s of a talk and 8 s without a face.
 
 The recorded talks show one person each, on a machine whose speed drifts by up to a quarter. The recorded decodings of a
 frame were counted at FFmpeg's decoder, in all processes; the four minutes of 1080p had yields of up to 52 %.
@@ -40,6 +49,7 @@ from rich.table import Table
 
 from bench.costs.curation import ONE_THREAD, console
 from bench.costs.cutting_builds import Built, Delivered
+from bench.costs.cutting_workloads import compare_on_crawl, compare_with_user_script
 from bench.scaling.long_source import repeat, write_cycle
 from faceloom.curation.footage.mp4 import _CHEAP_X264_PARAMS
 from faceloom.curation.footage.sample_video import SampleVideoConfig
@@ -58,6 +68,12 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         folder, footage = given.keep or Path(scratch) / "work", given.footage
         folder.mkdir(parents=True)
+        if given.user_script:
+            console.print(compare_with_user_script(footage, folder, cpu_s))
+            return
+        if given.crawl:
+            console.print(compare_on_crawl(footage, given.crawl, given.before, folder, cpu_s))
+            return
         if is_looped := footage.is_file():
             write_cycle(footage, folder / "cycle.mp4", LINES)
             repeat(folder / "cycle.mp4", footage := folder / "talk.mp4", 60 * (given.minutes or 10.0))
@@ -96,10 +112,16 @@ def _arguments() -> argparse.Namespace:
     either = parser.add_mutually_exclusive_group()
     either.add_argument("--dataset", action="store_true")
     either.add_argument("--size", help="as in build")
+    either.add_argument("--user-script", action="store_true")
+    either.add_argument("--crawl", type=Path, nargs="+", metavar="FOLDER")
     parser.add_argument("--keep", type=Path, metavar="DIR")
     given = parser.parse_args()
     if given.minutes and given.footage.is_dir():
         parser.error("--minutes is for a single video; a folder is taken as it is")
+    if (given.user_script or given.crawl) and not given.footage.is_dir():
+        parser.error("--user-script and --crawl need a folder of talks")
+    if given.crawl and not given.before:
+        parser.error("--crawl needs --before")
     # The installed version would run in its place.
     if given.before and not (given.before / "faceloom" / "__main__.py").is_file():
         parser.error(f"--before {given.before} is not a checkout of Faceloom")
