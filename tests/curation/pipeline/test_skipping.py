@@ -89,7 +89,11 @@ def select_all(select):
 
 def samples(selection):
     return [
-        (sample.clip, sample.lane.sampling.indices[sample.window.start : sample.window.stop].tolist(), sample.window.crop)
+        (
+            sample.clip,
+            sample.lane.sampling.indices[sample.window.start : sample.window.stop].tolist(),
+            sample.window.crop,
+        )
         for sample in selection.chosen
     ]
 
@@ -156,7 +160,10 @@ def test_a_looser_limit_is_open_without_the_footage_and_as_a_fresh_build_with_it
     clip = film([*shrink(talk, 0.45), *scenery(6)])
     looser = ("character.min_face_px=40", "character.min_face_window_share=0")
     _, tables = select(clip)
-    assert [rule for rule, _ in outcomes(_reselect_clip(clip, tables, settings(*looser)))] == ["not_analysed", "no_face"]
+    assert [rule for rule, _ in outcomes(_reselect_clip(clip, tables, settings(*looser)))] == [
+        "not_analysed",
+        "no_face",
+    ]
     assert outcomes(_reselect_clip(clip, tables, settings("census.tiles=3"))) == [("not_analysed", 0)]
     (reused, reused_tables), (fresh, fresh_tables) = select(clip, *looser, earlier=tables), select(clip, *looser)
     assert skipped_s(fresh_tables) < skipped_s(tables)
