@@ -406,3 +406,12 @@ def test_the_caption_of_a_photo_follows_its_file(here):
     assert read() == {"a.JPG": "a man", "b.heic": None}
     (here.folder / "a.txt").rename(here.folder / "b.txt")
     assert read() == {"a.JPG": None, "b.heic": "a man"}
+
+
+def test_a_plan_counts_only_the_captions_that_can_be_used(here):
+    here.videos("a.mp4", "b.mp4", "c.mp4")
+    here.write({"a.txt": "A man talks.", "b.txt": "A very long caption. " * 200, "c.txt": "word " * 20_000})
+    plan = "\n".join(here.list().format_plan_lines())
+    assert "captions: 1 video has a text file" in plan
+    assert "b.txt: it has over 600 words" in plan
+    assert "c.txt: it has more than 64 KiB" in plan

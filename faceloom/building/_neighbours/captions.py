@@ -192,7 +192,7 @@ def _sync_part_group(
         are_listed = listed_sources.searchsorted(sources) < listed_sources.searchsorted(sources, "right")
         for source, is_listed in zip(sources.tolist(), are_listed.tolist(), strict=True):
             path, seconds, answer = answers.get(source, _NO_FILE)
-            caption = _unpack_answer(path, answer, result) if path else None
+            caption = unpack_answer(path, answer, result) if path else None
             yield path, seconds, caption, is_listed and not isinstance(answer, OSError)
 
     ledgers = ClipTable(dataset, parts).iter_blocks([*COLUMNS, "outcome", "rule", "labels"])
@@ -390,7 +390,7 @@ def _is_timed(cell: object) -> bool:
     )
 
 
-def _unpack_answer(path: str, answer: Any, result: Captioned) -> Caption | None:
+def unpack_answer(path: str, answer: Any, result: Captioned) -> Caption | None:
     """Return the caption in an answer or None, and record any note or refusal in ``result``.
 
     Args:

@@ -25,17 +25,19 @@ import pyarrow.parquet as pq
 from faceloom._text.captions import choose_headings
 from faceloom.building._neighbours.captions import (
     CAPTION_FILES_SCHEMA,
+    Captioned,
     DatasetSourceKey,
     get_label_caption,
     is_json,
     read_caption,
     sync_sidecar_captions,
+    unpack_answer,
 )
 from faceloom.building._neighbours.downloads import add_download_info, read_download_info
 from faceloom.building._neighbours.folders import CAPTION, INFO_JSON_SUFFIX, SUBTITLE_SUFFIXES, FootageFolders
 from faceloom.building._neighbours.keys import KeyedCaptionFinder, is_auxiliary_video
 from faceloom.building._neighbours.metadata import MetadataCaptions
-from faceloom.building._neighbours.readings import SidecarReadCache
+from faceloom.building._neighbours.readings import SidecarReadCache, parse_read_result
 from faceloom.building._neighbours.siblings import find_sibling_captions
 from faceloom.building._neighbours.unused import ADVICE_BY_SUFFIX, UnusedFiles
 from faceloom.building._sources.tables import take_rows
@@ -63,6 +65,8 @@ _AUXILIARY_VIDEO_NOTE = (
 )
 _SHARED_CAPTION_NOTE = "every video with its key gets this caption; check that it is true of each"
 _BATCH_ROWS = 8192
+_MAX_PLANNED_READS = 1000
+"""How many caption files a plan reads to see whether they can be used. Reading all of a large corpus would be slow."""
 
 
 class SidecarFiles:
@@ -235,11 +239,36 @@ class SidecarFiles:
         are_photos = np.asarray(self._captions["photo"], bool)
         if num_photos := are_photos.sum():
             yield f"photos: {num_photos:,} of the clips; they give only stills, and no forecast counts them"
-        captioned_are_photos = are_photos[np.asarray(self._captions["path"].is_valid(), bool)]
-        counts_by_kind = Counter("photo" if is_photo_source else "video" for is_photo_source in captioned_are_photos)
-        for kind, count in counts_by_kind.items() if self._config.captions else ():
-            yield f"captions: {pluralize(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file or metadata"
+        if self._config.captions:
+            files = self._captions.filter(self._captions["path"].is_valid())
+            unread_paths = files["path"].filter(files["text"].is_null()).unique()
+            unusable_paths = pa.array(
+                self._find_unusable_captions(unread_paths[:_MAX_PLANNED_READS]), pa.large_string()
+            )
+            usable_are_photos = files["photo"].filter(pc.invert(pc.is_in(files["path"], unusable_paths))).to_pylist()
+            remark = f"; only {_MAX_PLANNED_READS:,} files were checked" * (len(unread_paths) > _MAX_PLANNED_READS)
+            for kind, count in Counter(
+                "photo" if is_photo_source else "video" for is_photo_source in usable_are_photos
+            ).items():
+                count_text = pluralize(count, f"{kind} has", f"{kind}s have", grouped=True)
+                yield f"captions: {count_text} a text file or metadata{remark}"
         yield from self.format_lines()
+
+    def _find_unusable_captions(self, paths: pa.Array) -> list[str]:
+        """Read some caption files, record why any of them is refused, and return those that give no caption.
+
+        The videos' durations are not known yet, so the lower limit on the words about a long video is not applied.
+        """
+        answers = self._texts.read_files(pa.table({"path": paths, "seconds": np.zeros(len(paths))}))
+        result = Captioned()
+        unusable_paths = [
+            path
+            for path, answer in zip(paths.to_pylist(), answers.to_pylist(), strict=True)
+            if unpack_answer(path, parse_read_result(answer), result) is None
+        ]
+        for path, reason in result.refused.items():
+            self._unused.mark_refused(path, reason)
+        return unusable_paths
 
     def apply(self, dataset: Path) -> None:
         """Store the caches of what was listed and read, and update the captions of a complete dataset to match the files.
