@@ -13,10 +13,13 @@ from faceloom.host._plural import pluralize
 from faceloom.managing._splitting.in_place import InPlaceSplit
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.training._left_out import LeftOutSamples
 from faceloom.training._lora.base import describe_mode_problem
 from faceloom.training.batches.datasets import _apply_layer_layout, _check_datasets_mixable, _read_layer_origin
-from faceloom.training.batches.prepared import Recipe
+from faceloom.training.batches.opening import open_datasets
+from faceloom.training.batches.prepared import Recipe, needed_fields
 from faceloom.training.config import TrainConfig
+from faceloom.training.job import Job
 
 _OVERFITTING_EPOCHS = 100
 """A run with more epochs than this gets a note that the model may memorise its samples."""
@@ -79,3 +82,18 @@ def describe_data(
     # drawing mode `first` gives.
     if config.lora.rank and (note := describe_mode_problem(origins[0].landmarks.mode)):
         yield f"note: {note}"
+
+
+def check_data_opens(job: Job, config: TrainConfig) -> None:
+    """Open the job's datasets as the run would, and raise :class:`UserError` if a layer is unfinished or outdated.
+
+    A layer that lacks the newest samples still suits a resumed run which began before they were added.
+    """
+    left_out = LeftOutSamples.from_job(job)
+    recipe = Recipe(config.data, config.codec, config.reference, config.weight)
+    for root, skipped in (*((root, left_out.data) for root in job.data), (job.held_out, left_out.held_out)):
+        if root is not None:
+            origin = _read_layer_origin(root, recipe, weights=False)
+            open_datasets(
+                [root], needed_fields(_apply_layer_layout(recipe, origin), origin.backend), config.data, skipped
+            )
