@@ -298,7 +298,7 @@ def _print_plan(
         mfu: The model FLOPs utilisation that a run reported, or None to use a guess.
     """
     from faceloom.host._old_gpus import is_old_gpu_name
-    from faceloom.training._data_plan import describe_data, list_missing_data
+    from faceloom.training._data_plan import check_data_opens, describe_data, list_missing_data
     from faceloom.training._hosts.gpus import GpuSpec
     from faceloom.training._steering.split import resolve_run_split
     from faceloom.training._steering.towers import check_towers
@@ -338,6 +338,7 @@ def _print_plan(
             drawn_split = split.drawn if (split := resolve_run_split(job)) else None
             for line in describe_data(resolved_config, job.data, job.held_out, drawn_split):
                 typer.echo(line)
+            check_data_opens(job, resolved_config)
 
             # Check that the datasets and the starting weights use the same SigLIP model, without downloading any.
             for line in check_towers(job, weights=False).notes:

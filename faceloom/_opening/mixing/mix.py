@@ -106,6 +106,11 @@ class DatasetMix(Dataset):
             schema = pa.unify_schemas([reader.schema for reader in readers], promote_options="permissive")
         except pa.ArrowException as error:
             raise UserError(f"the tables of {self} do not fit together ({error}); name other columns") from None
+
+        # A member omits the columns of an outdated table. If another member has them, they must not appear as nulls.
+        for dataset in self._exclude_duplicates() if member_columns is None else ():
+            with _name_dataset_in_errors(dataset):
+                dataset._read_table().require_complete_measures(schema.names)
         schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
         schema = schema if requested_columns is None else pa.schema(map(schema.field, dict.fromkeys(requested_columns)))
         batches = (_conform_to_schema(batch, index, schema) for index, reader in enumerate(readers) for batch in reader)
