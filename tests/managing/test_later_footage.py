@@ -73,6 +73,13 @@ def test_every_reader_refuses_with_the_command_that_joins_again(grown, run, read
     assert column(grown, "source_key", where=WHERE) == ["one.mp4"]
 
 
+def test_a_mix_does_not_fill_an_outdated_column_with_nulls(grown, tmp_path):
+    write_whole_dataset(other := tmp_path / "other", [[Decision(Clip("more", "four.mp4", "/four.mp4"), Kept())]])
+    join_table(other, table(other, "four", "exam.txt"))
+    with pytest.raises(UserError, match="measures/exam was joined before"):
+        faceloom.open([grown, other]).samples()
+
+
 def test_the_same_command_adds_new_values_but_changes_no_old_ones(grown):
     with pytest.raises(UserError, match="add --replace"):
         join_table(grown, table(grown, "one\nthree", "exam.txt"))
