@@ -26,8 +26,9 @@ def predict_node_resources(address: str | None) -> list[Resources]:
         check_nodes(wait=True)
 
         # Settings depend on whether there are GPUs, so give the only nodes with GPUs time to restart if they just died.
-        if wait_for_lost_gpu_nodes():
-            check_nodes(wait=True)
+        # A node may also have restarted during the first check, and counts only once it has passed its own.
+        wait_for_lost_gpu_nodes()
+        check_nodes(wait=True)
         return list(list_checked_nodes().values())
     # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.
     limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `_memory`

@@ -17,7 +17,7 @@ from pathlib import Path
 from ray._private import services
 from ray._private.node import Node
 from ray._private.parameter import RayParams
-from ray._raylet import GcsClient
+from ray._raylet import GcsClient  # type: ignore[attr-defined,unused-ignore]
 from ray.exceptions import RayError, RpcError
 
 from faceloom.errors import UserError

@@ -106,26 +106,23 @@ def list_lost_gpu_nodes() -> list[NodeRecord]:
     return [record for record in gpu_nodes if record.is_lost] if is_accident else []
 
 
-def wait_for_lost_gpu_nodes() -> bool:
-    """If the cluster has just lost its last GPUs, wait a little for a node with GPUs, and return whether one came."""
+def wait_for_lost_gpu_nodes() -> None:
+    """If the cluster has just lost its last GPUs, wait a little for a node with GPUs to join."""
     lost_nodes = list_lost_gpu_nodes()
     ended_at = max((record.ended_at for record in lost_nodes), default=0.0)
     wait_s = min(_RESTART_S, ended_at + _RESTART_S - time.time())  # The head's clock may be ahead of this one.
     if wait_s <= 0:
-        return False
+        return
     hosts = ", ".join(sorted({record.label for record in lost_nodes}))
     message = f"waiting for {hosts} to come back, because no other node has a GPU"
     logger.log(NOTE, message)
     deadline = time.monotonic() + wait_s
     set_wait_reason(__name__, message)
     try:
-        while time.monotonic() < deadline:
+        while time.monotonic() < deadline and list_lost_gpu_nodes():
             time.sleep(_POLL_INTERVAL_S)
-            if not list_lost_gpu_nodes():
-                return True
     finally:
         set_wait_reason(__name__, None)
-    return False
 
 
 @contextmanager
