@@ -86,6 +86,16 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
     return " ".join(["torchrun", *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
 
 
+def describe_where_to_run(launcher: RankLauncher) -> str:
+    """Return a clause such as ``, on each of its 4 nodes`` if the command must run on several, or else ``""``."""
+    return f", on each of its {launcher.nodes} nodes" if launcher.kind == "torchrun" and launcher.nodes > 1 else ""
+
+
+def advise_ranks_per_node(num_ranks: int) -> str:
+    """Return the option with which the launcher of this process would start ``num_ranks`` ranks on each node."""
+    return f"sbatch --ntasks-per-node {num_ranks}" if _is_slurm_task() else f"torchrun --nproc-per-node {num_ranks}"
+
+
 def format_address_option(address: str | None) -> tuple[str, ...]:
     """Return the ``--address`` option that points a command to a Ray cluster, or an empty tuple if there is no address."""
     return ("--address", address) if address else ()
