@@ -13,7 +13,7 @@ import numpy as np
 
 from faceloom.curation._analyse.census import Census
 from faceloom.curation.character._character import face_height_px
-from faceloom.curation.character._recognition import Embedder
+from faceloom.curation.character._recognition import Embedder, _measure_similarity
 from faceloom.curation.crop._neighbours import boxes_to_array
 from faceloom.curation.motion._geometry import HeadGeometry
 from faceloom.landmarks.geometry import CanonicalFace
@@ -97,6 +97,19 @@ class LaneEmbedding:
     best_s: float
     best_box: np.ndarray
     stranger: np.ndarray | None
+
+    def measure_stranger_similarity(self, lane_fraction: float) -> float | None:
+        """Return the similarity of the lane's two faces, if both must appear in a span of the lane, and None otherwise.
+
+        Args:
+            lane_fraction: The fraction of the lane's frames that the span covers.
+        """
+        # The frames that show the second face are not recorded. But there are at least two, each from another of the
+        # lane's equal parts, so they cannot all lie outside a span that lacks at most one part. If it lacks more, the
+        # person has probably changed at a cut where the span ends.
+        if self.stranger is None or lane_fraction < 1 - 1 / FRAMES:
+            return None
+        return _measure_similarity(self.embedding, self.stranger, self.network)
 
 
 def select_best_observations(

@@ -12,6 +12,7 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.embeddings import LaneEmbedding
 from faceloom.curation._analyse.per_frame import PerFrameValues, Span
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
@@ -50,6 +51,7 @@ class FollowedClip:
         changes: The frame-to-frame changes of every source frame of the part, on a coarse grid of cells. None if no
             setting needs them.
         overlays: The captions and logos of the shot, which crops avoid where they can.
+        embedding: The face recognition embedding of the whole track, if ``people.find`` has computed one.
     """
 
     clip_id: str
@@ -62,6 +64,7 @@ class FollowedClip:
     silhouettes: Silhouettes | None = None
     changes: FrameChanges | None = None
     overlays: ShotOverlays | None = None
+    embedding: LaneEmbedding | None = None
 
     @cached_property
     def _crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:

@@ -196,8 +196,18 @@ class WindowTrial:
     @cached_property
     def _identity(self) -> dict[str, float]:
         """The statistics that tell whether the face stays the same person's, without those that are unknown."""
-        statistics = self._clip._per_frame.compute_identity_statistics(self.window, self._shot)
-        return {name: value for name, value in statistics.items() if not isnan(value)}
+        clip = self._clip
+        statistics = clip._per_frame.compute_identity_statistics(self.window, self._shot)
+        statistics = {name: value for name, value in statistics.items() if not isnan(value)}
+
+        # Without a recognition model of the check's own, use the few embeddings that cluster faces by identity. A build
+        # that was begun without this fix continues without it.
+        if clip.embedding and self._config.identity_check.model == "none" and self._config.history.fixes >= 2:
+            start, stop = self._shot
+            similarity = clip.embedding.measure_stranger_similarity((stop - start) / len(clip.track.record))
+            if similarity is not None:
+                statistics["identity_similarity"] = similarity
+        return statistics
 
     @cached_property
     def _head(self) -> tuple[np.ndarray, np.ndarray]:

@@ -1,7 +1,10 @@
 """Check whether footage shows the same person throughout.
 
-One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. The other
-compares face embeddings, if a recognition model is configured. A *window* is a range of frames that can become a
+One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. It is
+nearly blind, so new builds turn it off. The other compares face embeddings: those of the model that is configured here,
+or else the few that a build computes to cluster faces by identity.
+
+A *window* is a range of frames that can become a
 training sample. The *rigid* landmarks are those that no expression moves. A frame's *manner* is a vector that describes
 how it shows the head: the pose, the distance from the camera and the expression.
 """
@@ -21,16 +24,16 @@ from faceloom.landmarks.record import LandmarkRecord
 class IdentityCheckConfig(Section):
     """When a face counts as that of another person."""
 
-    max_shift_cm: float = 0.42
+    max_shift_cm: float | None = 0.42
     """Largest difference in head shape between the two halves of a window or shot: mean distance of the rigid points, in cm,
-    where both halves show the head alike. For one person it is up to 0.31 (nine people, halved in four ways), and between two
-    people 0.28 or more. This catches what the checks for cuts, dissolves and leaps miss."""
+    where both halves show the head alike. It seldom tells two people apart, so a new build has no limit."""
     model: Literal["none", "sface", "arcface"] = "none"
     """A recognition network that also checks the face, twice a second. You must supply its file: see
     ``faceloom models list --json``."""
     min_similarity: float = Field(0.35, ge=-1, le=1)
     """Minimum similarity (cosine) of any face in a window to the median of its shot. SFace's authors accept two faces as one
-    person's from 0.363. For ArcFace within one video, 0.5 is usual. Neither was measured here."""
+    person's from 0.363; for ArcFace within one video, 0.5 is usual. Without ``model``, a new build compares the embeddings of
+    ``people.find`` on SFace's scale, and rejects the whole shot."""
 
 
 _DEG_PER_BLENDSHAPE_UNIT = 5.0

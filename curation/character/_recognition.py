@@ -19,6 +19,11 @@ MODEL_KEY = "identity_check.model"
 PEOPLE_KEY = "people.model"
 """The setting that selects the model for clustering faces by identity. Error messages name it."""
 
+_DLIB_STRANGER_DISTANCE = 0.6
+"""The distance between two of dlib's embeddings above which they show different people. The model was trained for it."""
+_UNIT_STRANGER_DISTANCE = 1.128
+"""The same for the other models, whose embeddings have length 1. It is OpenCV's threshold for SFace, a cosine of 0.363."""
+
 SIDE = 112
 """The width and height in px of the aligned face that SFace and ArcFace take."""
 TEMPLATE = np.array(
@@ -127,11 +132,8 @@ class Embedder:
 
     @property
     def stranger_distance(self) -> float:
-        """The distance between the embeddings of two single images above which they show different people.
-
-        dlib's model was trained for its threshold. The other models use OpenCV's threshold for SFace, a cosine of 0.363.
-        """
-        return 1.128 if isinstance(self._network, Recogniser) else 0.6
+        """The distance between the embeddings of two single images above which they show different people."""
+        return _UNIT_STRANGER_DISTANCE if isinstance(self._network, Recogniser) else _DLIB_STRANGER_DISTANCE
 
     def embed(self, picture: np.ndarray, face: Face) -> np.ndarray:
         """Return the embedding of ``face`` as float32 ``[D]``, which is NaN if the face cannot be aligned.
@@ -151,6 +153,18 @@ class Embedder:
         """
         mean = np.asarray(embeddings.mean(axis=0), np.float32)
         return mean / np.linalg.norm(mean) if isinstance(self._network, Recogniser) else mean
+
+
+def _measure_similarity(first: np.ndarray, second: np.ndarray, model: str) -> float:
+    """Return the cosine similarity of two embeddings of an :class:`Embedder`, on a scale that all models share.
+
+    dlib's embeddings are not centred, so even those of strangers have a high cosine. Their distance is therefore scaled,
+    so that dlib's threshold between two people becomes SFace's, and converted as for vectors of length 1.
+    """
+    distance = float(np.linalg.norm(first - second))
+    if model not in NETWORKS:
+        distance *= _UNIT_STRANGER_DISTANCE / _DLIB_STRANGER_DISTANCE
+    return max(-1.0, 1 - distance**2 / 2)
 
 
 def align(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
