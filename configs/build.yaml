@@ -46,6 +46,8 @@ curate:
     keep: best                   # default all; exports and training leave out proxies and re-uploads
   people:
     find: true                   # default false; faces get embeddings, which are biometric data, and are sorted into people
+  identity_check:
+    max_shift_cm: null           # default 0.42; the embeddings of people.find notice a change of person instead
   motion:
     max_yaw_deg: 60              # default 45; up to here, the landmarks stay on lips and eyes
     max_held_yaw_deg: 40         # default none; but the face must come back

@@ -109,7 +109,10 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "with flow.model=none, as for another trainer": (config.flow.model == "none", "flow."),
         "without face.encoder=siglip": (config.face.encoder != "siglip", "face.siglip_model"),
         "with census.detector=blazeface": (config.census.detector == "blazeface", "census.mtcnn_"),
-        "with identity_check.model=none": (config.identity_check.model == "none", "identity_check.min_similarity"),
+        "with identity_check.model=none": (
+            config.identity_check.model == "none" and not (config.people.find and config.history.fixes >= 2),
+            "identity_check.min_similarity",
+        ),
         "without edits.find": (not config.edits.find, ("edits.min_", "edits.recheck")),
         "without overlays.find": (config._fills_shots and not config.overlays.find, "overlays."),
         "without occlusion.hands": (not config.occlusion.hands, ("occlusion.max_hand_share", "occlusion.skim")),

@@ -349,6 +349,12 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
     Effect(("copies",), "sample", "decides whether exports and training leave out worse copies"),
     Effect(("people.photos",), "measurement", "decides who is followed", frozenset({"photo_distance"})),
+    Effect(
+        ("people.find", "people.model"),
+        "measurement",
+        "decides whether and how faces are embedded, to sort them into people and to notice a change of person",
+        frozenset({"identity_similarity"}),
+    ),
     Effect(("people",), "sample", "decides whether and how faces are sorted into people"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(

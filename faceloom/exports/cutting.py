@@ -261,9 +261,10 @@ class ClipCutter:
                 sound, rate, origins["voice"] = voice
                 _write_wav(self._output_path("voice", kept_clip), sound, rate)
             kept_clip = self._with_prompt(kept_clip, spec.sound_start_s, spec.frames, has_voice=voice is not None)
-            self._write_caption(
-                kept_clip, replace(spec, kept=kept_clip).describe(target.fps, origins) if target.together else {}
-            )
+            details = replace(spec, kept=kept_clip).describe(target.fps, origins) if target.together else {}
+            if details and "landmarks" in target.parts:
+                details |= get_sample_geometry(spec.meta).tags
+            self._write_caption(kept_clip, details)
         return Cut(kept_clip, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
     def _mend_from_set_aside(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> Cut | None:

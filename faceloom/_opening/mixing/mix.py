@@ -20,6 +20,7 @@ from faceloom._opening.dataset import Dataset, NothingFound
 from faceloom._opening.export import ExportDataset
 from faceloom._opening.mixing.copies import find_cross_dataset_copies
 from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
+from faceloom._opening.mixing.poses import warn_of_mixed_poses
 from faceloom._opening.mixing.selection import MixedSelection
 from faceloom._opening.notebook import NotebookSample, render_html_table
 from faceloom._opening.packages import explain_missing_package
@@ -163,6 +164,7 @@ class DatasetMix(Dataset):
             raise UserError(
                 "a stream has each sample once, and takes no weights; use loader(), or torch() with its sampler"
             )
+        warn_of_mixed_poses(self.datasets, fields)
         selections = self._map_datasets(lambda dataset: dataset._select_samples(fields, where, scope))
         return MixedSelection(
             {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
@@ -184,6 +186,8 @@ class DatasetMix(Dataset):
         """
         with explain_missing_package("torch()"):
             from faceloom._opening.mixing.clips import MixedClipDataset
+
+        warn_of_mixed_poses(self.datasets, fields)
 
         def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "ClipDataset":
             return dataset._open_clips(fields, where, scope, audio_rate, cache, dataset_state)

@@ -28,7 +28,7 @@ ELSEWHERE = (
 """Read outside the analysis, selection and draft of a clip."""
 OTHER_FOOTAGE = (
     *("bystanders.min_", "bystanders.max_", "census.overlap", "edits.min_burst_ratio", "occlusion.max_turn_deg"),
-    *("video.max_fps", "voice.quiet_db", "people.max_photo_distance"),
+    *("video.max_fps", "voice.quiet_db", "people.max_photo_distance", "identity_check.min_similarity"),
 )
 """Read only for a second face, an edit, audio, photos and the like."""
 READ_IN_VAIN = (
