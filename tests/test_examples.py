@@ -53,7 +53,8 @@ def test_an_example_curates_a_folder(tmp_path: Path) -> None:
 
 
 def test_no_example_goes_untested() -> None:
-    assert {path.name for path in EXAMPLES} == {"build.py", "curate.py", "own_measure.py", *PRINTS}
+    recipes = {"speech_layer.py", "mask_layer.py", "latents_layer.py"}  # tests/e2e/test_recipes.py runs these
+    assert {path.name for path in EXAMPLES} == {"build.py", "curate.py", "own_measure.py", *recipes, *PRINTS}
 
 
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.name)

@@ -19,11 +19,10 @@ under each path that it may have while a takedown is moving files.
 import json
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, partial
 from logging import getLogger
 from random import Random
-from types import MappingProxyType
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -85,10 +84,8 @@ class SelectedSamples:
         UserError: If the dataset or a layer is unfinished, or a field is missing.
     """
 
-    own_fingerprints: Mapping[str, str] = MappingProxyType({})
-    """The fingerprint of each user's layer that ``fields`` needs, by its stored name."""
     num_lacking = 0
-    """The number of samples that are not selected because one of these layers lacks them."""
+    """The number of samples that are not selected because a requested layer of the user lacks them."""
 
     def __init__(
         self,
@@ -127,8 +124,7 @@ class SelectedSamples:
             if not (layer_record := LayerRecord.load(self.root, layer, record)).complete:
                 raise unfinished(self.root, layer)
             self._files[layer] = {file.part: file for file in layer_record.shards}
-            if layer.startswith(OWN_PREFIX):
-                self.own_fingerprints = {**self.own_fingerprints, layer: layer_record.fingerprint}
+        self._required_own_layers = sorted(layer for layer in self._files if layer.startswith(OWN_PREFIX))
         self._leave_out_lacking()
 
         for layer_record in iter_own_records(self.root) if with_own_arrays else ():
@@ -142,12 +138,12 @@ class SelectedSamples:
 
         Such a layer may skip many samples, and ranks would get unequal shares if these were only passed over later.
         """
-        if not self.own_fingerprints:
+        if not self._required_own_layers:
             return
 
         def count_samples(part: int) -> int:
             num_stored = self._files[BASE_LAYER][part].samples
-            layer_sizes = [self._files[layer][part].samples for layer in self.own_fingerprints]
+            layer_sizes = [self._files[layer][part].samples for layer in self._required_own_layers]
             partial_sizes = [size for size in (self.sizes[part], *layer_sizes) if size < num_stored]
 
             # If samples are missing for several reasons, these may overlap, so only the indexes can tell.
@@ -165,7 +161,7 @@ class SelectedSamples:
                 self.root,
                 self.num_lacking,
                 num_selected,
-                " or not in ".join(sorted(self.own_fingerprints)),
+                " or not in ".join(self._required_own_layers),
             )
 
     def __len__(self) -> int:
@@ -234,7 +230,7 @@ class SelectedSamples:
         another worker.
         """
         keys = gaps.restore_keys(self._files[BASE_LAYER][part], read_indexes(gaps)[BASE_LAYER])
-        for layer in self.own_fingerprints:
+        for layer in self._required_own_layers:
             layer_keys = set(gaps.restore_keys(self._files[layer][part], read_indexes(gaps)[layer]))
             keys = tuple(key for key in keys if key in layer_keys)
 
@@ -306,7 +302,7 @@ class SelectedSamples:
         """
         entries = {layer: index.get(key, {}) for layer, index in read_indexes(gaps).items()}
         for layer in [layer for layer, members in entries.items() if not members]:
-            if not layer.startswith(OWN_PREFIX) or layer in self.own_fingerprints:
+            if not layer.startswith(OWN_PREFIX) or layer in self._required_own_layers:
                 return None
             del entries[layer]  # It is read only for the samples that it has.
         data: dict[FieldName, bytes] = {}

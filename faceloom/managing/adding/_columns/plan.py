@@ -109,7 +109,7 @@ class MeasurePlan:
 
     @property
     def has_former_audio(self) -> bool:
-        """Whether the samples' audio is decoded as in releases up to 0.7.0, to match the values that those have stored."""
+        """Whether the samples' audio is decoded as in releases up to 0.6.0, to match the values that those have stored."""
         return _EXACT_AUDIO_KEY not in (self.record.declaration or {})
 
     def pool_size(self, resources: Mapping[str, float]) -> int:

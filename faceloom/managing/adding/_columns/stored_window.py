@@ -114,7 +114,7 @@ class StoredWindow(Window):
 
     Args:
         borrows: Also return face tokens that were computed from another sample of the same person and shot.
-        former_audio: Decode the audio as releases up to 0.7.0 did, whose first 20 ms or so may be silent by mistake. Work
+        former_audio: Decode the audio as releases up to 0.6.0 did, whose first 20 ms or so may be silent by mistake. Work
             that they have begun needs this to stay consistent.
     """
 
