@@ -3,7 +3,8 @@
 #   make test          run the tests that add most, in a quarter of the time; tests/budget/deferred.txt lists the others
 #   make test-all      run both kinds; DEFERRED=run does that for test-lowest and test-newest
 #   make test-slow     run the tests that even test-all leaves out because they take long and quicker ones cover most of them;
-#                      this installs Slurm, eSpeak NG and iproute2, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
+#                      this installs Slurm, eSpeak NG and iproute2, and downloads SigLIP, wav2vec2 and SAM 2.1, and
+#                      DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
 #   make test-newest   run the tests with the newest Python and libraries, and the wheel, in .venv/newest
 #   make test-install  its quick part: install only the wheel there, and build one real video outside the checkout
@@ -126,6 +127,9 @@ test test-all: models browser nginx
 
 test-slow: models slurm espeak iproute
 	$(BIN)/faceloom models fetch siglip-so400m whisper-tiny
+	for model in facebook/wav2vec2-base-960h facebook/sam2.1-hiera-tiny; do \
+		$(BIN)/hf download $$model --include '*.json' && $(BIN)/hf download $$model model.safetensors || exit; \
+	done
 	$(BIN)/python -m pytest -m slow
 
 test-lowest:
