@@ -41,7 +41,7 @@ def _choose_new_keys(sources: Sequence[tuple[_Name, _Files]]) -> dict[tuple[_Nam
     for name, files in dict.fromkeys(sources):
         files_by_name[name].append(files)
 
-    new_keys = {}
+    new_keys: dict[tuple[_Name, _Files], str] = {}
     taken_names = set(files_by_name)
     for (dataset, key), candidates in files_by_name.items():
         if len(candidates) == 1 or len(set(paths := _find_original_paths(candidates))) == 1:

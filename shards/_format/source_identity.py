@@ -13,6 +13,7 @@ and times. Code that compares builds must therefore use :func:`identify_sources`
 """
 
 from collections.abc import Iterable
+from typing import TypeAlias
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -22,7 +23,7 @@ NAME_COLUMNS = ("dataset", "source_key")
 IDENTITY_COLUMNS = (*NAME_COLUMNS, "file_checksum")
 """The columns that identify a source across builds."""
 
-_Texts = pa.Array | pa.ChunkedArray
+_Texts: TypeAlias = pa.Array | pa.ChunkedArray
 
 
 def qualify_keys(rows: pa.Table, column: str = "source_key") -> pa.Array:

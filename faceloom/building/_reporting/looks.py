@@ -8,6 +8,7 @@ generated.
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow.compute as pc
@@ -56,7 +57,7 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
     """Yield a note if the files of some samples or photos declare that they are generated."""
     num_samples = 0
     num_photos = 0
-    example_rows = []
+    example_rows: list[dict[str, Any]] = []
     ledger = ClipTable(dataset)
     for batch in ledger.iter_batches(["outcome", "rule", *NAME_COLUMNS, GENERATED_STATISTIC]):
         if GENERATED_STATISTIC in batch.column_names:
@@ -117,7 +118,7 @@ def _count_matching_samples(
     """
     num_matches = 0
     num_samples = 0
-    example_rows = []
+    example_rows: list[dict[str, Any]] = []
     ledger = ClipTable(dataset)
     for batch in ledger.iter_batches(["outcome", *NAME_COLUMNS, column]):
         sample_rows = batch.filter(pc.equal(batch["outcome"], "kept"))
