@@ -1,7 +1,7 @@
 """Find a picture-in-picture (an *inset*): a rectangle around the main face that is not the frame's own edge.
 
 The rectangle's sides are straight edges that stay in place over the *census* frames, the sparse frames on which faces
-are detected. ``panels.py`` and ``own_picture.py`` use the same static edges.
+are detected. ``panels.py``, ``walls.py`` and ``own_picture.py`` use the same static edges.
 """
 
 import itertools
@@ -57,17 +57,23 @@ class InsetFinder:
         """The last frame, grey and downscaled."""
         self._first: np.ndarray | None = None
         """The first frame, grey and downscaled."""
+        self._colour: np.ndarray | None = None
+        """The first frame, RGB and downscaled."""
         self._across: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a vertical edge there, between one column and the next."""
         self._along: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a horizontal edge there, between one row and the next."""
+        self._wall_lines: list[list[int]] = [[], []]
+        """The columns and the rows whose edges ``walls.py`` has erased."""
 
     def add(self, frame: np.ndarray) -> None:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
         grey = shrunk(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY)), _WIDTH)
         self._scale = grey.shape[1] / frame.shape[1]
         self._grey = grey
-        self._first = grey if self._first is None else self._first
+        if self._first is None:
+            self._first = grey
+            self._colour = shrunk(frame, _WIDTH).copy()
         vertical_edges = _detect_edges(grey, 1)
         horizontal_edges = _detect_edges(grey, 0)
         self._across = vertical_edges if self._across is None else self._across + vertical_edges

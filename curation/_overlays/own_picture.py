@@ -77,7 +77,9 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
     bounds = _find_inset(columns, rows, edges._grey, search_bounds, face_bounds)
     if bounds == search_bounds and edges._first is not None:
         bounds = _clip_bounds(
-            _find_moving_inset((edges._first, edges._grey), tuple(content_bounds.tolist()), face_bounds),
+            _find_moving_inset(
+                (edges._first, edges._grey), edges._wall_lines, tuple(content_bounds.tolist()), face_bounds
+            ),
             np.array(search_bounds),
         )
     if bounds == tuple(panel_bounds):
@@ -134,14 +136,20 @@ def _trim_filler(
     return best_span
 
 
-def _find_moving_inset(end_frames: Iterable[np.ndarray], search_bounds: Bounds, face: np.ndarray) -> Bounds:
+def _find_moving_inset(
+    end_frames: Iterable[np.ndarray], wall_lines: list[list[int]], search_bounds: Bounds, face: np.ndarray
+) -> Bounds:
     """Return the area that lies inside an inset around ``face`` in both the first and the last grey frame of a shot.
 
-    If either frame has no inset, return ``search_bounds``.
+    If either frame has no inset, return ``search_bounds``. ``wall_lines`` lists the columns and the rows to ignore.
     """
     insets = []
     for grey in end_frames:
-        columns, rows = (scipy.ndimage.maximum_filter1d(_detect_edges(grey, axis), 3, axis) for axis in (1, 0))
+        columns, rows = (_detect_edges(grey, axis) for axis in (1, 0))
+        columns[:, wall_lines[0]] = 0
+        rows[wall_lines[1]] = 0
+        columns = scipy.ndimage.maximum_filter1d(columns, 3, axis=1)
+        rows = scipy.ndimage.maximum_filter1d(rows, 3, axis=0)
         insets.append(_find_inset(columns, rows.T, None, search_bounds, face))
         if insets[-1] == search_bounds:
             return search_bounds

@@ -8,7 +8,7 @@ vertical edge there, and ``_along`` those with a horizontal edge. ``_grey`` is t
 None if it has seen no frame.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import numpy as np
 
@@ -31,7 +31,13 @@ _SMEAR_PX = 2
 """The number of rows or columns of the downscaled image over which a seam is smeared."""
 
 
-def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], content: Region) -> Region:
+def find_panel(
+    edges: InsetFinder,
+    face: Box,
+    other_faces: Sequence[Box],
+    content: Region,
+    select_edges: Callable[[Region], InsetFinder] | None = None,
+) -> Region:
     """Return the part of ``content`` around ``face`` that no seam crosses.
 
     The region is cut along the clearest seam, and the part with the face is cut again, until no seam is left. All boxes
@@ -42,15 +48,12 @@ def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], conten
         face: The face whose panel is wanted.
         other_faces: The other faces. A seam is likely between them and this face.
         content: The frame without its bars.
+        select_edges: Returns the edges that may be seams within a region. It is called again after each cut. By
+            default, all edges may be.
     """
     if edges._across is None or edges._along is None or edges._grey is None:
         return content
     scale = edges._scale
-    # Build one mask for columns and one for rows. Row i of a mask says where along line i a static edge is visible.
-    lines = [
-        (edge_counts >= _MIN_EDGE_FRAME_FRACTION * edges._looks) for edge_counts in (edges._across.T, edges._along)
-    ]
-    lines = [is_visible | np.roll(is_visible, 1, axis=0) for is_visible in lines]
     face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * scale
     other_centres = np.array([box.centre for box in other_faces]).reshape(-1, 2) * scale
     source_bounds = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
@@ -58,7 +61,20 @@ def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], conten
     bounds = initial_bounds.copy()
     first_cuts = np.full((2, 2), np.nan)
 
-    while seam := _find_clearest_seam(lines, bounds, first_cuts, face_bounds, other_centres):
+    def get_region() -> Region:
+        """Return the present bounds in source px. Sides that have not moved keep their exact coordinates."""
+        (x0, x1), (y0, y1) = (
+            np.where(bounds == initial_bounds, source_bounds, np.round(bounds / scale)).astype(int).tolist()
+        )
+        return x0, y0, x1 - x0, y1 - y0
+
+    while seam := _find_clearest_seam(
+        _mask_lines(select_edges(get_region()) if select_edges else edges),
+        bounds,
+        first_cuts,
+        face_bounds,
+        other_centres,
+    ):
         axis, position = seam
 
         # Side 0 is the panel's left or top, and side 1 its right or bottom. Only the first cut on each side is
@@ -70,18 +86,24 @@ def find_panel(edges: InsetFinder, face: Box, other_faces: Sequence[Box], conten
         grey_lines = (edges._grey.T if axis == 0 else edges._grey)[:, slice(*bounds[1 - axis])]
         inner_lines = grey_lines[position - _SMEAR_PX - 1 :: -1] if side else grey_lines[position + _SMEAR_PX - 1 :]
         border_width = int(
-            np.cumprod(inner_lines[: int(_MAX_GUTTER_FRACTION * len(lines[0]))].std(axis=1) < _MAX_GUTTER_STD).sum()
+            np.cumprod(
+                inner_lines[: int(_MAX_GUTTER_FRACTION * edges._grey.shape[1])].std(axis=1) < _MAX_GUTTER_STD
+            ).sum()
         )
 
         # Never cut into the face.
         border_width = min(border_width, int(np.abs(face_bounds[axis] - position).min()) - _SMEAR_PX - 1)
         bounds[axis, side] = position - _SMEAR_PX - 1 - border_width if side else position + _SMEAR_PX + border_width
 
-    # Convert back to source px. Sides that have not moved keep their exact coordinates.
-    (x0, x1), (y0, y1) = (
-        np.where(bounds == initial_bounds, source_bounds, np.round(bounds / scale)).astype(int).tolist()
-    )
-    return x0, y0, x1 - x0, y1 - y0
+    return get_region()
+
+
+def _mask_lines(edges: InsetFinder) -> list[np.ndarray]:
+    """Return one mask for columns and one for rows. Row i of a mask says where along line i a static edge is visible."""
+    assert edges._across is not None
+    assert edges._along is not None
+    lines = [edge_counts >= _MIN_EDGE_FRAME_FRACTION * edges._looks for edge_counts in (edges._across.T, edges._along)]
+    return [is_visible | np.roll(is_visible, 1, axis=0) for is_visible in lines]
 
 
 def _find_clearest_seam(
