@@ -47,7 +47,7 @@ class _Search(NamedTuple):
     owner: object
     function: str
     table: str = OVERLAYS_TABLE.name
-    nothing: Callable[..., object] = lambda *_: []
+    nothing: Callable[..., object] = lambda *_, **__: []
 
 
 _SEARCHES = {
@@ -94,9 +94,9 @@ def _remembering() -> Iterator[None]:
     def remember(owner: object, name: str, key: Callable[..., object], keep: Callable[[Any], Any] = list) -> Any:
         compute, known = getattr(owner, name), {}
 
-        def answer(*given: Any) -> Any:
+        def answer(*given: Any, **options: Any) -> Any:
             if (found := key(*given)) not in known:
-                known[found] = keep(compute(*given))
+                known[found] = keep(compute(*given, **options))
             return known[found]
 
         return patch.object(owner, name, answer)
@@ -146,8 +146,8 @@ def _watch(search: _Search, finders: set[_Search]) -> Any:
     """A patch that adds ``search`` to ``finders`` if it finds anything."""
     find = getattr(search.owner, search.function)
 
-    def watched(*given: object) -> object:
-        found = [*found] if isinstance(found := find(*given), Iterator) else found
+    def watched(*given: object, **options: object) -> object:
+        found = [*found] if isinstance(found := find(*given, **options), Iterator) else found
         if found != search.nothing(*given):
             finders.add(search)
         return found

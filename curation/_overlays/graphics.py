@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import cv2
 import numpy as np
+import scipy
 
 from faceloom.curation._overlays.lettering import _box_to_slices
 from faceloom.curation._overlays.views import (
@@ -43,6 +44,10 @@ _MAX_BRIEF_CHANGE = 0.12
 """The largest relative change of the gradient at an edge that is static for a few frames."""
 _MAX_LASTING_CHANGE = 0.3
 """The largest relative change of the gradient at an edge that is static in all frames."""
+_MIN_LASTING_FRACTION = 0.7
+"""An edge belongs to the lasting core of a shape if it stays for this fraction of the time of its most lasting edges."""
+_MIN_LINE_FRACTION = 0.8
+"""A vertical edge crosses the whole frame if it is visible along this fraction of the frame's height."""
 _MIN_LOST_CHANGE = 0.6
 """An edge has disappeared if its gradient has changed by more than this fraction."""
 _MOVED_PX = 1.0
@@ -87,8 +92,13 @@ class _EdgeShape(NamedTuple):
     strength: float
 
 
-def find_graphics(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
-    """Yield the graphics that are found in a batch of frames. One graphic may be detected many times."""
+def find_graphics(frames: OverlaySearchFrames, *, separates_scene: bool) -> Iterator[OverlayDetection]:
+    """Yield the graphics that are found in a batch of frames. One graphic may be detected many times.
+
+    Args:
+        separates_scene: Keep things that only rest beside a graphic out of its box. Builds with a ``history.fixes``
+            below 2 do not.
+    """
     gradients = np.stack([compute_gradient(grey) for grey in frames.small])
     # The border is often a dark line.
     gradients[:, :3] = gradients[:, -3:] = gradients[..., :3] = gradients[..., -3:] = 0
@@ -98,9 +108,13 @@ def find_graphics(frames: OverlaySearchFrames) -> Iterator[OverlayDetection]:
         lasting_detections = [*whole_span.find_floating()]
         yield from (*lasting_detections, *whole_span.find_lone())
 
-    for start in range(len(gradients) - _BRIEF_SPAN_FRAMES + 1):
-        brief_span = _StaticEdges(frames, gradients, slice(start, start + _BRIEF_SPAN_FRAMES), _MAX_BRIEF_CHANGE)
-        for detection in (*brief_span.find_floating(), *brief_span.find_passing()):
+    brief_spans = [
+        _StaticEdges(frames, gradients, slice(start, start + _BRIEF_SPAN_FRAMES), _MAX_BRIEF_CHANGE)
+        for start in range(len(gradients) - _BRIEF_SPAN_FRAMES + 1)
+    ]
+    durations = np.sum([span.is_static for span in brief_spans], axis=0) if separates_scene else None
+    for brief_span in brief_spans:
+        for detection in (*brief_span.find_floating(durations), *brief_span.find_passing(durations)):
             # Prefer the lasting detection. A brief one is less exact, because a collar that rests for a second becomes
             # part of it.
             if not any(
@@ -136,26 +150,32 @@ class _StaticEdges:
         self._change = np.abs(gradients[frame_range] - self._mean_gradient).mean(axis=0) / np.maximum(
             self._strength, _MIN_EDGE_STRENGTH
         )
-        self._is_static = (self._strength >= _MIN_EDGE_STRENGTH) & (self._change < tolerance)
+        self.is_static = (self._strength >= _MIN_EDGE_STRENGTH) & (self._change < tolerance)
+        """The mask of the static edges, ``[h, w]``."""
         # Single pixels of a moving edge are static by chance, so require enough of the edges around them to be static
         # too.
         static_density, edge_density = (
             cv2.blur(mask.astype(np.float32), _JOINING_KERNEL.shape)
-            for mask in (self._is_static, self._first_strength >= _MIN_EDGE_STRENGTH)
+            for mask in (self.is_static, self._first_strength >= _MIN_EDGE_STRENGTH)
         )
-        self._is_static &= static_density >= _MIN_STATIC_FRACTION * edge_density
+        self.is_static &= static_density >= _MIN_STATIC_FRACTION * edge_density
         self._is_room = ~frames.near_people[frame_range.start]
 
-    def find_floating(self) -> Iterator[OverlayDetection]:
-        """Yield the shapes that stay in place while the background moves."""
+    def find_floating(self, durations: np.ndarray | None = None) -> Iterator[OverlayDetection]:
+        """Yield the shapes that stay in place while the background moves.
+
+        Args:
+            durations: For each pixel, the number of the batch's brief ranges in which it has a static edge. If given,
+                things that only rest beside a graphic are separated from it.
+        """
         # These are the background's offsets ``(x, y)`` from its position in the batch's first frame.
         background_shifts = self._frames.background_shift[self._frame_range]
         if np.median(np.linalg.norm(background_shifts - np.median(background_shifts, axis=0), axis=1)) < _MOVED_PX:
             return
-        for shape in self._split_into_shapes(self._is_static):
+        for shape in self._find_shapes(self.is_static, durations):
             # Moving shadows on a bare wall also look like camera motion, so check that the room's other edges really
             # move.
-            is_other_edge_static = self._is_static[
+            is_other_edge_static = self.is_static[
                 (self._first_strength >= _MIN_EDGE_STRENGTH) & self._is_room & ~shape.edges
             ]
             is_room_moving = (
@@ -169,15 +189,18 @@ class _StaticEdges:
                     else LIKELY_PROBABILITY,
                 )
 
-    def find_passing(self) -> Iterator[OverlayDetection]:
-        """Yield the shapes that are absent from the batch's first or last frame, although nobody hides them there."""
+    def find_passing(self, durations: np.ndarray | None) -> Iterator[OverlayDetection]:
+        """Yield the shapes that are absent from the batch's first or last frame, although nobody hides them there.
+
+        ``durations`` is as for :meth:`find_floating`.
+        """
         frames = self._frames
         start = self._frame_range.start
         for other_index in sorted({0, len(frames.small) - 1} - {start, self._frame_range.stop - 1}):
             # Ignore the edges of the room that a person covers in the other frame.
-            is_visible = self._is_static & ~(self._is_room & frames.near_people[other_index])
+            is_visible = self.is_static & ~(self._is_room & frames.near_people[other_index])
             is_lost = np.abs(self._gradients[other_index] - self._mean_gradient) > _MIN_LOST_CHANGE * self._strength
-            for shape in self._split_into_shapes(is_visible & is_lost):
+            for shape in self._find_shapes(is_visible & is_lost, durations):
                 if self._change[shape.edges].mean() > _MAX_DRAWN_CHANGE:
                     continue
 
@@ -210,7 +233,7 @@ class _StaticEdges:
     def find_lone(self) -> Iterator[OverlayDetection]:
         """Yield the small static shapes that are much crisper than the static edges around them."""
         for min_strength in (_MIN_EDGE_STRENGTH, _CLEAR_EDGE_STRENGTH, _CRISP_EDGE_STRENGTH):
-            edges = self._is_static & (self._strength >= min_strength)
+            edges = self.is_static & (self._strength >= min_strength)
             for shape in self._split_into_shapes(edges, min_strength):
                 box_edges, padded_edges = (
                     edges[_box_to_slices(shape.box, 1, edges.shape, margin)] for margin in (0, _AROUND_PX)
@@ -225,6 +248,43 @@ class _StaticEdges:
                 )
                 if is_alone and is_drawn and box_edges.size <= _MAX_LOGO_FRACTION * edges.size:
                     yield self._make_detection(shape, POSSIBLE_PROBABILITY)
+
+    def _find_shapes(self, edges: np.ndarray, durations: np.ndarray | None) -> Iterator[_EdgeShape]:
+        """Yield the shapes in the mask ``edges[h, w]``, separated from the scene if the edges' durations are given."""
+        for shape in self._split_into_shapes(edges):
+            yield from [shape] if durations is None else self._separate_scene(shape, durations)
+
+    def _separate_scene(self, shape: _EdgeShape, durations: np.ndarray) -> Iterator[_EdgeShape]:
+        """Split a shape into a graphic and the things of the scene that rest beside it, such as a suit above a ticker.
+
+        Such things stay for a shorter time than the graphic, and are not both crisp and exactly still. Once they are
+        shapes of their own, the graphic's crisp edges no longer make them sure.
+        """
+        longest_duration = np.sort(durations[shape.edges])[-_MIN_EDGE_PIXELS]
+        is_lasting = shape.edges & (durations >= _MIN_LASTING_FRACTION * longest_duration)
+        # The faint outer pixels of a lasting edge come and go.
+        is_brief = shape.edges & (cv2.dilate(is_lasting.view(np.uint8), np.ones((3, 3), np.uint8)) == 0)
+
+        _, labels = cv2.connectedComponents(cv2.dilate(is_brief.view(np.uint8), _JOINING_KERNEL))
+        num_pixels, total_strength, total_change = (
+            np.bincount(labels[is_brief], weights, minlength=labels.max() + 1)
+            for weights in (None, self._strength[is_brief], self._change[is_brief])
+        )
+        is_drawn = (total_strength >= _CRISP_EDGE_STRENGTH * num_pixels) & (
+            total_change <= _MAX_DRAWN_CHANGE * num_pixels
+        )
+
+        # A line from the top of the frame to its bottom, such as the edge of a black bar, is no part of a graphic either.
+        is_line = (
+            np.max([(sign * self._mean_gradient.real >= _MIN_EDGE_STRENGTH).mean(axis=0) for sign in (1, -1)], axis=0)
+            >= _MIN_LINE_FRACTION
+        )
+        is_scene = (is_brief & ~is_drawn[labels]) | (shape.edges & scipy.ndimage.binary_dilation(is_line, iterations=2))
+        if np.count_nonzero(is_scene) < _MIN_EDGE_PIXELS:
+            yield shape
+        else:
+            yield from self._split_into_shapes(shape.edges & ~is_scene)
+            yield from self._split_into_shapes(is_scene)
 
     def _split_into_shapes(self, edges: np.ndarray, min_strength: float = _MIN_EDGE_STRENGTH) -> Iterator[_EdgeShape]:
         """Group the mask ``edges[h, w]`` into shapes, and yield those that may be graphics.

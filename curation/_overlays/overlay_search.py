@@ -81,6 +81,8 @@ class OverlaySearch:
         times_s: np.ndarray,
         faces: Sequence[Sequence[Box]],
         probe: PatchProbe | None = None,
+        *,
+        separates_scene: bool = False,
     ) -> ShotOverlays:
         """Find the overlays in the sampled frames of one shot.
 
@@ -89,6 +91,8 @@ class OverlaySearch:
             times_s: The time of each of these frames.
             faces: The faces in each frame, in source px.
             probe: If given, it may refute a graphic that seems sure. It also replaces the search for new colours.
+            separates_scene: Keep things that only rest beside a graphic out of its box. This needs some seconds of
+                frames.
 
         Returns:
             The overlays in source px. Among the doubtful ones, the more likely kinds come first.
@@ -104,7 +108,9 @@ class OverlaySearch:
             batch_t1_s = bounds_s[start + len(batch.greys) + 1]
             zones = []
             text_detections = [*find_overlaid_text(batch, self.find_lines(batch), self._text_weights)]
-            graphics = _confirm_graphics(batch, text_detections, probe) if probe else find_graphics(batch)
+            graphics = [*find_graphics(batch, separates_scene=separates_scene)]
+            if probe:
+                graphics = [*_confirm_graphics(batch, graphics, text_detections, probe)]
             colours = () if probe else find_new_colours(batch)
 
             for detection in _merge_detections([*text_detections, *graphics, *colours]):
@@ -187,14 +193,16 @@ class OverlaySearch:
 
 
 def _confirm_graphics(
-    batch: OverlaySearchFrames, text_detections: Sequence[OverlayDetection], probe: PatchProbe
+    batch: OverlaySearchFrames,
+    graphics: Sequence[OverlayDetection],
+    text_detections: Sequence[OverlayDetection],
+    probe: PatchProbe,
 ) -> Iterator[OverlayDetection]:
     """Yield the graphics in a batch, except for the sure ones that ``probe`` refutes.
 
     The probe is run once for each position, and not at all where sure text was found.
     """
     is_confirmed = {detection.box: True for detection in text_detections if detection.chance >= SURE_PROBABILITY}
-    graphics = [*find_graphics(batch)]
     yield from (graphic for graphic in graphics if graphic.chance < SURE_PROBABILITY)
     for detection in _merge_detections(graphic for graphic in graphics if graphic.chance >= SURE_PROBABILITY):
         place = next((box for box in is_confirmed if box.holds(detection.box.centre)), detection.box)

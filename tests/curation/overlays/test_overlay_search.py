@@ -26,7 +26,12 @@ def search(task_file):
         *(model_path(name, "a test") for name in ("text_detection", "selfie_segmentation")), weights=WeightsConfig()
     )
     found._mask_people = lambda _: np.zeros((8, 8), np.float32)  # the room is empty
-    return lambda frames, *probe: found.find(frames, np.arange(len(frames)) / 2, [[FACE]] * len(frames), *probe)
+
+    def search(frames, *probe, separates_scene=True):
+        times_s = np.arange(len(frames)) / 2
+        return found.find(frames, times_s, [[FACE]] * len(frames), *probe, separates_scene=separates_scene)
+
+    return search
 
 
 def draw_room():
@@ -86,6 +91,45 @@ def test_a_sticker_that_comes_and_goes_late_in_a_shot_is_sure_for_that_time(sear
     for frame in frames[17:21]:
         stick(frame)
     assert find_times(search(frames).sure, STICKER) == (8, 10.5)
+
+
+def draw_beside_sticker(frame, colour):
+    """Draw a grid that touches the sticker, and is several times larger."""
+    frame[122:215, 315:410] = 90
+    frame[122:215:10, 315:410] = frame[123:215:10, 315:410] = colour
+    frame[122:215, 315:410:10] = frame[122:215, 316:410:10] = colour
+
+
+def draw_crisp_sticker(frame):
+    for radius in range(20, 0, -4):
+        cv2.circle(frame, (350, 100), radius, (255, 255, 255) if radius % 8 else (0, 0, 0), -1)
+
+
+def find_lowest_edge(found):
+    return max(overlay.box.y1 for overlay in found if overlay.box.holds(STICKER.centre) or overlay.box.y0 > 100)
+
+
+@pytest.mark.parametrize("sticker_frames", [20, 10])
+def test_a_faint_thing_that_rests_beside_a_sticker_stays_out_of_its_box(search, sticker_frames):
+    room = draw_room()
+    draw_beside_sticker(room, 160)
+    frames = film(room, 6, 20)
+    frames[4:7, 116:222, 308:417] = room[116:222, 308:417]
+    for frame in frames[:sticker_frames]:
+        draw_crisp_sticker(frame)
+    assert find_lowest_edge(search(frames, separates_scene=False).sure) > 200
+    sure = search(frames).sure
+    assert find_lowest_edge(sure) < 130
+    assert find_times(sure, STICKER) == (0, min(9.5, sticker_frames / 2))
+
+
+def test_a_crisp_graphic_that_appears_beside_a_sticker_is_sure(search):
+    frames = film(draw_room(), 6, 20)
+    for frame in frames[4:7]:
+        draw_beside_sticker(frame, 255)
+    for frame in frames:
+        draw_crisp_sticker(frame)
+    assert find_times(search(frames).sure, Box(315, 80, 410, 215)) == (1.5, 3.5)
 
 
 def test_a_sticker_that_bounces_is_doubtful_or_left_to_the_probe(search):

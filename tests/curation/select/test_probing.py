@@ -53,14 +53,15 @@ def test_the_surround_of_a_round_inset_is_found_and_a_clean_window_costs_one_loo
     assert [any(each.box.holds((1000 + x, 170)) for each in sure) for x in (40, 310, 600)] == [True, False, True]
 
 
-def test_a_sure_shape_is_dropped_if_it_is_part_of_the_scene(man, monkeypatch):
+def test_a_sure_shape_is_dropped_if_it_is_part_of_the_scene(man):
     picture = cv2.drawMarker(man[0].copy(), (500, 100), (255, 220, 0), cv2.MARKER_STAR, 50, 6)
     star, chest = (
         OverlayDetection(Box(470, 70, 530, 130), 0, 0, SURE_PROBABILITY),
         OverlayDetection(Box(280, 280, 340, 330), 0, 0, SURE_PROBABILITY),
     )
-    monkeypatch.setattr(overlay_search, "find_graphics", lambda _: [star, chest])
-    assert [*overlay_search._confirm_graphics(Mock(pictures=[picture]), [], PatchProbe(WeightsConfig()))] == [star]
+    assert [
+        *overlay_search._confirm_graphics(Mock(pictures=[picture]), [star, chest], [], PatchProbe(WeightsConfig()))
+    ] == [star]
 
 
 def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_file, tmp_path):
