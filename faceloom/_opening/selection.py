@@ -20,6 +20,7 @@ import json
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache, partial
 from logging import getLogger
 from random import Random
@@ -126,12 +127,16 @@ class SelectedSamples:
             self._files[layer] = {file.part: file for file in layer_record.shards}
         self._required_own_layers = sorted(layer for layer in self._files if layer.startswith(OWN_PREFIX))
         self._leave_out_lacking()
+        if with_own_arrays:
+            self._include_own_arrays(checksum)
 
-        for layer_record in iter_own_records(self.root) if with_own_arrays else ():
-            if layer_record.complete and layer_record.base == checksum:
-                layer = layer_record.layer
-                self._files[layer] = {file.part: file for file in layer_record.shards}
-                self._fields |= {array.name: FieldName(layer, array.field) for array in list_arrays(layer_record)}
+    def _include_own_arrays(self, checksum: str) -> None:
+        """Add the fields of the users' layers that are complete for the version of the dataset with this checksum."""
+        with suppress(OSError):  # A reader may not be allowed to list the folder of layers, and still gets the base.
+            for record in iter_own_records(self.root):
+                if record.complete and record.base == checksum:
+                    self._files[record.layer] = {file.part: file for file in record.shards}
+                    self._fields |= {array.name: FieldName(record.layer, array.field) for array in list_arrays(record)}
 
     def _leave_out_lacking(self) -> None:
         """Reduce ``sizes`` to the samples that all requested users' layers have, and warn if that leaves some out.

@@ -59,7 +59,7 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
         Videos stay bytes by default; use ``Dataset.torch()`` to get them decoded. The arrays of a user's layer become
         NumPy arrays, or tensors if they are bfloat16.
         """
-        return super().decode(*handlers, _decode_own_array, **options).map(_wrap_meta)
+        return super().decode(_decode_own_array, *handlers, **options).map(_wrap_meta)
 
 
 def _decode_own_array(key: str, data: bytes) -> Any:

@@ -45,7 +45,7 @@ def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequen
         The lines to print, and the number of failed samples in ``new_parts``.
     """
     counts = Counter[str]()
-    first_failures = []
+    first_failures: list[dict[str, object]] = []
     for part in new_parts:
         rows = _read_fragment(plan.dataset, record.layer, part)
         counts.update(rows["outcome"].to_pylist())
