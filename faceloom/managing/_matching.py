@@ -230,7 +230,8 @@ class RowMatcher:
             if match.level is not MatchLevel.VIDEO or name == best_name:
                 cell = (heading, str(values[index])) if heading else (match.heading, name)
                 reason = "differs from that of an earlier row about the same clip, in" if heading else "is also in"
-                unused_headings = [group.heading for group in match.unconfirmed] + self._unused_headings
+                unused_headings = [group.heading for group in match.unconfirmed if group.heading != match.heading]
+                unused_headings += self._unused_headings
                 advice = _advise_on_conflict(unused_headings if match.level is MatchLevel.VIDEO else [])
                 raise BadCell(self._path, entry.line, *cell, f"{reason} line {best_entry.line}; {advice}")
             video_name = self._lookup.show(match.number)
@@ -375,9 +376,7 @@ class RowMatcher:
         """The headings of the columns that might say which footage an entry means, but are not read for that."""
         if not self._columns or not self._video_matches:
             return []
-        return [
-            heading for heading in self._columns.list_unused(self._lookup.group_names) if heading not in self.headings
-        ]
+        return self._columns.list_unused(self.headings, self._lookup.index)
 
     def _describe_unused_columns(self) -> Iterator[str]:
         """Yield a note for each column that might have narrowed a match, but did not."""

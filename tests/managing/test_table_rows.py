@@ -93,6 +93,7 @@ def read_captions(root, text):
         ("january", "dataset,video,{}\nHDTF,001.mp4,a", "a--", "column 'dataset' was not used for 1 row: line 2"),
         ("january", "video,{}\n/mnt/old/001.mp4,a", "a--", "line 2 has '/mnt/old', and reaches 'videos/001.mp4'"),
         ("january", "video,{}\n/data/clips/001.mp4,a\nvideos/003.mp4,b", "ab-", ""),
+        ("january", "video,{}\n/old/jan/001.mp4,a\n/mnt/disk/003.mp4,b", "ab-", "was not used for 1 row"),
         ("hosts", "speaker,video,{}\nbob,interview.mp4,a\nbob,speech.mp4,b", "ab", "'speaker' was not used for 1 row"),
         ("actors", "actor,video,{}\nActor_02,Actor_01/002.mp4,a", "-a-", "'actor' was not used"),
         ("actors", "who,video,{}\nActor_02,002.mp4,a", "-a-", "the column 'who' was not used"),

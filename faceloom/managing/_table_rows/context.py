@@ -5,7 +5,7 @@ clips. A *heading* is the name of a column, and :func:`plain` folds its case and
 """
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, islice
 
 from faceloom.curation.manifest._lists.headings import (
@@ -26,6 +26,7 @@ from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_tex
 from faceloom.inputs.cell_values import number, unguarded
 from faceloom.inputs.tables import Row, plain
 from faceloom.managing._table_rows.entries import GroupCell, GroupKind, RowContext
+from faceloom.managing._table_rows.video_index import VideoIndex
 
 _GROUP_WORDS: dict[GroupKind, tuple[str, ...]] = {
     "dataset": ("dataset", "corpus", "collection", "sourcedataset"),
@@ -55,6 +56,7 @@ _SUBDIVISION_HEADINGS = {
 """The normalised headings that may pick out some of the footage with one name, but mean nothing to a dataset."""
 _FPS_HEADINGS = ("fps", "framerate")
 _PART_BY_LEDGER_HEADING = {"t0": "start", "t0s": "start", "t1": "end", "t1s": "end"}
+_NO_CONTEXT = RowContext()
 _NUM_INSPECTED_ROWS = 1000
 """How many rows at the start of a table are inspected to decide what its columns hold."""
 
@@ -87,6 +89,8 @@ class ContextColumns:
 
     def read(self, row: Row) -> RowContext:
         """Return what a row says in these columns. Raise :class:`BadCell` if its time span is invalid."""
+        if not self._kind_by_heading and not self._times:
+            return _NO_CONTEXT
         groups = tuple(
             GroupCell(kind, heading, unguarded(text))
             for heading, kind in self._kind_by_heading.items()
@@ -94,18 +98,21 @@ class ContextColumns:
         )
         return RowContext(groups, self._read_span(row) if self._times else None)
 
-    def list_unused(self, folders: set[str]) -> list[str]:
+    def list_unused(self, matched_headings: Collection[str], index: VideoIndex) -> list[str]:
         """Return the headings of the other columns that might say which footage a row means.
 
         Args:
-            folders: The case-folded names of the ledger's datasets, and of the folders in its source keys.
+            matched_headings: The headings of the columns whose names were matched.
         """
         return [
             heading
             for heading in self._other_headings
-            if plain(heading) in _SUBDIVISION_HEADINGS
-            or (not self._times and self._may_be_time(heading))
-            or is_mostly_true(text.casefold() in folders for text in self._preview.texts(heading))
+            if heading not in matched_headings
+            and (
+                plain(heading) in _SUBDIVISION_HEADINGS
+                or (not self._times and self._may_be_time(heading))
+                or is_mostly_true(text.casefold() in index.group_names for text in self._preview.texts(heading))
+            )
         ]
 
     def _may_be_time(self, heading: str) -> bool:
@@ -167,11 +174,12 @@ class ContextColumns:
         comma_is_decimal = row.table.comma_is_decimal
         if column.part == "end" and text in ("-1", "-1.0", "inf"):
             return math.inf
+        is_plain_number = text.replace(".", "", 1).isdecimal()  # This usual case is much quicker to parse.
         try:
-            time = parse_time_s(text, comma_is_decimal=comma_is_decimal)
+            time = float(text) if is_plain_number else parse_time_s(text, comma_is_decimal=comma_is_decimal)
         except ValueError as error:
             raise row.bad(column.heading, f"{error}; if the column is not a time in the video, rename it") from None
-        if not BARE_NUMBER_PATTERN.fullmatch(text):
+        if not is_plain_number and not BARE_NUMBER_PATTERN.fullmatch(text):
             return time
         if column.unit != "frame":
             return time / UNITS_PER_SECOND[column.unit]

@@ -16,14 +16,14 @@ folder to which its source key is relative. A *label* is the name of a group aft
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
-from typing import NamedTuple
 
 from faceloom.inputs._caption_tables import normalise_source_path
 from faceloom.inputs.tables import plain
 from faceloom.managing._table_rows.entries import GroupCell, GroupKind, UserTableRow
+from faceloom.managing._table_rows.video_index import VideoIndex, VideoPlace
 
 ABSOLUTE_PATH_PATTERN = re.compile(r"/|\w+:/")
 """Matches the start of an absolute path or a URL, after backslashes have become slashes."""
@@ -32,19 +32,6 @@ _COMMON_FOLDERS = {
     *("download", "downloads", "input", "output"),
 }
 """The labels of folders that any corpus may have, and that therefore say nothing about which one a path is from."""
-
-
-class VideoPlace(NamedTuple):
-    """Where a video lies. The videos of one folder have the same place.
-
-    Attributes:
-        key_folder: The folder of its source key, which may be empty.
-        path_folder: The folder of its path.
-    """
-
-    dataset: str
-    key_folder: str
-    path_folder: str
 
 
 @dataclass(eq=False)
@@ -66,23 +53,19 @@ class GroupFilter:
     """Narrows candidates by the groups that the entries of one table state.
 
     Args:
-        places: The places of all videos.
-        place_by_video: The place of each video that may be a candidate.
         people_by_video: The labels of the people that the ledger names for each video. Videos without any are omitted.
     """
 
     def __init__(
         self,
         entries: Sequence[UserTableRow],
-        places: Collection[VideoPlace],
-        place_by_video: Mapping[int, VideoPlace],
+        index: VideoIndex,
         people_by_video: Mapping[int, set[str]],
     ) -> None:
         self._entries = entries
-        self._places = places
-        self._place_by_video = place_by_video
+        self._index = index
         self._people_by_video = people_by_video
-        self._path_verdicts: dict[tuple[str, VideoPlace], bool | None] = {}
+        self._path_verdicts: dict[tuple[object, ...], bool | None] = {}
 
     def filter_by_cell(
         self, candidates: Candidates, cell: GroupCell, *, trusts_folders: bool
@@ -93,8 +76,11 @@ class GroupFilter:
             trusts_folders: Whether a video's folders can exclude it. Otherwise only the people in the ledger can.
         """
         labels = _list_cell_labels(cell)
-        is_absolute = bool(ABSOLUTE_PATH_PATTERN.match(normalise_source_path(cell.text)))
         is_confirmed = False
+
+        # Most names fit one video, and dividing that is a waste if it is in the group.
+        if len(candidates.videos) == 1 and self._list_video_labels(candidates.videos[0], cell.kind).issuperset(labels):
+            return candidates, bool(labels)
 
         # A cell may hold several folders. Go outwards, because the outer ones of an absolute path may be another machine's.
         for position, label in enumerate(reversed(labels)):
@@ -102,7 +88,7 @@ class GroupFilter:
             if label in by_label:
                 candidates = by_label[label]
                 is_confirmed = True
-            elif is_absolute and position:
+            elif position and ABSOLUTE_PATH_PATTERN.match(normalise_source_path(cell.text)):
                 break
             elif not trusts_folders and not (cell.kind == "person" and self._have_people(candidates)):
                 continue
@@ -117,28 +103,35 @@ class GroupFilter:
 
         The folders that are part of the video's key have been compared already, so this compares the roots.
         """
-        key = folder, self._place_by_video[video]
-        if key not in self._path_verdicts:
-            self._path_verdicts[key] = self._compare_roots(*key)
-        return self._path_verdicts[key]
-
-    def _compare_roots(self, folder: str, place: VideoPlace) -> bool | None:
-        """Compute the result of :meth:`check_path` for the videos of one place."""
+        place = self._index.get_place(video)
         if folder == place.path_folder:
             return True
-        stated_root = _list_root_labels(folder, place.key_folder)
-        own_roots = _list_own_roots(place)
+        key = _list_root_labels(folder, place.key_folder), _list_own_roots(place)
+        if key not in self._path_verdicts:
+            self._path_verdicts[key] = self._compare_roots(*key)
+
+        # The folders of a key have confirmed the path already.
+        return True if self._path_verdicts[key] is None and place.key_folder else self._path_verdicts[key]
+
+    def _compare_roots(self, stated_root: tuple[str, ...], own_roots: Sequence[tuple[str, ...]]) -> bool | None:
+        """Return whether the root in a table's path is one of a video's own, or None if that is unconfirmed."""
         num_shared = max(_count_shared_ending(stated_root, own_root) for own_root in own_roots)
         if num_shared < len(stated_root) and stated_root[-num_shared - 1 :] in self._root_endings:
             return False  # The path agrees for longer with the root of other videos.
         own_labels = {own_root[-1] for own_root in own_roots if own_root}
         if num_shared or not own_labels.isdisjoint(stated_root):
             return True
-        if not self._datasets.isdisjoint(stated_root) or not own_labels.isdisjoint(self._stated_folders):
+        if not self._datasets.isdisjoint(stated_root):
             return False
 
-        # A key with folders has confirmed the path already, and a path of only common folders makes no claim.
-        return True if place.key_folder or not stated_root else None
+        # If other rows have the video's root beside this one, as with /old/jan and /old/feb, these are two corpora. Paths
+        # without a common parent may just be two disks whose files were brought together.
+        parents = (stated_root[:length] for length in range(len(stated_root) > 1, len(stated_root)))
+        if any((*parent, label) in self._stated_folders for parent in parents for label in own_labels):
+            return False
+
+        # A path of only common folders makes no claim.
+        return None if stated_root else True
 
     def _divide(self, candidates: Candidates, cell: GroupCell) -> dict[str | None, Candidates]:
         """Return the candidates that each label in the cell's column fits, and under None those that none fits."""
@@ -169,11 +162,11 @@ class GroupFilter:
         """Return the labels of a video's people, if it has any and they are asked for, or else of its dataset and key."""
         if kind == "person" and video in self._people_by_video:
             return self._people_by_video[video]
-        return _list_place_labels(self._place_by_video[video], "person")
+        return _list_place_labels(self._index.get_place(video), "person")
 
     def _list_video_labels(self, video: int, kind: GroupKind) -> set[str]:
         """Return the labels by which a column of this kind may describe a video."""
-        place = self._place_by_video[video]
+        place = self._index.get_place(video)
         labels = _list_place_labels(place, kind)
 
         # A folder does not count if it has the name of another dataset or person in the ledger.
@@ -196,16 +189,16 @@ class GroupFilter:
         return labels_by_heading
 
     @cached_property
-    def _stated_folders(self) -> set[str]:
-        """The labels of the folders in the table's absolute paths."""
+    def _stated_folders(self) -> set[tuple[str, ...]]:
+        """The folders of the table's absolute paths, and all their parents, as labels without the common ones."""
         names = (normalise_source_path(name) for entry in self._entries for name in entry.names.values())
         folders = {name.rpartition("/")[0] for name in names if ABSOLUTE_PATH_PATTERN.match(name)}
-        return {label for folder in folders for label in _split_labels(folder)}
+        return {labels[: length + 1] for labels in map(_list_telling_labels, folders) for length in range(len(labels))}
 
     @cached_property
     def _datasets(self) -> set[str]:
         """The labels of the ledger's datasets."""
-        return {fold_label(place.dataset) for place in self._places}
+        return set(map(fold_label, self._index.datasets))
 
     @cached_property
     def _people(self) -> set[str]:
@@ -215,14 +208,21 @@ class GroupFilter:
     @cached_property
     def _known_labels(self) -> dict[GroupKind, set[str]]:
         """For each kind of group, the labels that fit any video."""
-        near_labels = _collect_labels(folder for place in self._places for folder in (place.dataset, place.key_folder))
-        all_labels = near_labels | self._datasets | _collect_labels(place.path_folder for place in self._places)
+        near_labels = _collect_labels(
+            folder for place in self._index.places for folder in (place.dataset, place.key_folder)
+        )
+        all_labels = near_labels | self._datasets | _collect_labels(place.path_folder for place in self._index.places)
         return {"dataset": all_labels, "folder": all_labels, "person": near_labels | self._people}
 
     @cached_property
     def _root_endings(self) -> set[tuple[str, ...]]:
         """Every ending of the roots of all videos, as labels."""
-        roots = {root for place in self._places for root in _list_own_roots(place)}
+        folders = {
+            folder
+            for place in self._index.places
+            for folder in (place.dataset, _strip_key_folders(place.path_folder, place.key_folder))
+        }
+        roots = set(map(_list_telling_labels, folders))
         return {root[start:] for root in roots for start in range(len(root))}
 
 
@@ -257,8 +257,12 @@ def _list_place_labels(place: VideoPlace, kind: GroupKind) -> set[str]:
 
 def _list_root_labels(folder: str, key_folder: str) -> tuple[str, ...]:
     """Return the labels of a folder's path, without common ones, and without as many at its end as a key's folder has."""
-    num_key_folders = key_folder.count("/") + bool(key_folder)
-    return _list_telling_labels("/".join(folder.split("/")[: -num_key_folders or None]))
+    return _list_telling_labels(_strip_key_folders(folder, key_folder))
+
+
+def _strip_key_folders(folder: str, key_folder: str) -> str:
+    """Return a folder's path without as many folders at its end as the folder of a key has."""
+    return folder.rsplit("/", key_folder.count("/") + 1)[0] if key_folder else folder
 
 
 @lru_cache(1 << 16)

@@ -23,9 +23,9 @@ from numpy.typing import NDArray
 from faceloom.inputs._caption_tables import crosses_splits, normalise_source_path
 from faceloom.inputs.tables import plain
 from faceloom.managing._table_rows.entries import GroupCell, UnmatchedRow, UserTableRow
-from faceloom.managing._table_rows.groups import ABSOLUTE_PATH_PATTERN, Candidates, GroupFilter, VideoPlace, fold_label
+from faceloom.managing._table_rows.groups import ABSOLUTE_PATH_PATTERN, Candidates, GroupFilter, fold_label
+from faceloom.managing._table_rows.video_index import NUMBER_PATTERN, VideoIndex, loosen_name
 from faceloom.shards._format.source_identity import qualify_keys
-from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 
 _CLIP_ID_PATTERN = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
 """Matches a clip id. The id may be part of a file's path, or be quoted to keep a spreadsheet from changing it."""
@@ -37,8 +37,6 @@ _FOREIGN_PATH_PATTERN = re.compile(r"/|\w+:/|videos/")
 """Matches the start of a name whose leading folders may be those of another machine, and so may be dropped. Other names
 keep their folders: ``test/a.mp4`` does not mean ``a.mp4``.
 """
-_NUMBER_PATTERN = re.compile(r"(0*)([0-9]+)(?:\.0)?")
-"""Matches a name that is a whole number, also as pandas writes a float. The groups are its leading zeros and the rest."""
 
 
 class MatchLevel(IntEnum):
@@ -78,25 +76,6 @@ class _VideoMatches(NamedTuple):
     looseness: int = 0
     unconfirmed: tuple[GroupCell, ...] = ()
     excluded: tuple[int, GroupCell] | None = None
-
-
-class _VideoIndex(NamedTuple):
-    """Lookup tables for the videos whose file name occurs in an entry. Names are normalised by :func:`_loosen_name`.
-
-    Attributes:
-        names: For each of these videos: its source key, the key prefixed with its dataset, and its path.
-        by_key: The videos with each source key.
-        by_end: The videos whose path or ``dataset/key`` ends with the given path segments.
-        by_number: The videos whose file name is a number, by that number without leading zeros.
-        places: The places of all videos of the ledger.
-    """
-
-    names: dict[int, tuple[str, str, str]]
-    place_by_video: dict[int, VideoPlace]
-    by_key: dict[str, list[int]]
-    by_end: dict[str, list[int]]
-    by_number: dict[str, list[int]]
-    places: list[VideoPlace]
 
 
 def parse_clip_id(text: str) -> str | None:
@@ -141,6 +120,7 @@ class LedgerLookup:
         # Cache the searches, because a name such as 001.mp4 may match a large part of a corpus.
         self._find_candidates_cached = cache(self._find_candidates)
         self._prefer_full_paths_cached = cache(self._prefer_full_paths)
+        self._is_key = cache(self._has_key)
 
     def read(self, column: str) -> pa.Array:
         """Return a ledger column as strings, or nulls if the version that wrote the ledger did not have it."""
@@ -157,7 +137,8 @@ class LedgerLookup:
     def people(self) -> NDArray[np.object_]:
         """For each ledger row, the label of the person that the user's list of clips has named, or an empty string."""
         names = pc.coalesce(self.read("person_id"), self.read("may_show")).fill_null("").dictionary_encode()
-        return np.array([*map(fold_label, names.dictionary.to_pylist())], object)[np.asarray(names.indices)]
+        labels = np.array([*map(fold_label, names.dictionary.to_pylist())], np.object_)
+        return np.asarray(labels[np.asarray(names.indices)], np.object_)
 
     @cached_property
     def people_by_video(self) -> dict[int, set[str]]:
@@ -168,20 +149,10 @@ class LedgerLookup:
             people_by_video[video].add(person)
         return dict(people_by_video)
 
-    @cached_property
-    def key_folders(self) -> set[str]:
-        """The case-folded names of all folders in the source keys."""
-        return {name for place in self._index.places for name in place.key_folder.casefold().split("/") if name}
-
-    @property
-    def group_names(self) -> set[str]:
-        """The case-folded names of the ledger's datasets, and of all folders in its source keys."""
-        return self.key_folders | {place.dataset.casefold() for place in self._index.places}
-
     def show(self, video: int, *, with_dataset: bool = False) -> str:
         """Return the quoted key of an indexed video for a message. It includes the dataset if the key alone is ambiguous."""
-        key, qualified_key, _ = self._index.names[video]
-        return repr(qualified_key if with_dataset or len(self._index.by_key[_loosen_name(key)]) > 1 else key)
+        key, qualified_key, _ = self.index.names[video]
+        return repr(qualified_key if with_dataset or len(self.index.by_key[loosen_name(key)]) > 1 else key)
 
     def find(self, entry: UserTableRow) -> EntryMatch | UnmatchedRow:
         """Return what the most specific name of an entry refers to, or the reason why it cannot be matched.
@@ -248,20 +219,20 @@ class LedgerLookup:
         if matches.excluded:
             video_name = self.show(matches.excluded[0], with_dataset=True)
             return f"is in another folder than {video_name}; if it means that, write it so"
-        if name.rstrip("/").rpartition("/")[2].casefold() in self.key_folders:
+        if name.rstrip("/").rpartition("/")[2].casefold() in self.index.key_folders:
             return "is a folder; list its videos instead"
-        file_name = _loosen_name(name.rpartition("/")[2])
-        if len(namesakes := self._index.by_end.get(file_name, [])) == 1:
+        file_name = loosen_name(name.rpartition("/")[2])
+        if len(namesakes := self.index.by_end.get(file_name, [])) == 1:
             return f"is in another folder than {self.show(namesakes[0])}; if it means that, write it so"
-        number_match = _NUMBER_PATTERN.fullmatch(file_name)
-        if not namesakes and number_match and (near_videos := self._index.by_number.get(number_match[2])):
+        number_match = NUMBER_PATTERN.fullmatch(file_name)
+        if not namesakes and number_match and (near_videos := self.index.by_number.get(number_match[2])):
             return f"has other leading zeros than {self.show(near_videos[0])}; if it means that, write it so"
         return ""
 
-    def _is_key(self, name: str) -> bool:
+    def _has_key(self, name: str) -> bool:
         """Return whether ``name``, after normalisation, is exactly the source key of a video."""
         name = normalise_source_path(name)
-        return any(self._index.names[video][0] == name for video in self._index.by_key.get(_loosen_name(name), ()))
+        return any(self.index.names[video][0] == name for video in self.index.by_key.get(loosen_name(name), ()))
 
     def _find_videos(self, name: str, heading: str, groups: Sequence[GroupCell], *, is_key: bool) -> _VideoMatches:
         """Return the videos that a normalised name may mean, given the groups that its entry states.
@@ -285,7 +256,8 @@ class LedgerLookup:
                 candidates = remaining
                 unconfirmed += [cell] * (not is_confirmed)
             else:
-                videos, is_exact = self._prefer_full_paths_cached(name, candidates)
+                prefer = self._prefer_full_paths_cached if len(candidates.videos) > 1 else self._prefer_full_paths
+                videos, is_exact = prefer(name, candidates)
                 return _VideoMatches(videos, 0 if is_exact else looseness, tuple(unconfirmed))
         return _VideoMatches(excluded=excluded)
 
@@ -304,7 +276,7 @@ class LedgerLookup:
             is_located = is_absolute or ("/" in name and self._is_key(name))
             trusts_folders = cell.kind == "dataset" or not is_located
             if cell.kind == "person" and trusts_folders:
-                trusts_folders = self._names_repeat or _loosen_name(name).isdigit()
+                trusts_folders = self._names_repeat or loosen_name(name).isdigit()
             candidates, is_confirmed = self._groups.filter_by_cell(candidates, cell, trusts_folders=trusts_folders)
             yield cell, candidates, is_confirmed
         if is_absolute:
@@ -316,7 +288,7 @@ class LedgerLookup:
 
     def _prefer_full_paths(self, name: str, candidates: Candidates) -> tuple[list[int], bool]:
         """Return the candidates whose full path is the name, or else all, and whether it is a full path or a key."""
-        names = self._index.names
+        names = self.index.names
         paths = name, f"{self._table_folder}/{name}"
         path_matches = [video for video in candidates.videos if names[video][2] in paths]
         return path_matches or candidates.videos, bool(path_matches) or name in names[candidates.videos[0]]
@@ -331,14 +303,18 @@ class LedgerLookup:
         The name is first resolved against the table's folder, and then compared with the ends of keys and paths. Both
         are tried with the name as it is spelt, before letter case and video extensions are ignored.
         """
-        index = self._index
+        index = self.index
 
         # Keys are relative to an unknown folder, so try each tail of ``TABLE_FOLDER/name`` as a key, longest first. The
         # shortest tail is the whole name, unless the name's leading folders may be those of another machine.
-        segments = f"{self._table_folder}/{name}".split("/")
-        starts = range(len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2)
-        tails = [name] if is_key else ["/".join(segments[start:]) for start in starts]
-        key_matches = [videos for tail in tails if (videos := index.by_key.get(_loosen_name(tail)))]
+        tails = [name]
+        if not is_key:
+            segments = f"{self._table_folder}/{name}".split("/")
+            stop = len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2
+            tails = [
+                "/".join(segments[start:]) for start in range(max(0, len(segments) - index.max_key_segments), stop)
+            ]
+        key_matches = [videos for tail in tails if (videos := index.by_key.get(loosen_name(tail)))]
 
         def drop_other_splits(videos: Sequence[int]) -> list[int]:
             # The folders of a corpus's splits, such as train and test, may each have a ``0.mp4``. So skip the videos
@@ -347,7 +323,7 @@ class LedgerLookup:
 
         def iter_video_lists() -> Iterator[list[int]]:
             yield from key_matches
-            yield drop_other_splits(index.by_end.get(_loosen_name(name), ()))
+            yield drop_other_splits(index.by_end.get(loosen_name(name), ()))
 
         def matches_spelling(video: int) -> bool:
             forms = (form for video_name in index.names[video] for form in (video_name, video_name.rpartition(".")[0]))
@@ -359,7 +335,7 @@ class LedgerLookup:
                     yield Candidates(videos), looseness
 
         # Spreadsheets and pandas read 00001 as the number 1. They leave a name with an extension or a folder alone.
-        number_match = _NUMBER_PATTERN.fullmatch(name)
+        number_match = NUMBER_PATTERN.fullmatch(name)
         if (
             number_match
             and not number_match[1]
@@ -371,62 +347,21 @@ class LedgerLookup:
     def _groups(self) -> GroupFilter:
         """The filter for the groups that the entries state."""
         has_people = any(cell.kind == "person" for entry in self._entries for cell in entry.context.groups)
-        index = self._index
-        return GroupFilter(
-            self._entries, index.places, index.place_by_video, self.people_by_video if has_people else {}
-        )
+        return GroupFilter(self._entries, self.index, self.people_by_video if has_people else {})
 
     @cached_property
     def _names_repeat(self) -> bool:
         """Whether any name in the table fits several videos, or occurs with different groups."""
         groups_by_name = {tuple(entry.names.values()): entry.context.groups for entry in self._entries}
-        return any(len(videos) > 1 for videos in self._index.by_end.values()) or any(
+        return any(len(videos) > 1 for videos in self.index.by_end.values()) or any(
             groups_by_name[tuple(entry.names.values())] != entry.context.groups for entry in self._entries
         )
 
     @cached_property
-    def _index(self) -> _VideoIndex:
-        """The index of the videos. To stay small, it has only those ends of keys and paths that occur in an entry."""
-        names = {_loosen_name(normalise_source_path(name)) for entry in self._entries for name in entry.names.values()}
-        names |= {name.rstrip("/").rpartition("/")[2] for name in names}
-        numbers = {number_match[2] for name in names if (number_match := _NUMBER_PATTERN.fullmatch(name))}
-        index = _VideoIndex({}, {}, {}, {}, {}, [])
-        places = set[tuple[str, str, str]]()
-        videos = np.unique(self.video)
-        columns = self.read("dataset").fill_null(""), self.read("source_key"), self.read("path").fill_null("")
-        for video, dataset, raw_key, raw_path in zip(
-            videos.tolist(), *(column.take(videos).to_pylist() for column in columns), strict=True
-        ):
-            key = normalise_source_path(raw_key)
-            path = normalise_source_path(raw_path)
-            key_folder, _, key_file = key.rpartition("/")
-            path_folder, _, path_file = path.rpartition("/")
-            places.add(place := (dataset, key_folder, path_folder))
-            stem = _loosen_name(key_file)
-            number = (stem.lstrip("0") or "0") if numbers and stem.isdigit() else None
-            if (
-                stem not in names
-                and number not in numbers
-                and (path_file == key_file or _loosen_name(path_file) not in names)
-            ):
-                continue
-
-            qualified_key = normalise_source_path(f"{dataset}/{raw_key}")
-            index.names[video] = key, qualified_key, path
-            index.place_by_video[video] = VideoPlace(*place)
-            index.by_key.setdefault(_loosen_name(key), []).append(video)
-            if number is not None:
-                index.by_number.setdefault(number, []).append(video)
-            segment_lists = (_loosen_name(full_name).split("/") for full_name in (qualified_key, path))
-            for suffix in names.intersection(
-                "/".join(segments[start:]) for segments in segment_lists for start in range(len(segments))
-            ):
-                index.by_end.setdefault(suffix, []).append(video)
-        index.places.extend(map(VideoPlace._make, places))
-        return index
-
-
-def _loosen_name(name: str) -> str:
-    """Return ``name`` case-folded, and without its extension if that is a video's."""
-    stem, dot, extension = (name := name.casefold()).rpartition(".")
-    return stem if dot + extension in VIDEO_SUFFIXES else name
+    def index(self) -> VideoIndex:
+        """The index of the videos that the entries may name."""
+        videos = np.flatnonzero(self.video == np.arange(len(self.video)))
+        sources = pa.table(
+            {name: self.read(name).take(videos).fill_null("") for name in ("dataset", "source_key", "path")}
+        )
+        return VideoIndex(videos, sources, (name for entry in self._entries for name in entry.names.values()))
