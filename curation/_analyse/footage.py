@@ -74,6 +74,7 @@ from faceloom.curation._overlays.overlays import (
 )
 from faceloom.curation._overlays.own_picture import find_camera_region
 from faceloom.curation._overlays.panels import find_panel
+from faceloom.curation._overlays.walls import find_panel_before_wall
 from faceloom.curation._overlays.watermarks import WatermarkFinder
 from faceloom.curation._quality.mishaps import choose_looks, find_conversion_errors
 from faceloom.curation._shots.rechecks import EditVerifier
@@ -251,13 +252,23 @@ class SegmentReader:
             """
 
             def find() -> tuple[Region, float]:
-                panel = content if others is None else find_panel(get_inset_finder(), face, others, content)
+                edges = get_inset_finder()
+                if others is None:
+                    panel = content
+                elif walls_key:
+                    panel, edges = find_panel_before_wall(edges, face, others, content)
+                else:
+                    panel = find_panel(edges, face, others, content)
                 if camera_region_key:
-                    panel = find_camera_region(get_inset_finder(), face, panel, content)
-                return panel, get_inset_finder().support(face, panel)
+                    panel = find_camera_region(edges, face, panel, content)
+                return panel, edges.support(face, panel)
 
             camera_region_key = ["own picture", 2] if others is not None and config.overlays.find else []
-            return self.store.get(PANELS_TABLE, [frames_key, face, others, content, *camera_region_key], find)
+            # Earlier builds take the lines of a striped wall for seams.
+            walls_key = ["no walls"] if others is not None and config.history.fixes >= 2 else []
+            return self._get_fixed_result(
+                PANELS_TABLE, [frames_key, face, others, content, *camera_region_key], walls_key, find
+            )
 
         frames_key = hash_inputs([times_s, self._size])
 
@@ -466,6 +477,7 @@ class SegmentReader:
             model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
         # The 3 is the revision of the thorough search.
         thorough_key = ["thorough", 3, *model_keys] if self._config.overlays.thorough else []
+        scene_key = ["no scene"] if thorough_key and self._separates_scene_from_graphics else []
         wants_watermarks = bool(thorough_key) and self._config.overlays.watermarks
 
         # The legacy watermark search mistakes some eyes and glasses for lettering. The current one has the key "no
@@ -508,7 +520,7 @@ class SegmentReader:
             self._reuse_empty_watermarks(inputs, watermark_inputs)
 
         with self._clock.step("overlays"):
-            overlays = self.store.get(OVERLAYS_TABLE, [*inputs, *thorough_key, *(panel or ())], find)
+            overlays = self._get_fixed_result(OVERLAYS_TABLE, [*inputs, *thorough_key, *(panel or ())], scene_key, find)
             watermarks = (
                 self.store.get(WATERMARKS_TABLE, watermark_inputs, find_watermarks).sure if wants_watermarks else []
             )
@@ -516,6 +528,24 @@ class SegmentReader:
             [overlay for overlay in emblems if is_inside(overlay.box, panel)] for emblems in self._emblems
         )
         return ShotOverlays(overlays.sure + watermarks + sure_emblems, overlays.doubtful + doubtful_emblems)
+
+    def _get_fixed_result(
+        self, table: AnalysisTable[T], inputs: Sequence[object], fix_key: Sequence[str], compute: Callable[[], T]
+    ) -> T:
+        """Return a result whose key a fix has extended.
+
+        Without footage, as in ``what-if``, the result from before the fix serves instead, because most shots have the
+        same one.
+        """
+        try:
+            return self.store.get(table, [*inputs, *fix_key], compute)
+        except NotAnalysed:
+            return self.store.get(table, [*inputs], compute)
+
+    @property
+    def _separates_scene_from_graphics(self) -> bool:
+        """Whether a graphic's box leaves out the things that rest beside it. In earlier builds, it takes them in."""
+        return self._config.history.fixes >= 2
 
     def _reuse_empty_watermarks(self, legacy_inputs: object, inputs: object) -> None:
         """Record a shot's legacy watermark result under the current key, if an earlier build stored it and it is empty.
@@ -581,7 +611,13 @@ class SegmentReader:
         shot_changes = panel_changes.between(times_s[0], times_s[-1])
         if search:
             probe = self._tools._probe if _needs_overlay_probe(self._config) else None
-            searched_overlays = search.find(read_frames(), search_times_s, faces_in_region, probe)
+            searched_overlays = search.find(
+                read_frames(),
+                search_times_s,
+                faces_in_region,
+                probe,
+                separates_scene=self._separates_scene_from_graphics,
+            )
             pop_ups = find_pop_ups(search_times_s, shot_changes, faces_in_cells)
         else:
             assert self._tools._lettering is not None

@@ -209,8 +209,8 @@ def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(to
 
     store = AnalysisStore(clip.clip_id, "source", fresh.to_tables() | earlier.to_tables())
     assert ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path)).chosen
-    # The lane's embedding is always computed again, because it depends on the head geometry.
-    assert store.computed == was_found + 1
+    # Other fixes always renew the lane's embedding, its panel and the shot's overlays.
+    assert store.computed == was_found + 3
     assert store.to_tables()["watermarks"] == fresh.to_tables()["watermarks"]
 
 
