@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
+from faceloom.shards._format.own_arrays import OWN_PREFIX
 from faceloom.shards.dataset import SHARD_FOLDER, index_path, tar_path
 from faceloom.shards.layers import LAYERS_FOLDER, layer_ledger_path
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, LATENTS_LAYER, LAYER_NAME
@@ -36,10 +37,13 @@ def list_stored_layers(root: Path, shard_names: Iterable[str] | None = None) -> 
     shard_names = file_names(root / SHARD_FOLDER) if shard_names is None else shard_names
     shard_layers = {layer for layer, _ in filter(None, map(parse_shard_name, shard_names))}
     layers = {name.removesuffix(".json") for name in file_names(root / LAYERS_FOLDER)}
-    layers.update(
-        layer for layer in shard_layers if layer in ADDED_LAYERS or layer.partition("-")[0] in (LATENTS_LAYER, "own")
-    )
+    layers.update(filter(_is_known_layer_name, shard_layers))
     return sorted(filter(LAYER_NAME.fullmatch, layers - {BASE_LAYER}))
+
+
+def _is_known_layer_name(name: str) -> bool:
+    """Return whether ``faceloom add`` or ``faceloom encode`` can make a layer of this name."""
+    return name in (*ADDED_LAYERS, LATENTS_LAYER) or name.startswith((f"{LATENTS_LAYER}-", OWN_PREFIX))
 
 
 def remove_layer_parts(root: Path, layer: str, parts: Collection[int]) -> None:
