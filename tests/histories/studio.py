@@ -33,11 +33,14 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.run import ExportRunner
+from faceloom.managing.adding._arrays.run import OwnLayerRunner
+from faceloom.managing.adding._arrays.worker import _OwnLayerWork
 from faceloom.managing.adding._columns.run import MeasureRunner, _Measurer
 from faceloom.managing.adding._columns.stored_window import iter_stored_samples
 from faceloom.managing.adding._search import embedding
 from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions, write_decisions
 from faceloom.shards._decisions.places import get_face_span, read_sample_spans
+from faceloom.shards._deriving import layer_run
 from faceloom.shards._side_tables.captions import with_labels
 from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage._whole_files import files_below, make_folder, write_atomic
@@ -57,7 +60,11 @@ SETTINGS = {
     "character.min_face_px": 40,
     "motion.max_roll_deg": 40,
 }
-_CONNECTING = "building._setup building._exporting building._decisions.cutting curation._repair.run"
+EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
+_CONNECTING = (
+    "building._setup building._exporting building._decisions.cutting curation._repair.run "
+    "building._adding managing.adding._arrays.command"
+)
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 
@@ -123,6 +130,18 @@ def takes_in(file):
     return {recognise(file.read_bytes())} if file.suffix in (".mp4", ".jpg", ".png") else set()
 
 
+def list_sample_ids(folder, takes):
+    """Return the ids that the samples of ``takes`` have in any tar below ``folder``."""
+    tars = (file for file in files_below(folder) if file.suffix == ".tar")
+    return {key for tar in tars for key, take in _read_tar(tar).items() if take in takes}
+
+
+def search_shards(folder, ids):
+    """Return the files in any ``shards/`` or ``layers/`` below ``folder`` whose bytes contain one of ``ids``."""
+    files = (file for file in files_below(folder) if {"shards", "layers"} & {*file.parts[len(folder.parts) :]})
+    return [file for file in files for data in [file.read_bytes()] if any(key.encode() in data for key in ids)]
+
+
 def copy_over(folder, copy):
     """As ``cp -r folder/. copy``, which deletes nothing."""
     for file in files_below(folder):
@@ -166,6 +185,8 @@ def work_here(patch):
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
     patch.setattr(curating.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: _curate(runner)))
     patch.setattr(ExportRunner, "_engine", lambda runner, _: SimpleNamespace(run=lambda: _export(runner)))
+    patch.setattr(OwnLayerRunner, "_engine", lambda runner: SimpleNamespace(run=lambda: _add_layer(runner)))
+    patch.setattr(layer_run, "refuse_unchecked_node", lambda: None)
     measure_here(patch)
     axes = np.eye(len(TAKES))
     tower = SimpleNamespace(encode_image=lambda frame: _read_patch(frame[::5, ::5]), pool_tokens=axes.__getitem__)
@@ -183,9 +204,19 @@ def measure_here(patch):
 
 def _measure(runner):
     plan = runner._plan
-    worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20)
+    worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20, plan.has_former_audio)
     for part, samples in iter_stored_samples(plan.dataset, plan.base, plan.left):
         runner.write(part, [worker.measure(each)[0] for each in samples], [])
+
+
+def _add_layer(runner):
+    plan = runner._plan
+    worker = _OwnLayerWork(str(plan.dataset), plan.declared, StorageConfig(), 2**20)
+    for part, samples in iter_stored_samples(plan.dataset, plan.base, sorted({*plan.parts} - plan.done)):
+        results = [worker.add(sample) for sample in samples]
+        outcomes = [outcome for outcome, _ in results]
+        payloads = [fields for _, fields in results if fields]
+        layer_run._write_part(str(plan.dataset), plan.record.layer, part, outcomes, payloads, plan.record.run)
 
 
 def _curate(runner):
@@ -316,8 +347,7 @@ class Studio:
         return faceloom.build(self.given, out or self.out, settings=settings, **options)
 
     def export_to(self, out, *more):
-        options = ("--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain")
-        code, told = self.run("export-clips", *options, *more, "--out", out)
+        code, told = self.run("export-clips", *EXPORT_OPTIONS, *more, "--out", out)
         assert code == 0, told
 
     def run(self, command, *arguments, dataset=None):

@@ -1,5 +1,8 @@
 """Random histories of a build. A plain model says what training and the export should hold after each command.
 
+``test_layers.py``, ``test_tables.py`` and ``test_runs.py`` mix further rules with these. ``test_namesakes.py`` has a
+model of its own.
+
 ``FACELOOM_HISTORIES=100`` runs so many, and ``FACELOOM_SEED`` chooses others.
 Add ``--timeout 0``, and ``-m slow`` for S3.
 """
@@ -10,6 +13,7 @@ import re
 import shutil
 import tempfile
 from collections import Counter
+from concurrent.futures import wait
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from itertools import count
@@ -39,8 +43,10 @@ from tests.histories.studio import (
     copy_over,
     find_embedded,
     find_vectors,
+    list_sample_ids,
     read_texts,
     recognise,
+    search_shards,
     takes_below,
     takes_in,
     unpack,
@@ -131,6 +137,10 @@ class Reader:
     def read(self, loader):
         return [recognise(bytes(video)) for video in next(loader)["video.mp4"]]
 
+    def finish_reading_ahead(self):
+        """Wait for the loader's threads, which would replace any sample that they find damaged."""
+        wait(row for batch in self.loader._pending for row in batch.rows)
+
     def check(self, erased):
         with self.open(self.loader.state()) as resumed:
             assert self.read(resumed) == (takes := self.read(self.loader))
@@ -141,7 +151,9 @@ class Reader:
 class History(RuleBasedStateMachine):
     """Hypothesis draws only the seed. Its own choices would repeat a few kinds of step in each history."""
 
-    target, left_out, examples = "musubi", (), 3
+    target, left_out, examples = "musubi", (), 2
+    must_reach = ()
+    """What the default histories must count at least once, so that a new rule or seed cannot make them miss it."""
 
     def __init__(self, tally, s3):
         super().__init__()
@@ -151,6 +163,7 @@ class History(RuleBasedStateMachine):
         self.edits, self.backup, self.told, self.reader = "", None, [], None
         self.studio.target, self.table, self.is_erasing = self.target, "talks.csv", False
         self.mirrors, self.retired, self.removed, self.unknown = [], [], Counter(), {}
+        self.turns = Counter()  # Unlike the tally, this starts afresh when Hypothesis repeats a failed history.
 
     def teardown(self):
         note("\n".join(self.told))
@@ -221,12 +234,20 @@ class History(RuleBasedStateMachine):
         subject = self.random.choice(sorted(among, key=str))
         self.told.append(f"{change.__name__} {subject}")
         self.tally[change.__name__] += 1
+        self.turns[change.__name__] += 1
         self.tally[f"{change.__name__} without footage"] += not all(each.exists for each in videos)
         self.table = getattr(subject, "table", self.table)
         change(subject)
 
     def adapt_subjects(self, subjects):
         return subjects | {getattr(self, name): None for name in self.left_out}
+
+    def favour(self, subjects, favourites):
+        """Return the subjects for the next step. Two in three steps take one of the ``favourites`` that have run least."""
+        turns = {change: self.turns[change.__name__] for change in favourites if subjects[change]}
+        if not turns or self.random.random() < 1 / 3:
+            return subjects
+        return {change: subjects[change] for change, turn in turns.items() if turn == min(turns.values())}
 
     def add(self, _=None):
         self.shoot()
@@ -428,6 +449,7 @@ class History(RuleBasedStateMachine):
         before = {
             folder: takes_below(folder, (".tar", ".mp4"), but="unknown") & others for folder in self.list_folders()
         }
+        removed_ids = {folder: list_sample_ids(folder, self.model.erased) for folder in before}
         self.is_erasing = True
         if self.random.random() < 0.3 or self.mirrors:
             self.carry_out(lambda: self.succeed("takedown", *request))
@@ -444,6 +466,7 @@ class History(RuleBasedStateMachine):
             assert takes - self.unknown.get(folder, set()) <= takes_below(folder) <= {*TAKES} - self.model.erased
             assert self.model.sought is None or not find_vectors(folder) & self.model.erased
             assert not re.search(rf"(?<![\w~])({names})\.mp4", read_texts(folder)), folder
+            assert search_shards(folder, removed_ids[folder]) == []
 
     def bring_back(self, takes):
         self.studio.put(f"back{len(self.told)}", *takes)
@@ -460,6 +483,8 @@ class History(RuleBasedStateMachine):
         file = self.random.choice(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]).format(part)
         data = bytearray((path := self.studio.dataset / file).read_bytes())
         data[len(data) // 2] ^= 1
+        if self.reader:
+            self.reader.finish_reading_ahead()
         path.unlink() if self.random.random() < 0.5 else path.write_bytes(bytes(data))
         self.told.append(file)
         assert "--repair" in self.studio.run("verify")[1]
@@ -681,3 +706,5 @@ def run_histories(history, monkeypatch, s3=None):
     )
     run_state_machine_as_test(seed(os.environ.get("FACELOOM_SEED", "0"))(lambda: history(tally, s3)), settings=chosen)
     print(dict(tally))  # noqa: T201 - shown with -s
+    if not os.environ.keys() & {"FACELOOM_HISTORIES", "FACELOOM_SEED"}:
+        assert [name for name in history.must_reach if not tally[name]] == []
