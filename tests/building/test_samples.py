@@ -129,10 +129,9 @@ def test_a_sample_decodes_to_the_inputs_of_a_model(made_sample, sample):
 
 
 def test_the_callers_torch_settings_change_no_byte_and_hold_between_samples(tmp_path):
-    def multiply(face):
-        return (torch.tensor(face[:, :, 0].tolist()) / 3 @ torch.ones(512, 1152))[:1].float().expand(
-            729, -1
-        ).numpy() / 512
+    def multiply(_face):
+        """Return tokens that both autocast and a default dtype of bfloat16 would round."""
+        return (torch.full((729, 1), 1.003) @ torch.ones(1, 1152)).float().numpy()
 
     video = write_man(tmp_path, 28)
     options = {"settings": SMALL | {"flow.model": "none"}, "encoder": multiply}
