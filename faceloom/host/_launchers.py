@@ -28,6 +28,10 @@ class RankLauncher:
     sbatch: Sequence[str] = ()
     """Under Slurm, the options of ``sbatch`` and the batch file, if they are known."""
 
+    def describe_where_to_run(self) -> str:
+        """Return a clause such as ``, on each of its 4 nodes`` if the command must run on several, or else ``""``."""
+        return f", on each of its {self.nodes} nodes" if self.kind == "torchrun" and self.nodes > 1 else ""
+
 
 def detect_launcher(ranks: int) -> RankLauncher:
     """Infer the launcher of this process from the environment, for a run of ``ranks`` ranks that Faceloom did not start
@@ -84,11 +88,6 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
         "faceloom.training",
     ]
     return " ".join(["torchrun", *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
-
-
-def describe_where_to_run(launcher: RankLauncher) -> str:
-    """Return a clause such as ``, on each of its 4 nodes`` if the command must run on several, or else ``""``."""
-    return f", on each of its {launcher.nodes} nodes" if launcher.kind == "torchrun" and launcher.nodes > 1 else ""
 
 
 def advise_ranks_per_node(num_ranks: int) -> str:
