@@ -65,6 +65,14 @@ def test_nothing_stays_of_her(built, name, option):
         assert [take for take, _ in built.trained()] == [0, 4, 5]
 
 
+def test_a_layer_without_a_record_loses_the_part_of_an_emptied_block(built):
+    for name in ("layers", "shards"):
+        (built.dataset / LOST_FILES[name]).unlink()
+    assert built.run("verify", "--forget", "shards")[0] == 0
+    files = *built.dataset.glob("shards/*.latents.*"), *built.dataset.glob("layers/latents/*")
+    assert [file.name[:10] for file in files] == ["part-00001"] * 3
+
+
 @pytest.mark.parametrize("refusal", ["lost captions", "other options", "invalid option", "lost decisions"])
 def test_a_refused_export_loses_her_or_says_that_it_could_not(built, tmp_path, refusal):
     built.export_to(clips := tmp_path / "clips")

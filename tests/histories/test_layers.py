@@ -48,6 +48,7 @@ class LayerHistory(History):
     must_reach = (
         "add_layer",
         "forget_layer",
+        "damage_layer",
         "refused layer",
         "takedown from a layer with a record",
         "takedown from a layer without a record",
@@ -73,6 +74,7 @@ class LayerHistory(History):
             self.add_layer,
             self.forget_layer,
             self.lose_record,
+            self.damage_layer,
             self.take_down,
             self.take_down_person,
         )
@@ -115,6 +117,7 @@ class LayerHistory(History):
         recorded = sorted(self.model.layers - self.model.orphans)
         is_second = (self.turns["take_down"] + self.turns["take_down_person"]) % 2 == 0
         unreadable = recorded[:1] if is_second else []
+        whole_layers = [name for name in recorded if name not in unreadable and self.check_layer(name)]
         for name in unreadable:
             (self.studio.dataset / f"layers/own-{name}.json").write_text("{")
         if read_stored_takes(self.studio.dataset) & takes:
@@ -124,6 +127,7 @@ class LayerHistory(History):
         super().erase(videos, *request)
 
         assert not any(read_stored_takes(folder) & self.model.erased for folder in self.list_folders())
+        assert all(map(self.check_layer, whole_layers))
         for name in unreadable:
             self.forget_damage(name)
 
