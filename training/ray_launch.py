@@ -19,6 +19,7 @@ from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._launchers import RankLauncher
 from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime._nodes.roster import watch_nodes
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import file_system, is_remote
@@ -90,6 +91,7 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
     resources = connect(address)
     num_gpus = int(resources.get("GPU", 0))
     try:
+        watch_nodes()  # A node that has just died may be why the cluster is too small.
         num_ranks = count_ranks(job.config, workers, resources)
 
         # Tell the ranks how they were started, which they cannot detect. They store it for the command that resumes the

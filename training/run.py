@@ -314,7 +314,8 @@ class _TrainingRun:
         """Return the end of a message that tells the user how to continue an interrupted run."""
         if self._job.rehearsal:
             return "rehearse again"
-        return f"continue with: {suggest_resume(self._job.out, launcher=self._launcher)}"
+        command = suggest_resume(self._job.out, launcher=self._launcher)
+        return f"continue with{self._launcher.describe_where_to_run()}: {command}"
 
     def _describe_drawings(self) -> list[str | None]:
         """Return notes on how the run's landmark drawings differ from what an adapter's base or SkyReels-A1's code
@@ -449,7 +450,8 @@ class _TrainingRun:
             elif self._job.rehearsal:
                 remedy = f"add --set {override} to the rehearsal and to the run"
             else:
-                remedy = f"resume with less: {suggest_resume(self._job.out, override, launcher=self._launcher)}"
+                command = suggest_resume(self._job.out, override, launcher=self._launcher)
+                remedy = f"resume with less{self._launcher.describe_where_to_run()}: {command}"
             raise UserError(f"{problem}; {remedy}") from error
 
     def _iter_timed_batches(

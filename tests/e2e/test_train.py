@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -248,6 +249,7 @@ def test_a_run_that_lost_its_node_to_the_cloud_waits_for_another_and_goes_on(
             assert GcsClient(address=cluster.address).drain_node(spot.node_id, reason, "taken away", deadline_ms)[0]
             cluster.remove_node(spot, allow_graceful=False)
             wait_for(lambda: run.done() or "they need 1 CPU, but the cluster has 0" in caplog.text, TIMEOUT_S)
+            wait_for(lambda: f"the node {socket.gethostname()} was stopped: taken away" in caplog.text)
             add_node(cluster, 1)
             assert run.result(TIMEOUT_S)
     finally:

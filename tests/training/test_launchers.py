@@ -9,7 +9,7 @@ import pytest
 from torch.distributed.run import config_from_args, parse_args
 
 from faceloom.cli.interrupting import format_resume_command
-from faceloom.host._launchers import RankLauncher, detect_launcher, list_usable_ranks
+from faceloom.host._launchers import RankLauncher, advise_ranks_per_node, detect_launcher, list_usable_ranks
 from faceloom.training._steering.status import suggest_resume
 
 
@@ -84,7 +84,28 @@ def test_slurm_gets_its_resources_and_batch_file_again(folder, run, enter_job, s
     label, _, hint = run("status", folder)[1].splitlines()[-1].partition(": ")
     file = str(batch_file) if is_named else "train.sbatch"
     assert shlex.split(hint) == [*SBATCH, "--time=1-12:00:00", file, "--out", str(folder), "--resume"]
-    assert label.startswith("to resume")
+    assert label == "to resume"
+
+
+@pytest.mark.parametrize(
+    ("nodes", "start"), [(4, "sbatch --nodes=4 --ntasks-per-node=2 train.sbatch "), (1, "torchrun ")]
+)
+def test_a_released_record_of_torchrun_on_one_node_means_slurm_if_the_ranks_had_several(folder, nodes, start):
+    launcher = {"kind": "torchrun", "ranks": 8, "address": None, "nodes": 1}
+    (folder / "run.json").write_text(json.dumps({"config": {"stages": []}, "deciding": {}, "launcher": launcher}))
+    (folder / "heartbeats").mkdir()
+    for rank in range(8):
+        (folder / f"heartbeats/rank-{rank:05}.json").write_text(json.dumps({"host": f"gpu-{rank % nodes}"}))
+    assert suggest_resume(folder).startswith(start)
+
+
+@pytest.mark.parametrize(
+    ("variables", "option"),
+    [(SLURM_RANK, "sbatch --ntasks-per-node 4"), (TORCHRUN_RANK, "torchrun --nproc-per-node 4")],
+)
+def test_fewer_ranks_per_node_are_asked_of_the_launcher_in_use(enter_job, variables, option):
+    enter_job(variables)
+    assert advise_ranks_per_node(4) == option
 
 
 def test_torchrun_in_a_slurm_job_does_not_name_a_node_of_that_job(folder, enter_job):

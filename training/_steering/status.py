@@ -1,7 +1,7 @@
 """Report how far a training run has come, and suggest the next command. This does not import torch.
 
 A run's *record* is its ``run.json``, a *stage* is a phase of training, and the *launcher* is how the ranks were
-started, such as by torchrun or Ray.
+started, such as by torchrun, Ray or Slurm.
 """
 
 import json
@@ -97,30 +97,42 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     launcher = status[LAUNCHER_KEY]
     if not launcher["recorded"]:
         yield "note: this run did not record its launcher, so the command below is a guess; start it as you did before"
-    nodes_text = f", on each of its {launcher['nodes']} nodes" if launcher["nodes"] > 1 else ""
+    nodes_text = RankLauncher(launcher["kind"], nodes=launcher["nodes"]).describe_where_to_run()
     yield f"{'if it stops' if status['state'] == 'running' else 'to resume'}{nodes_text}: {status['next']}"
 
 
 def find_launcher(run: Path, record: Mapping[str, Any]) -> RankLauncher:
     """Return how a run was last started. If its record does not say, as in earlier versions, guess from the ranks' files."""
     with suppress(KeyError, TypeError):
-        return RankLauncher(**record[LAUNCHER_KEY])
-    heartbeat_names = sorted(
-        name for name in file_names(run / HEARTBEATS) if name.startswith("rank-") and name.endswith(".json")
-    )
+        launcher = RankLauncher(**record[LAUNCHER_KEY])
+        # Versions that knew no `sbatch` recorded a Slurm job as torchrun on one node, however many nodes it had.
+        is_doubtful = launcher.kind == "torchrun" and launcher.nodes == 1 and "sbatch" not in record[LAUNCHER_KEY]
+        if is_doubtful and (num_nodes := len(set(_read_rank_hosts(run)) - {None})) > 1:
+            return RankLauncher("slurm", launcher.ranks, None, num_nodes)
+        return launcher
 
     # The default is a single process. Otherwise a launcher is its kind, its number of ranks, the address of the Ray
     # cluster or of torchrun's rendezvous host, and torchrun's number of nodes.
-    if len(heartbeat_names) < 2:
+    rank_hosts = _read_rank_hosts(run)
+    if len(rank_hosts) < 2:
         return RankLauncher()
-    hosts = []
-    for name in heartbeat_names:
-        with suppress(OSError, ValueError, KeyError):  # a starting run replaces them
-            hosts.append(json.loads(read_bytes(run / HEARTBEATS / name))["host"])
+    hosts = [host for host in rank_hosts if host]
     num_nodes = len(set(hosts)) or 1
     if "ray" in file_names(run):  # Ray Train's own folder
-        return RankLauncher("ray", len(heartbeat_names), "auto" if num_nodes > 1 else None)
-    return RankLauncher("torchrun", len(heartbeat_names), hosts[0] if num_nodes > 1 else None, num_nodes)
+        return RankLauncher("ray", len(rank_hosts), "auto" if num_nodes > 1 else None)
+    return RankLauncher("torchrun", len(rank_hosts), hosts[0] if num_nodes > 1 else None, num_nodes)
+
+
+def _read_rank_hosts(run: Path) -> list[str | None]:
+    """Return the host of each rank that has a heartbeat file, in the order of ranks. An unreadable file gives None."""
+    hosts = []
+    for name in sorted(file_names(run / HEARTBEATS)):
+        if name.startswith("rank-") and name.endswith(".json"):
+            try:
+                hosts.append(json.loads(read_bytes(run / HEARTBEATS / name))["host"])
+            except (OSError, ValueError, KeyError):  # A starting run replaces the files.
+                hosts.append(None)
+    return hosts
 
 
 def suggest_resume(run: Path, *settings: str, launcher: RankLauncher | None = None) -> str:

@@ -27,6 +27,7 @@ from torch.distributed.tensor import DTensor
 from torch.nn.parallel import DistributedDataParallel
 
 from faceloom.errors import UserError
+from faceloom.host._launchers import advise_ranks_per_node
 from faceloom.host.device import torch_device
 from faceloom.training._dividing import check_replicas
 from faceloom.training.config import ParallelConfig
@@ -199,7 +200,7 @@ def _select_device(local_rank: int) -> torch.device:
     if local_rank >= torch.cuda.device_count():
         raise UserError(
             f"{socket.gethostname()} has {torch.cuda.device_count()} GPUs, so there is none for its local rank {local_rank}; "
-            f"start one rank per GPU: torchrun --nproc-per-node {torch.cuda.device_count()}"
+            f"start one rank per GPU: {advise_ranks_per_node(torch.cuda.device_count())}"
         )
     torch.cuda.set_device(local_rank)
     return torch.device("cuda", local_rank)
