@@ -14,7 +14,7 @@ from faceloom.errors import UserError
 from faceloom.training import checkpoint, run
 from faceloom.training.checkpoint import Checkpoints, latest_checkpoint
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks import parallel
+from faceloom.training.ranks import _greeting, parallel
 from faceloom.training.ranks.heartbeat import Heartbeat
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
@@ -101,7 +101,7 @@ def test_another_version_is_named(root):
 
 def meet_a_release():
     if os.environ["RANK"] == "0":
-        parallel._VERSION_CHECK_SUFFIX = ""
+        _greeting._VERSION_CHECK_SUFFIX = ""
     parallel.start(ParallelConfig())
 
 

@@ -9,7 +9,6 @@ one copy of the model.
 
 import os
 import socket
-import time
 import warnings
 from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager, nullcontext
@@ -20,7 +19,7 @@ from typing import Literal
 import torch
 import torch.distributed as dist
 from torch import Tensor, nn
-from torch._C._distributed_c10d import HashStore, PrefixStore, Store, TCPStore
+from torch._C._distributed_c10d import HashStore, Store, TCPStore
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import FSDPModule, MixedPrecisionPolicy, fully_shard
 from torch.distributed.tensor import DTensor
@@ -33,16 +32,13 @@ from faceloom.training._dividing import check_replicas
 from faceloom.training.config import ParallelConfig
 from faceloom.training.ranks._activations.norms import exempt_norms_from_autocast
 from faceloom.training.ranks._activations.selective import KeptActivations, apply_activation_checkpointing
+from faceloom.training.ranks._greeting import choose_gloo_interface, meet_ranks
 from faceloom.training.ranks.state import parameter_name
 
 Strategy = Literal["ddp", "fsdp"]
 
 # This is only a last resort. The heartbeat watchdog names a hanging rank long before.
 _COLLECTIVE_TIMEOUT = timedelta(hours=2)
-_VERSION_CHECK_SUFFIX = " checks"
-"""Follows the host name in the greeting that each rank posts at the start. A rank that omits it has an older Faceloom,
-which does not take part in the comparison of versions, and would make the others hang there.
-"""
 
 
 @dataclass(frozen=True)
@@ -66,7 +62,7 @@ def start(config: ParallelConfig) -> World:
     """Connect to the other ranks, and check that they can communicate. This is a collective call, undone by
     :func:`finish`.
 
-    The ranks come from the environment of ``torchrun``, or from an existing process group such as Ray Train's. Without
+    The ranks come from the environment variables of ``torchrun``, or from an existing process group. Without
     either, this process is the only rank. GPU tensors are exchanged through NCCL, and CPU tensors through gloo.
 
     Raises:
@@ -97,7 +93,7 @@ def start(config: ParallelConfig) -> World:
 
 
 def finish() -> None:
-    """Disconnect from the other ranks. No communication may be pending."""
+    """Disconnect from the other ranks. No communication may be pending, because NCCL waits until all ranks call this."""
     if dist.is_initialized():
         dist.destroy_process_group()
 
@@ -235,21 +231,18 @@ def _init_process_group(device: torch.device, timeout_s: float) -> None:
             "and check MASTER_ADDR and MASTER_PORT"
         ) from error
 
-    # Prefix the keys with the restart count, because workers that torchrun restarts find the store of their
-    # predecessors.
-    store = PrefixStore(f"faceloom/{os.environ.get('TORCHELASTIC_RESTART_COUNT', 0)}", store)
     try:
-        greetings = _exchange_greetings(store, rank, num_ranks, timeout_s)
-        dist.init_process_group(backend, store=store, rank=rank, world_size=num_ranks, timeout=timeout)
+        meeting = meet_ranks(store, rank, num_ranks, host, timeout_s)
+        choose_gloo_interface(meeting.master_address)
+        dist.init_process_group(backend, store=meeting.store, rank=rank, world_size=num_ranks, timeout=timeout)
     except RuntimeError as error:
         raise UserError(_describe_connection_error(rank, num_ranks, timeout_s, error)) from error
 
-    # Check the greetings only now. If rank 0 failed earlier, the store might end with it before the others had read
-    # them.
-    for other_rank, greeting in enumerate(greetings):
-        if not greeting.endswith(_VERSION_CHECK_SUFFIX):
-            finish()
-            raise UserError(f"{greeting} (rank {other_rank}) has an older Faceloom; install one version on all nodes")
+    # Refuse older versions only now. If rank 0 failed earlier, the store might end with it before the others had read
+    # the greetings.
+    for other_rank, other_host in meeting.outdated_hosts.items():
+        finish()
+        raise UserError(f"{other_host} (rank {other_rank}) has an older Faceloom; install one version on all nodes")
 
 
 def _extend_group_timeout(group: dist.ProcessGroup | None) -> None:
@@ -257,28 +250,6 @@ def _extend_group_timeout(group: dist.ProcessGroup | None) -> None:
     # Older releases of torch have only the private function, and newer ones may drop it.
     set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout
     set_timeout(_COLLECTIVE_TIMEOUT, group)
-
-
-def _exchange_greetings(store: Store, rank: int, num_ranks: int, timeout_s: float) -> list[str]:
-    """Post this rank's greeting to the store, wait for those of all ranks, and return them in rank order.
-
-    Raises:
-        UserError: If ranks are still missing after the timeout. The message names the first 20.
-    """
-    store.set(f"here/{rank}", socket.gethostname() + _VERSION_CHECK_SUFFIX)
-    keys = [f"here/{other_rank}" for other_rank in range(num_ranks)]
-    deadline = time.monotonic() + timeout_s
-    while not store.check(keys):
-        if time.monotonic() > deadline:
-            missing_ranks = [str(other_rank) for other_rank, key in enumerate(keys) if not store.check([key])]
-            missing_list = ", ".join(missing_ranks[:20]) + (" …" if len(missing_ranks) > 20 else "")
-            raise UserError(
-                f"{len(missing_ranks)} of {num_ranks} ranks did not start within {timeout_s:g} s: {missing_list}; "
-                "see their own output, and "
-                "start every node with the same --nnodes and --nproc-per-node (parallel.init_timeout_s sets the wait)"
-            )
-        time.sleep(0.1)
-    return [greeting.decode() for greeting in store.multi_get(keys)]
 
 
 def _describe_server_error(host: str, port: int, error: Exception) -> str:
