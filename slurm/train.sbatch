@@ -41,19 +41,22 @@ exit $code'
 
 # When one rank has ended, the others get two minutes.
 # What the tasks print counts for more than srun's own code, in which any killed process hides the codes of all others.
-status=0 succeeded=0 told=
+status=0 succeeded=0 told= refused=
 srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=120 bash -c "$task" task "$@" |
     while IFS= read -r line || [[ $line ]]; do
         printf '%s\n' "$line"
         [[ $line =~ task\ [0-9]+\ of\ ([0-9]+)\ ended\ with\ exit\ code\ ([0-9]+)$ ]] || continue
         case ${BASH_REMATCH[2]} in
             0) if ((++succeeded == BASH_REMATCH[1])); then told=0; fi ;;
+            2) refused=2 ;;
             75 | 143) told=${BASH_REMATCH[2]} ;;
         esac
     done || status=$?
-status=${told:-$status}
+status=${refused:-${told:-$status}}
 
-# 143: stopped by a signal. 75: a rank hung. "Incomplete" leaves a cancelled job alone.
+# 143: stopped by a signal. 75: a rank hung, was lost or had an unexpected error, and the attempt before did not end in
+# the same way at the same step. 2 outranks both, because bad input or a lack of GPU memory would recur.
+# "Incomplete" leaves a cancelled job alone.
 if (((status == 143 || status == 75) && ${SLURM_RESTART_COUNT:-0} < 20)); then
     scontrol requeue Incomplete "$SLURM_JOB_ID"
 fi

@@ -24,7 +24,7 @@ from faceloom.runtime.progress import duration
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import MetricsConfig
-from faceloom.training.metrics_display import Display
+from faceloom.training.metrics_display import Display, _make_console
 from faceloom.training.run_folder import METRICS
 
 _GIB = 2**30
@@ -89,6 +89,7 @@ class Metrics:
             ``metrics.jsonl``, as is a last line that a crash cut short. TensorBoard hides its events of later steps.
             W&B keeps them, and ignores new values until the run has passed them.
         run_config: What W&B shows as the run's configuration.
+        _display: Shows progress and messages, instead of a display on the console.
 
     Raises:
         UserError: On every rank, if W&B is requested but not installed.
@@ -105,6 +106,7 @@ class Metrics:
         resumed_at: int = 0,
         run_config: Mapping[str, Any] | None = None,
         console: Console | None = None,
+        _display: Display | None = None,
     ) -> None:
         out = location(out)
         if config.wandb and importlib.util.find_spec("wandb") is None:
@@ -131,7 +133,7 @@ class Metrics:
             return
 
         # The other ranks open no file. The methods recognise them by `self._file` being None.
-        self._display = Display(console or Console(highlight=False, markup=False, emoji=False))
+        self._display = _display or Display(console or _make_console())
         path = out / METRICS
         num_dropped = _drop_later_lines(path, resumed_at)
         if num_dropped:
@@ -294,7 +296,7 @@ class Metrics:
         except OSError as error:
             if not self._has_reported_write_error:
                 self._has_reported_write_error = True
-                self._display.line(f"the run's metrics cannot be written: {error}; training continues")
+                self._display.line(f"warning: the run's metrics cannot be written: {error}; training continues")
 
 
 def _describe_value(name: str, values: Mapping[str, float]) -> str:

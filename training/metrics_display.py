@@ -1,8 +1,10 @@
 """Show the progress of a training run: as a live bar on a terminal, and otherwise as occasional plain lines.
 
-A *stage* is a phase of training with its own number of steps.
+A *stage* is a phase of training with its own number of steps. What is shown is also logged, for the run's log.
 """
 
+import logging
+import math
 import time
 from contextlib import suppress
 
@@ -17,6 +19,12 @@ from rich.progress import (
     TimeRemainingColumn,
 )
 
+from faceloom.runtime.logs import _JSON_ONLY, NOTE
+
+_logger = logging.getLogger(__name__)
+
+_LEVEL_BY_LABEL = {"note": NOTE, "warning": logging.WARNING}
+_LOG_EVERY_S = 60.0
 _PLAIN_EVERY_S = 10.0
 _PLAIN_LINE_COLUMNS = 100
 _BAR_COLUMNS = 10
@@ -31,6 +39,7 @@ class Display:
         self._stage = ""
         self._steps = 0
         self._shown_at = -_PLAIN_EVERY_S
+        self._logged_at = -math.inf
         self._bar: Progress | None = None
         self._task: TaskID | None = None
 
@@ -60,6 +69,11 @@ class Display:
             done: The number of the stage's steps that are done.
             details: Comma-separated figures. Those at the end are dropped if the line is too long.
         """
+        text = f"{self._stage}: {done} of {self._steps} steps; {details}".removesuffix("; ")
+        if done == self._steps or time.monotonic() - self._logged_at >= _LOG_EVERY_S:
+            self._logged_at = time.monotonic()
+            _logger.info("%s", text, extra=_JSON_ONLY)
+
         if self._bar is not None and self._task is not None:
             used_columns = _BAR_COLUMNS + len(f"{self._stage}  {self._steps}/{self._steps} 00:00:00 00:00:00 ")
             self._bar.update(
@@ -69,14 +83,17 @@ class Display:
             )
         elif done == self._steps or time.monotonic() - self._shown_at >= _PLAIN_EVERY_S:
             self._shown_at = time.monotonic()
-            self.line(
-                _drop_details_to_fit(
-                    f"{self._stage}: {done} of {self._steps} steps; {details}".removesuffix("; "), _PLAIN_LINE_COLUMNS
-                )
-            )
+            self._print(_drop_details_to_fit(text, _PLAIN_LINE_COLUMNS))
 
     def line(self, text: str) -> None:
-        """Print a line, above the bar if there is one."""
+        """Print a line, above the bar if there is one. A leading ``note:`` or ``warning:`` sets its level in the log."""
+        label, _, message = text.partition(": ")
+        level = _LEVEL_BY_LABEL.get(label, logging.INFO)
+        _logger.log(level, "%s", message if label in _LEVEL_BY_LABEL else text, extra=_JSON_ONLY)
+        self._print(text)
+
+    def _print(self, text: str) -> None:
+        """Print a line without logging it."""
         try:
             self._console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=True)
         except OSError:  # This happens if the output goes to a file on a full disk.
@@ -89,6 +106,11 @@ class Display:
         if self._bar is not None:
             self._bar.stop()
             self._bar = self._task = None
+
+
+def _make_console() -> Console:
+    """Create the console for standard output, which prints text as it is."""
+    return Console(highlight=False, markup=False, emoji=False)
 
 
 def _drop_details_to_fit(text: str, columns: int) -> str:

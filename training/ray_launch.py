@@ -6,6 +6,8 @@ the cluster has room for all ranks, and restarts them from the last checkpoint i
 
 import logging
 import os
+import socket
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal
@@ -13,8 +15,8 @@ from typing import Any, Literal
 import ray
 from pyarrow.fs import FSSpecHandler, PyFileSystem
 from ray.train import FailureConfig, RunConfig, ScalingConfig, TrainingFailedError, WorkerGroupError
-from ray.train.torch import TorchConfig, TorchTrainer
-from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
+from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError, WorkerHealthCheckFailedError
+from ray.train.v2.api.data_parallel_trainer import DataParallelTrainer
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._launchers import RankLauncher
@@ -22,18 +24,21 @@ from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime._nodes.roster import watch_nodes
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
+from faceloom.storage import _board
 from faceloom.storage.location import file_system, is_remote
 from faceloom.training._dividing import check_rank_count
 from faceloom.training._hosts.gpus import count_ranks
 from faceloom.training._hosts.nodes import select_nodes
 from faceloom.training._hosts.ranks import list_required_records, provisional_folder
-from faceloom.training._hosts.relay import post_warnings, show_worker_warnings
+from faceloom.training._hosts.relay import post_log_records, show_output_of_ranks
+from faceloom.training._hosts.rendezvous import PlainBackendConfig, enter_rank_environment, read_network_variables
 from faceloom.training._steering.course import count_done_steps, find_start_checkpoint
 from faceloom.training._steering.split import resolve_run_split
 from faceloom.training._steering.state import RunStateWriter
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
 from faceloom.training.job import Job
+from faceloom.training.ranks._failure import RankFailure, find_failure
 from faceloom.training.room import wait_for_room
 from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS, refuse_second_start
@@ -44,6 +49,8 @@ RESTARTS = 3
 """How many times in a row a run that lost a rank is restarted from its last checkpoint. A new checkpoint resets the
 count.
 """
+_HOST_NAME = "training/host/{}"
+"""The name of the shared value in which a rank leaves its host name, for the message in case it dies."""
 
 
 def launch(job: Job, address: str | None, workers: int | None) -> bool:
@@ -51,7 +58,11 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
 
     Only nodes that see the job's folders get ranks. The ranks start together, as soon as there is room for all. A run
     that loses a rank (through a lost node, a crash, or a lack of host memory) resumes from its last checkpoint, at most
-    :data:`RESTARTS` times without a new checkpoint. Bad input and running out of GPU memory are not retried.
+    :data:`RESTARTS` times without a new checkpoint. Bad input and running out of GPU memory are not retried, nor is
+    an error that recurs at the same step.
+
+    The ranks' output appears in this process. Its ``NCCL_*`` and ``GLOO_*`` variables apply to them, unless their node
+    sets its own.
 
     A signal to this process ends the run at once, without another checkpoint.
 
@@ -67,7 +78,7 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
     Raises:
         UserError: If :func:`faceloom.training.run.train` raises it, if the cluster is too small, or if it has no room
             for ``parallel.wait_s`` seconds.
-        CheckFailed: If :func:`faceloom.training.run.train` raises it, or if the restarts are used up.
+        CheckFailed: If :func:`faceloom.training.run.train` raises it, or if restarting does not help.
     """
     if not job.resume:
         # Check this here, because a restarted rank resumes, and so would not refuse the folder of an earlier run.
@@ -82,12 +93,7 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
 
 def _launch(job: Job, address: str | None, workers: int | None) -> None:
     """Connect to the cluster, check that it can run the job, train to the end, and disconnect."""
-    # Rank 0 makes the same split into training and validation data, but what it prints stays on its node. `drawn` is
-    # set only if the split is new, and not restored for a resumed run.
-    if (split := resolve_run_split(job)) and split.drawn:
-        for line in split.drawn.notes:
-            logger.log(NOTE, line.removeprefix("note: "))
-
+    resolve_run_split(job)  # Rank 0 does this again. Its errors should not have to wait for the cluster.
     resources = connect(address)
     num_gpus = int(resources.get("GPU", 0))
     try:
@@ -99,17 +105,15 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
         job = replace(job, _launcher=RankLauncher("ray", num_ranks, address or os.environ.get("RAY_ADDRESS") or None))
         # Check this now, because the ranks may wait an hour for room before they can check it themselves.
         check_rank_count(job.config, num_ranks, count_done_steps(job))
-        if not num_gpus:  # Warn here, because the ranks' own warning is printed on their nodes.
+        if not num_gpus:
             warn_if_large_for_cpu(job.config, cores=num_ranks)
 
         # A node may get ranks only if it can read the datasets and any checkpoint to start from, and can write to the
         # run's folder. That folder is created provisionally for this check, and removed again if it stays empty.
-        # Meanwhile, the warnings that rank 0 posts are shown here.
         input_requirements = list_required_records([*job.data, job.held_out], find_start_checkpoint(job))
         with (
             provisional_folder(job.out),
             requirement_scope(NodeRequirement.from_path("output", job.out), *input_requirements.values()),
-            show_worker_warnings(),
         ):
             _run_to_the_end(job, num_ranks, "GPU" if num_gpus else "CPU")
     finally:
@@ -120,6 +124,7 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
     """Start the ranks, and restart them after a failure, until they have finished or have failed too often."""
     num_failures = 0
     saved_step = _saved_step(job)
+    previous_failure = None
     while True:
         # After a failure, too few nodes are no error, because a lost node may be replaced.
         min_ranks = 0 if num_failures else num_ranks
@@ -132,7 +137,8 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
             continue
 
         try:
-            _build_trainer(job, num_ranks, device, node_selector).fit()
+            with show_output_of_ranks():
+                _build_trainer(job, num_ranks, device, node_selector).fit()
             return
         except TrainingFailedError as error:
             # `wait_for_room` reserves nothing, so the ranks may still find no room. That does not count as a failure.
@@ -144,12 +150,17 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
             previous_step = saved_step
             saved_step = _saved_step(job)
             num_failures = 1 if saved_step != previous_step else num_failures + 1
-            _raise_if_final(error, is_last_attempt=num_failures > RESTARTS)
+            cause, failure = _find_cause(error)
+            if failure and (failure.step, failure.message) == previous_failure:
+                raise CheckFailed(f"the run failed twice in the same way at the same step: {cause}") from None
+            if num_failures > RESTARTS:
+                raise CheckFailed(f"the run failed {RESTARTS + 1} times without a new checkpoint: {cause}") from None
+            previous_failure = failure and (failure.step, failure.message)
             logger.warning(
                 "the run lost a rank and resumes from its last checkpoint (restart %d of %d): %s",
                 num_failures,
                 RESTARTS,
-                error,
+                cause,
             )
             job = replace(job, resume=True)
 
@@ -160,16 +171,35 @@ def _saved_step(job: Job) -> int | None:
     return checkpoint.step if checkpoint else None
 
 
-class _RayTrainer(TorchTrainer):  # type: ignore[misc]
-    """A ``TorchTrainer`` that installs no handler for Ctrl-C."""
+class _RayTrainer(DataParallelTrainer):  # type: ignore[misc]
+    """A trainer that installs no handler for Ctrl-C, and leaves no resources reserved."""
+
+    _controller: Any = None
+
+    def fit(self) -> Any:
+        """Run the workers to their end, and then end Ray Train's controller.
+
+        If a worker dies while they start, the controller keeps the others and their resources for as long as it lives.
+        """
+        try:
+            return super().fit()
+        except TrainingFailedError:
+            if self._controller is not None:
+                with suppress(Exception):
+                    ray.kill(self._controller)
+            raise
 
     def _register_sigint_handler(self, controller: Any) -> None:
-        """Leave Ctrl-C to the command. Ray Train would end the process with exit code 0, as if the run were complete."""
+        """Leave Ctrl-C to the command. Ray Train would end the process with exit code 0, as if the run were complete.
+
+        This is also the only place where Ray Train reveals its controller.
+        """
+        self._controller = controller
 
 
 def _build_trainer(
     job: Job, ranks: int, device: Literal["CPU", "GPU"], nodes: dict[str, str] | None = None
-) -> TorchTrainer:
+) -> DataParallelTrainer:
     """Create a trainer that runs the job once on ``ranks`` workers, without Ray Train's own restarts.
 
     Args:
@@ -183,14 +213,11 @@ def _build_trainer(
     placement_options: dict[str, Any] = {"label_selector": nodes} if nodes else {}
     return _RayTrainer(
         _run_rank,
-        train_loop_config={"job": job, "folder": Path.cwd()},
+        train_loop_config={"job": job, "folder": Path.cwd(), "network_variables": read_network_variables()},
         scaling_config=ScalingConfig(
             num_workers=ranks, use_gpu=device == "GPU", resources_per_worker={device: 1.0}, **placement_options
         ),
-        torch_config=TorchConfig(
-            backend="cpu:gloo,cuda:nccl" if device == "GPU" else "gloo",
-            timeout_s=int(job.config.parallel.init_timeout_s),
-        ),
+        backend_config=PlainBackendConfig(),
         run_config=RunConfig(name="ray", **_get_storage_options(job.out), failure_config=failure_config),
     )
 
@@ -212,22 +239,30 @@ def _run_rank(config: dict[str, Any]) -> None:
     if folder.is_dir():
         os.chdir(folder)  # Ray Train has changed to a folder of its own
 
-    # Pass rank 0's warnings on to the launching process, because its own output stays on its node.
-    if os.environ.get("RANK") == "0":
-        post_warnings()
-    train(config["job"])
+    with enter_rank_environment(config["network_variables"]) as rank:
+        _board.put_shared_value(_HOST_NAME.format(rank), socket.gethostname())
+        post_log_records(rank)
+        train(config["job"])
 
 
-def _raise_if_final(error: TrainingFailedError, is_last_attempt: bool) -> None:
-    """Raise the cause of a failed attempt, or return if a restart may help.
+def _find_cause(error: TrainingFailedError) -> tuple[str, RankFailure | None]:
+    """Return a message that says what has ended an attempt, and the details if that was a rank's unexpected exception.
 
-    A rank's :class:`UserError` or :class:`CheckFailed` is raised again. Any other failure raises :class:`CheckFailed`
-    only on the last attempt.
+    Raises:
+        UserError: If a rank has raised it. No restart can help then.
+        CheckFailed: Likewise.
     """
-    failures = error.worker_failures if isinstance(error, WorkerGroupError) else {}
-    for failure in failures.values():
-        # Such an error is the real cause. The other ranks failed only because they lost this one.
-        if isinstance(failure, UserError | CheckFailed):
-            raise failure from None
-    if is_last_attempt:
-        raise CheckFailed(f"the run failed {RESTARTS + 1} times without a new checkpoint: {error}") from None
+    errors_by_rank = error.worker_failures if isinstance(error, WorkerGroupError) else {}
+
+    # If a rank has died, the errors of the others are only the result of that, whatever they say.
+    for rank, rank_error in errors_by_rank.items():
+        if isinstance(rank_error, WorkerHealthCheckFailedError):
+            host = _board.get_shared_value(_HOST_NAME.format(rank)) or "a worker"
+            return f"{host} (rank {rank}) was lost: {' '.join(str(rank_error.health_check_failure).split())}", None
+    for rank_error in errors_by_rank.values():
+        if isinstance(rank_error, UserError | CheckFailed):
+            raise rank_error from None
+
+    # Ray's text has the traceback.
+    failure = next(filter(None, map(find_failure, errors_by_rank.values())), None)
+    return f"{failure.describe()}\n{error}" if failure else str(error), failure

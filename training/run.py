@@ -43,8 +43,10 @@ from faceloom.shards.loader import resume
 from faceloom.storage._whole_files import file_names, remove_folder
 from faceloom.training import _rehearsal
 from faceloom.training._dividing import check_batch
+from faceloom.training._failing import FailureWatch
 from faceloom.training._hosts.gpus import GpuSpec, find_limiting_gpu
 from faceloom.training._hosts.ranks import check_ranks
+from faceloom.training._hosts.relay import RelayedDisplay
 from faceloom.training._left_out import LeftOutSamples
 from faceloom.training._lora.base import (
     describe_drawing_mismatch,
@@ -95,7 +97,7 @@ from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.ranks.stop import Stop
 from faceloom.training.release_drawings import drawings_note
 from faceloom.training.report import Reporter
-from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, RECORD, read_record
+from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, METRICS, RECORD, read_record
 from faceloom.training.stage import Stage, check_patterns
 from faceloom.training.uploads import growing_files
 from faceloom.training.validation import Validation
@@ -119,26 +121,44 @@ def train(job: Job) -> bool:
 
     A rehearsal first deletes the checkpoints, metrics and record that an earlier rehearsal left in the run's folder.
 
+    If one of several ranks fails, all end with its message. A rank that is stuck in a collective call exits its process.
+    After an error, the process group of several ranks is left as it is.
+
     Returns:
         True if the run is complete, or False if a signal stopped it.
 
     Raises:
         UserError: For bad input, if the GPU runs out of memory, or if a signal ends the wait for disk space.
-        CheckFailed: If the gradients are not finite in too many consecutive steps.
+        CheckFailed: If the gradients are not finite in too many consecutive steps, or if another rank was lost or had an
+            unexpected error.
     """
     world = start(job.config.parallel)
+    try:
+        is_complete = _train_in_group(job, world)
+    except BaseException:
+        # With NCCL, disconnecting waits for the other ranks, which are waiting for this one in a collective call.
+        if world.world == 1:
+            finish()
+        raise
+    finish()
+    return is_complete
+
+
+def _train_in_group(job: Job, world: World) -> bool:
+    """Check the job and run it, once the ranks are connected. Return whether the run is complete."""
+    is_on_ray = job._launcher is not None
     with ExitStack() as cleanup:
-        cleanup.callback(finish)
         state_writer = RunStateWriter(job.out, leads=world.first)
         # On Ray, the launching process records the run's state instead, because it knows whether a failure is final.
-        if job._launcher is None:
+        if not is_on_ray:
             cleanup.enter_context(state_writer.recording(job.resume))
+        failure_watch = cleanup.enter_context(FailureWatch(world, state_writer, is_on_ray))
 
         # Do not fall back to CPUs silently for a pretrained model if the machine has a GPU that torch cannot use.
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
             raise UserError(f"{fault}; or, to train on CPUs anyway, set CUDA_VISIBLE_DEVICES=''")
         check_batch(job.config, world.world)  # Check the real batch size, before a rehearsal reduces it.
-        if world.device.type == "cpu" and world.rank == 0:
+        if world.device.type == "cpu" and world.rank == 0 and not is_on_ray:  # On Ray, the launching process warns.
             warn_if_large_for_cpu(job.config)
         if job.rehearsal:
             job = _rehearsal.shorten_job(job, world.world)
@@ -146,8 +166,9 @@ def train(job: Job) -> bool:
 
         # Check that all ranks have the same code, and can use the run's folders.
         check_ranks(job, world, cleanup)
+        failure_watch.connect()
 
-        run = _TrainingRun(_fit_to_gpus(job, world), world, state_writer.record_failure)
+        run = _TrainingRun(_fit_to_gpus(job, world), world, failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.
         return run.run_stages()
 
@@ -159,11 +180,11 @@ class _TrainingRun:
     registers the run with them and, except in a rehearsal, stores a new split. It is a collective call.
 
     Args:
-        on_hang: Called with a description of the hang just before the heartbeat watchdog ends the process.
+        failure_watch: Is told of the run's step, and of a hang.
     """
 
-    def __init__(self, job: Job, world: World, on_hang: Callable[[str], None]) -> None:
-        self._on_hang = on_hang
+    def __init__(self, job: Job, world: World, failure_watch: FailureWatch) -> None:
+        self._failure_watch = failure_watch
 
         # Decide on the validation split, and keep the settings with which a resumed run began. With a split, one of the
         # training datasets is also the held-out one, and each side leaves out the samples of the other.
@@ -251,11 +272,12 @@ class _TrainingRun:
             peak=peak_flops(_get_device_name(world), config.dtype),
             resumed_at=position.step,
             run_config=config.model_dump(mode="json"),
+            _display=RelayedDisplay() if self._job._launcher else None,
         )
         with (
             metrics,
             Heartbeat(
-                out / HEARTBEATS, world.rank, config.parallel.step_timeout_s, _on_hang=self._on_hang
+                out / HEARTBEATS, world.rank, config.parallel.step_timeout_s, _on_hang=self._failure_watch.end_hung_run
             ) as heartbeat,
             Stop() as stop,
         ):
@@ -305,7 +327,9 @@ class _TrainingRun:
             if self._job.rehearsal:
                 dist.barrier()
                 run_on_rank_zero(world, partial(remove_folder, out / CHECKPOINTS))
-                metrics.say(_rehearsal.REHEARSAL_PASSED_MESSAGE)
+                metrics.say(
+                    f"{_rehearsal.REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {out / METRICS}"
+                )
             elif checkpoint is not None:
                 metrics.say(f"next: {suggest_export(checkpoint.path, config.lora.rank > 0)}")
         return True
@@ -347,6 +371,7 @@ class _TrainingRun:
         config = self._config
         world = self._world
         stage_config = config.stages[position.stage]
+        self._failure_watch.step = position.step
         heartbeat.begin(position.step, f"building stage {stage_config.name}")
         data = self._open_stage_data(position.stage)
 
@@ -377,6 +402,7 @@ class _TrainingRun:
                 with self._explain_out_of_memory(position.stage, activation_choice):
                     result = stage.step(timed_batches, position.stage_step)
                 position = position.after_step(config.batch.size)
+                self._failure_watch.step = position.step
 
                 is_stage_end = position.stage_step == stage_config.steps
                 is_save_overdue = self._checkpoints.overdue()

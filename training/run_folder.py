@@ -9,6 +9,7 @@ that used it.
     lineage.parquet   the samples of this run and of the runs that it started from, for takedowns
     checkpoints/      step-00000200 … (see faceloom.training.checkpoint)
     metrics.jsonl     one line per report; tensorboard/ holds the same
+    log.jsonl         the progress, warnings and errors that the run has printed
     validation/       videos of held-out clips
     heartbeats/       what each rank is doing (see faceloom.training.ranks.heartbeat), and whether the run is running
 """
@@ -31,6 +32,7 @@ RECORD = "run.json"
 CHECKPOINTS = "checkpoints"
 HEARTBEATS = "heartbeats"
 METRICS = "metrics.jsonl"
+_LOG = "log.jsonl"
 CHECKPOINT_RECORD = "checkpoint.json"
 EXPORT_RECORD = "faceloom.json"
 """The file that describes an exported model. It and :data:`CHECKPOINT_RECORD` are named here, so that they can be

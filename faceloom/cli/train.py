@@ -13,6 +13,7 @@ launches the ranks on a cluster with ``--ray``. Other terms:
 import math
 import os
 import signal
+import traceback
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -22,7 +23,7 @@ import typer
 from faceloom import config
 from faceloom.cli.answers import text_console, warn_ignored_options
 from faceloom.cli.options import ConfigSource, Overrides, RayAddress, locate_dataset
-from faceloom.errors import UserError
+from faceloom.errors import CheckFailed, UserError
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._launchers import RankLauncher, format_train_command
 from faceloom.storage.location import local_path, location
@@ -175,7 +176,7 @@ def train(
         raise UserError(f"{out} holds no run to resume; to start one, give --data DATASET")
     if not data or out is None:
         raise UserError("faceloom train needs --data DATASET and --out RUN; only --plan works without them")
-    from faceloom.training._rehearsal import REHEARSAL_PASSED_MESSAGE, make_rehearsal_job
+    from faceloom.training._rehearsal import make_rehearsal_job
 
     job = Job(settings, tuple(data), out, held_out, resume, start=start, hold_out_people=hold_out_people)
     if rehearse:
@@ -185,24 +186,41 @@ def train(
         from faceloom.training.ray_launch import launch
 
         launch(job, address, workers)
-        if rehearse:  # The output of the ranks stays on their nodes, so report the result here.
-            typer.echo(f"{REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {job.out}/metrics.jsonl")
-        else:
-            typer.echo("\n".join(describe_status(read_status(job.out))))
+        if not rehearse:
+            typer.echo(next(describe_status(read_status(job.out))))
     else:
-        from faceloom.training._hosts.gpus import read_world_sizes
-        from faceloom.training.ranks.stop import Stop
-        from faceloom.training.run import train as train_here
+        _train_as_rank(job)
 
-        if read_world_sizes()[0] > 1:  # The first value is the total number of ranks.
-            # Let SIGTERM end the process at once for now. There is nothing to save before the first step, and a Python
-            # handler could not run while this rank waits for the others.
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
-        # False means that a signal stopped the run. By the shell's convention, the exit code is 128 plus its number.
-        # A rank may stop because another one got the signal, and then assumes SIGTERM.
-        if not train_here(job):
-            raise typer.Exit(128 + (Stop.received or signal.SIGTERM))
+def _train_as_rank(job: "Job") -> None:
+    """Train in this process, and exit with a code that tells the launcher whether to start the ranks again."""
+    from faceloom.training._hosts.gpus import read_world_sizes
+    from faceloom.training.ranks._failure import RETRY_EXIT_CODE, find_failure
+    from faceloom.training.ranks.stop import Stop
+    from faceloom.training.run import train as train_here
+
+    has_peers = read_world_sizes()[0] > 1  # The first value is the total number of ranks.
+    if has_peers:
+        # Let SIGTERM end the process at once for now. There is nothing to save before the first step, and a Python
+        # handler could not run while this rank waits for the others.
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    try:
+        is_complete = train_here(job)
+    except Exception as error:
+        failure = find_failure(error)
+        if not (has_peers and failure and (failure.exit_code == RETRY_EXIT_CODE or failure.is_stop)):
+            raise
+        if isinstance(error, CheckFailed):  # It has the message of another rank.
+            typer.echo(f"error: {error}", err=True)
+        else:
+            traceback.print_exception(error)
+        raise typer.Exit(failure.exit_code) from None
+
+    # A signal has stopped the run. By the shell's convention, the exit code is 128 plus its number. A rank may stop
+    # because another one got the signal, and then assumes SIGTERM.
+    if not is_complete:
+        raise typer.Exit(128 + (Stop.received or signal.SIGTERM))
 
 
 def _warn_about_idle_gpus(settings: "TrainConfig", context: typer.Context | None) -> None:

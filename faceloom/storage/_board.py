@@ -4,14 +4,21 @@ The *driver* is the process that runs a command and hands out work. This module 
 connected to a cluster, so other processes do not pay for importing it.
 """
 
+import itertools
 import json
 import os
 import sys
+import threading
+import uuid
+from collections.abc import Iterator
 from typing import Any
 
 _NAMESPACE = "faceloom"
 _is_fork = False
 """Whether this process was forked from one that was connected to Ray."""
+_item_keys = map(f"{uuid.uuid4().hex}/{{:012d}}".format, itertools.count())
+"""The keys of this process's queued items, which sort in the order of their creation."""
+_item_lock = threading.Lock()
 
 
 def get_ray_job_id() -> str | None:
@@ -40,6 +47,23 @@ def get_shared_value(name: str) -> Any:
 
         return json.loads(_internal_kv_get(f"{job_id}/{name}", namespace=_NAMESPACE) or "null")
     return None
+
+
+def append_shared_item(name: str, item: Any) -> None:
+    """Add a JSON-serialisable item to this job's queue ``name``. Without a cluster, this does nothing."""
+    with _item_lock:
+        put_shared_value(f"{name}/{next(_item_keys)}", item)
+
+
+def take_shared_items(name: str) -> Iterator[Any]:
+    """Remove and yield the items of a queue, those of each process in their order. A queue may have only one reader."""
+    if job_id := get_ray_job_id():
+        from ray.experimental.internal_kv import _internal_kv_del, _internal_kv_get, _internal_kv_list
+
+        for key in sorted(_internal_kv_list(f"{job_id}/{name}/", namespace=_NAMESPACE)):
+            item = json.loads(_internal_kv_get(key, namespace=_NAMESPACE))
+            _internal_kv_del(key, namespace=_NAMESPACE)
+            yield item
 
 
 def _find_ray_connection() -> Any:

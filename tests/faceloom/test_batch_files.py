@@ -115,6 +115,8 @@ def build(job, tmp_path):
         ("exit 0", "exit 0", {"KILLED_FOR_MEMORY": "1"}, (0, [])),
         ("exit 75", "exit 75", {"SLURM_RESTART_COUNT": "20"}, (75, [])),
         ("exit 0", "exit 2", {}, (2, [])),
+        ("exit 75", "exit 2", {}, (2, [])),
+        ("exit 1", "exit 1", {}, (1, [])),
         ("exit 0", "exec sleep 600", {"FROZEN": "1"}, (137, [])),
         ("exit 1", "exec sleep 600", {"FROZEN": "1"}, (137, [])),
     ],

@@ -2,7 +2,6 @@
 
 import errno
 import itertools
-import logging
 import os
 import resource
 import shutil
@@ -22,10 +21,9 @@ from rich.console import Console
 
 from faceloom._takedown.takedown import Request, find, reserved, take_down
 from faceloom.errors import UserError
-from faceloom.storage import _board, transfers
+from faceloom.storage import transfers
 from faceloom.storage.location import location
-from faceloom.training import _saving, ray_launch, validation
-from faceloom.training._hosts import relay
+from faceloom.training import _saving, validation
 from faceloom.training._left_out import LeftOutSamples
 from faceloom.training._rehearsal import make_rehearsal_job
 from faceloom.training.batches.datasets import HeldOut
@@ -207,22 +205,6 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
         run.say("afterwards")
     assert list_steps(tmp_path, "loss") == [*range(1000)]
     assert [(tmp_path / "log").read_text().count(line) for line in ("disk is full", "afterwards")] == [1, 1]
-
-
-def test_the_driver_of_ray_shows_that_its_ranks_wait(tmp_path, monkeypatch, caplog):
-    board = {}
-    monkeypatch.setattr(_board, "put_shared_value", board.__setitem__)
-    monkeypatch.setattr(_board, "get_shared_value", board.get)
-    monkeypatch.setattr(relay, "_RELAYED_LOGGERS", relay._RELAYED_LOGGERS[:1])
-    monkeypatch.setattr(_saving.logger, "handlers", [])
-    monkeypatch.setenv("RANK", "0")
-    monkeypatch.setattr(ray_launch, "connect", lambda _: {"CPU": 1})
-    monkeypatch.setattr(ray_launch, "train", lambda _: _saving.logger.error("100% full"))
-    monkeypatch.setattr(
-        ray_launch, "_run_to_the_end", lambda *_: ray_launch._run_rank({"job": 0, "folder": Path.cwd()})
-    )
-    ray_launch.launch(short_job(tmp_path / "data", tmp_path / "run"), None, 1)
-    assert caplog.record_tuples.count((relay.logger.name, logging.ERROR, "100% full")) == 1
 
 
 # --- validation

@@ -2,7 +2,7 @@
 
 The state is kept in files, so any machine that sees the run's folder can read it. The *leader*, which is rank 0 or the
 process that launched ``--ray``, regularly renews ``heartbeats/driver.json`` and marks it when it ends. The file has the
-format of a *lease*, Faceloom's lock file with a heartbeat, but it keeps nobody out.
+format of a *lease*, Faceloom's lock file with a heartbeat, but it keeps nobody out. The leader also keeps the run's log.
 
 The first process that fails writes ``heartbeats/failure.json``. Later errors are not recorded, because the other
 processes fail only as a result of losing that one.
@@ -14,22 +14,23 @@ import re
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from faceloom.errors import CheckFailed, UserError
 from faceloom.runtime import lease_file
 from faceloom.runtime._job import JobStatus
 from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.runtime.lease_file import Holder
-from faceloom.runtime.logs import NOTE
+from faceloom.runtime.logs import _JSON_ONLY, NOTE
 from faceloom.storage._guard import suspend_guard
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes
 from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
+from faceloom.training._run_log import RunLog
 from faceloom.training._steering.known import find_run_record
+from faceloom.training.ranks._failure import describe_error, find_failure
 from faceloom.training.run_folder import HEARTBEATS, RECORD
 
 logger = logging.getLogger(__name__)
@@ -57,11 +58,15 @@ class RunStateWriter:
 
     Args:
         out: The run's folder.
-        leads: Whether this process writes the heartbeat. The others only record failures.
+        leads: Whether this process writes the heartbeat and the log. The others only record failures.
     """
 
     def __init__(self, out: Path, leads: bool) -> None:
+        self.previous_signature: str | None = None
+        """The signature of the failure that ended the previous attempt, if any. Only the leader reads it."""
         self._out = out
+        self._log = RunLog(out)
+        self._has_logged_failure = False
         self._leads = leads
         self._me = Holder.this_process("train")
         """The content of the heartbeat file, which identifies this process."""
@@ -69,6 +74,7 @@ class RunStateWriter:
         self._is_active = self._has_run = False
         self._ended = threading.Event()
         self._write_lock = threading.Lock()
+        self._failure_lock = threading.Lock()
 
     @contextmanager
     def recording(self, resume: bool) -> Iterator[None]:
@@ -82,19 +88,23 @@ class RunStateWriter:
         with suppress(Exception):  # the run's own checks explain a folder that cannot be read
             # A second start is refused, which says nothing about the run that is there.
             self._is_active = resume or RECORD not in file_names(self._out)
-        if self._is_active and self._leads:
-            self.renew()
-            threading.Thread(target=self._renew_loop, name="state", daemon=True).start()
-        try:
-            yield
-        except Exception as error:
-            if not is_caused_by_interrupt(error):
-                is_expected = isinstance(error, UserError | CheckFailed)
-                self.record_failure(str(error) if is_expected else f"{type(error).__name__}: {error}")
-            raise
-        finally:
-            self._ended.set()
-            self.renew()
+            if self._leads and (failure := lease_file.read_holder(self._out / HEARTBEATS / _FAILURE_FILE)):
+                self.previous_signature = failure.state.get("signature")
+
+        with self._log if self._is_active and self._leads else nullcontext():
+            if self._is_active and self._leads:
+                self.renew()
+                threading.Thread(target=self._renew_loop, name="state", daemon=True).start()
+            try:
+                yield
+            except Exception as error:
+                failure = find_failure(error)
+                if not is_caused_by_interrupt(error) and not (failure and failure.is_stop):
+                    self.record_failure(describe_error(error))
+                raise
+            finally:
+                self._ended.set()
+                self.renew()
 
     def renew(self) -> None:
         """Write the heartbeat now, marked as stopped if the run has ended. This does nothing except in the leader."""
@@ -109,16 +119,25 @@ class RunStateWriter:
                     if self._ended.is_set():
                         self._me = replace(self._me, ended="stopped")
                     lease_file.write(self._out / HEARTBEATS / _DRIVER_FILE, self._me)
+                    self._log.open()
         finally:
             self._write_lock.release()
 
-    def record_failure(self, message: str) -> None:
-        """Record why the run failed, unless another process has already done so."""
-        with suppress(Exception), suspend_guard():
+    def record_failure(self, message: str, signature: str | None = None, log_line: str | None = None) -> None:
+        """Record why the run failed, unless another process has already done so.
+
+        Args:
+            signature: Identifies the failure, so that the next attempt can recognise a repetition.
+            log_line: What the log says, if it is more than the message.
+        """
+        with self._failure_lock, suppress(Exception), suspend_guard():
+            if self._is_active and self._leads and not self._has_logged_failure:
+                self._has_logged_failure = True
+                logger.critical("%s", log_line or message, extra=_JSON_ONLY)
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE_FILE) is None:
-                lease_file.create(
-                    path, replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
-                )
+                failure = replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
+                lease_file.create(path, replace(failure, state={"signature": signature}))
+            self._log.upload()  # The process may be killed before it can close the log.
 
     def _remove_stale_failure(self) -> None:
         """Remove a failure that another command recorded: the previous one, or one that was refused in the meantime."""

@@ -14,15 +14,18 @@ from typing import Any
 
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._launchers import RankLauncher, format_train_command
+from faceloom.host.terminal import printable
 from faceloom.runtime._job import JobStatus
 from faceloom.runtime.progress import duration
 from faceloom.storage._whole_files import file_names, read_bytes
+from faceloom.training._run_log import read_warnings
 from faceloom.training._steering.known import SPLIT_KEY, find_run_record
 from faceloom.training._steering.state import read_run_state
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
 
 LAUNCHER_KEY = "launcher"
 """The key in a run's record that says how it was last started. It does not affect training."""
+_MAX_SHOWN_WARNINGS = 10
 
 
 def read_status(run: Path) -> dict[str, Any]:
@@ -65,6 +68,7 @@ def read_status(run: Path) -> dict[str, Any]:
         SPLIT_KEY: record.get(SPLIT_KEY),
         "validation": latest_reports.get("held_out"),
         "videos": next(map(str, _list_step_folders(run / "validation")), None),
+        "warnings": read_warnings(run),
         LAUNCHER_KEY: asdict(launcher) | {"recorded": LAUNCHER_KEY in record},
         "next": suggest_export(checkpoint, "lora" in record["config"])
         if checkpoint and is_complete
@@ -91,6 +95,7 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
         yield f"validation at step {values['step']}: {', '.join(value_texts)}"
     if status["videos"]:
         yield f"validation videos: {status['videos']}"
+    yield from _describe_warnings(status["warnings"])
     if status["complete"]:
         yield f"next: {status['next']}"
         return
@@ -99,6 +104,17 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
         yield "note: this run did not record its launcher, so the command below is a guess; start it as you did before"
     nodes_text = RankLauncher(launcher["kind"], nodes=launcher["nodes"]).describe_where_to_run()
     yield f"{'if it stops' if status['state'] == 'running' else 'to resume'}{nodes_text}: {status['next']}"
+
+
+def _describe_warnings(warnings: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield a line for each of the latest entries of :func:`read_warnings`. If there are too many, notes give way."""
+    shown = sorted(warnings, key=lambda warning: warning["level"] != "note")[-_MAX_SHOWN_WARNINGS:]
+    for warning in shown:
+        count_text = f", the last of {warning['count']}" if warning["count"] > 1 else ""
+        time_text = f"{datetime.fromisoformat(warning['time']):%Y-%m-%d %H:%M} UTC"
+        yield f"{warning['level']}: {printable(warning['message'])} ({time_text}{count_text})"
+    if len(warnings) > len(shown):
+        yield f"further notes and warnings: {len(warnings) - len(shown)}; --json lists all"
 
 
 def find_launcher(run: Path, record: Mapping[str, Any]) -> RankLauncher:

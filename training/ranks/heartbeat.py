@@ -30,10 +30,11 @@ import torch.distributed as dist
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes, write_atomic
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.storage_errors import reason
+from faceloom.training.ranks._failure import RETRY_EXIT_CODE
 
 logger = logging.getLogger(__name__)
 
-HUNG_EXIT_CODE = 75
+HUNG_EXIT_CODE = RETRY_EXIT_CODE
 """The exit code of a rank that ends a hanging run. It is ``EX_TEMPFAIL``: a failure that may not recur at the next try."""
 
 _FIRST_STEP_TIMEOUT_S = 3600.0
@@ -88,7 +89,7 @@ class Heartbeat:
         timeout_s: How long a phase may take, unless :meth:`beat` gives another allowance.
         first_step_timeout_s: How long a phase may take in the very first step, and in the first step after
             :meth:`begin`. These steps compile the model.
-        _on_hang: Called with a description of the hang just before the process exits.
+        _on_hang: Called with a description of the hang just before the process exits. It may exit by itself.
     """
 
     def __init__(
