@@ -89,13 +89,13 @@ class Hosts(ExitStack):
         self.run("head", "ip", "link", "add", "eth0", "address", "02:00:00:00:00:01", "type", "bridge")
         self._join("head", "--head", "--include-dashboard=false", "--num-cpus=0")
 
-    def add_worker(self, name: str, prepare: str = "true") -> None:
-        """Start a host that offers one CPU. It runs the shell command ``prepare`` before it joins."""
+    def add_worker(self, name: str, prepare: str = "true", variables: dict[str, str] | None = None) -> None:
+        """Start a host that offers one CPU. It runs the shell command ``prepare``, and then joins with ``variables``."""
         self._boot(name)
         self.run(name, "sh", "-ec", prepare)
         cable = f"ip link add {name} up master eth0 type veth peer eth0 netns {self._hosts[name].pid}"
         subprocess.run(["nsenter", f"-t{self._hosts['head'].pid}", "--net", *cable.split()], env=_VARIABLES, check=True)
-        self._join(name, f"--address={ADDRESS}", "--num-cpus=1")
+        self._join(name, f"--address={ADDRESS}", "--num-cpus=1", variables=variables)
 
     def cut_off(self, name: str) -> None:
         """Drop a worker's packets in silence. Its processes go on, and still see ``SHARED``."""
@@ -133,9 +133,10 @@ class Hosts(ExitStack):
         assert host.stdout.readline() == b"up\n", f"{name} did not start"
         self._hosts[name] = host
 
-    def _join(self, name: str, *options: str) -> None:
+    def _join(self, name: str, *options: str, variables: dict[str, str] | None = None) -> None:
         self.run(name, "sh", "-ec", f"ip address add {_IPS[name]}/24 dev eth0; ip link set eth0 up")
         routes = self.run(name, "ip", "route").splitlines()
         assert [route.split()[0] for route in routes] == ["10.77.0.0/24"], "there is a route out"
         common = (f"--node-ip-address={_IPS[name]}", "--num-gpus=0", f"--object-store-memory={150 << 20}")
-        self.run(name, sys.executable, "-c", _RAY, "start", *common, *options)
+        assignments = (f"{variable}={value}" for variable, value in (variables or {}).items())
+        self.run(name, "env", *assignments, sys.executable, "-c", _RAY, "start", *common, *options)
