@@ -12,13 +12,14 @@ import threading
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
+from typing import Any
 
-from faceloom.errors import CheckFailed, UserError
+import torch.distributed as dist
+
 from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.training._steering.state import RunStateWriter
 from faceloom.training.ranks._failure import HUNG, LOST, RETRY_EXIT_CODE, RankFailure
 from faceloom.training.ranks._lifeline import Lifeline
-from faceloom.training.ranks._together import run_on_rank_zero
 from faceloom.training.ranks.parallel import World
 from faceloom.training.ranks.stop import Stop
 
@@ -51,10 +52,22 @@ class FailureWatch:
         self._has_left = False
 
     def connect(self) -> None:
-        """Start watching the other ranks. This is a collective call, for which all must have the same Faceloom."""
+        """Start watching the other ranks. This is a collective call, for which all must have the same Faceloom.
+
+        Raises:
+            UserError: If torchrun has restarted the ranks after such an error, which it does whatever the exit code.
+            CheckFailed: Likewise, for any other failure that a restart cannot mend.
+        """
         if self._is_on_ray:
             return
-        self._previous_signature = run_on_rank_zero(self._world, lambda: self._state_writer.previous_signature)
+        # Only the nodes on which a rank has failed count the restart, and only rank 0 has read the previous failure.
+        is_restart = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0") != "0"
+        answers: list[Any] = [None] * self._world.world
+        dist.all_gather_object(answers, (is_restart, self._state_writer.previous_failure))
+        if previous := answers[0][1]:
+            if previous.exit_code != RETRY_EXIT_CODE and any(is_restart for is_restart, _ in answers):
+                raise previous.make_error(previous.message)
+            self._previous_signature = previous.signature
         if self._world.world > 1:
             self._lifeline = Lifeline(self._world, lambda: self.step, self._react_to_failure)
 
@@ -94,9 +107,7 @@ class FailureWatch:
                 error.add_note(_REPEAT_NOTE)
             failure.attach_to(error)
             return
-        cause = (UserError if failure.exit_code == 2 else CheckFailed)(failure.describe())
-        failure.attach_to(cause)
-        raise cause from None
+        raise failure.make_error(failure.describe()) from None
 
     def _report(self, failure: RankFailure) -> RankFailure:
         """Tell the other ranks of this rank's failure, and return the run's first one."""
@@ -113,7 +124,7 @@ class FailureWatch:
     def _record(self, failure: RankFailure) -> None:
         """Record the failure in the run's folder, unless a signal has stopped the run."""
         if not failure.is_stop:
-            self._state_writer.record_failure(failure.message, failure.signature, failure.describe())
+            self._state_writer.record_failure(failure.message, failure)
 
     def _react_to_failure(self, first_failure: RankFailure) -> None:
         """Record the run's first failure, and exit the process unless the main thread soon leaves the block."""

@@ -27,6 +27,7 @@ from faceloom.errors import CheckFailed, UserError
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._launchers import RankLauncher, format_train_command
 from faceloom.storage.location import local_path, location
+from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
 if TYPE_CHECKING:
     from faceloom.training._hosts.gpus import HardwareSurvey
@@ -213,6 +214,8 @@ def _train_as_rank(job: "Job") -> None:
             raise
         if isinstance(error, CheckFailed):  # It has the message of another rank.
             typer.echo(f"error: {error}", err=True)
+        elif is_of_storage(error):
+            typer.echo(f"error: {reason(error)}; {remedy(error)}", err=True)
         else:
             traceback.print_exception(error)
         raise typer.Exit(failure.exit_code) from None

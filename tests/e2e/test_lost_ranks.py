@@ -159,6 +159,13 @@ def test_a_lack_of_memory_ends_the_run_with_its_remedy(run, launcher, rank):
 
 
 @pytest.mark.slow
+def test_the_restarts_of_torchrun_train_no_step_after_an_error_that_would_recur(run):
+    run.launch("torchrun", run.prepare(Fault("memory", times=9)), restarts=2)
+    assert (run.wait(), run.count_starts()) == ([1, 1], [1, 1]), run.read_output()
+    assert "(rank 1) ran out of memory" in read_status(run.out)["error"]
+
+
+@pytest.mark.slow
 def test_ray_gives_up_when_an_error_recurs_at_the_same_step(run, ray_address):
     run.launch(ray_address, run.prepare(Fault("exception", times=9)))
     assert (run.wait(), run.count_starts()) == ([1], [2, 2]), run.read_output()
@@ -227,5 +234,9 @@ def test_every_launcher_shows_and_logs_what_a_single_process_prints(tmp_path, da
         assert f"info: motion: {STEPS} of {STEPS} steps; loss " in logged
 
         status = "\n".join(describe_status(read_status(run.out)))
-        for pattern in ("^note: .* shares ", "^warning: .* no use of ", f"^warning: {NEW_WARNINGS[0]} .*the last of 30"):
+        for pattern in (
+            "^note: .* shares ",
+            "^warning: .* no use of ",
+            f"^warning: {NEW_WARNINGS[0]} .*the last of 30",
+        ):
             assert re.search(pattern, status, re.MULTILINE), status

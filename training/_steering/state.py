@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
@@ -30,7 +30,7 @@ from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.training._run_log import RunLog
 from faceloom.training._steering.known import find_run_record
-from faceloom.training.ranks._failure import describe_error, find_failure
+from faceloom.training.ranks._failure import RankFailure, describe_error, find_failure
 from faceloom.training.run_folder import HEARTBEATS, RECORD
 
 logger = logging.getLogger(__name__)
@@ -62,8 +62,8 @@ class RunStateWriter:
     """
 
     def __init__(self, out: Path, leads: bool) -> None:
-        self.previous_signature: str | None = None
-        """The signature of the failure that ended the previous attempt, if any. Only the leader reads it."""
+        self.previous_failure: RankFailure | None = None
+        """The failure of a rank that ended the previous attempt, if there was one. Only the leader reads it."""
         self._out = out
         self._log = RunLog(out)
         self._has_logged_failure = False
@@ -88,8 +88,8 @@ class RunStateWriter:
         with suppress(Exception):  # the run's own checks explain a folder that cannot be read
             # A second start is refused, which says nothing about the run that is there.
             self._is_active = resume or RECORD not in file_names(self._out)
-            if self._leads and (failure := lease_file.read_holder(self._out / HEARTBEATS / _FAILURE_FILE)):
-                self.previous_signature = failure.state.get("signature")
+            if self._leads and (holder := lease_file.read_holder(self._out / HEARTBEATS / _FAILURE_FILE)):
+                self.previous_failure = RankFailure(**holder.state) if holder.state else None
 
         with self._log if self._is_active and self._leads else nullcontext():
             if self._is_active and self._leads:
@@ -123,20 +123,19 @@ class RunStateWriter:
         finally:
             self._write_lock.release()
 
-    def record_failure(self, message: str, signature: str | None = None, log_line: str | None = None) -> None:
+    def record_failure(self, message: str, failure: RankFailure | None = None) -> None:
         """Record why the run failed, unless another process has already done so.
 
         Args:
-            signature: Identifies the failure, so that the next attempt can recognise a repetition.
-            log_line: What the log says, if it is more than the message.
+            failure: The details if a rank has failed, from which the next attempt can recognise a repetition.
         """
         with self._failure_lock, suppress(Exception), suspend_guard():
             if self._is_active and self._leads and not self._has_logged_failure:
                 self._has_logged_failure = True
-                logger.critical("%s", log_line or message, extra=_JSON_ONLY)
+                logger.critical("%s", failure.describe() if failure else message, extra=_JSON_ONLY)
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE_FILE) is None:
-                failure = replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
-                lease_file.create(path, replace(failure, state={"signature": signature}))
+                holder = replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
+                lease_file.create(path, replace(holder, state=asdict(failure) if failure else {}))
             self._log.upload()  # The process may be killed before it can close the log.
 
     def _remove_stale_failure(self) -> None:

@@ -4,7 +4,7 @@ import socket
 from dataclasses import dataclass
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.storage.storage_errors import is_of_storage, scrubbed
+from faceloom.storage.storage_errors import scrubbed
 
 RETRY_EXIT_CODE = 75
 """The exit code after a failure that may not recur (``EX_TEMPFAIL``). ``slurm/train.sbatch`` requeues the job for it."""
@@ -34,12 +34,12 @@ class RankFailure:
     def from_error(cls, error: BaseException, rank: int, step: int | None) -> "RankFailure":
         """Describe an exception of this process.
 
-        Bad input, a lack of GPU memory and a failed check would recur. Any other error may be a fault of the hardware.
+        Bad input, a lack of GPU memory and a failed check would recur. Any other error may come from hardware or storage.
         """
         exit_code = RETRY_EXIT_CODE
         if isinstance(error, CheckFailed):
             exit_code = 1
-        elif isinstance(error, UserError) or is_of_storage(error):
+        elif isinstance(error, UserError):
             exit_code = 2
         return cls(type(error).__name__, describe_error(error), socket.gethostname(), rank, step, exit_code)
 
@@ -67,6 +67,12 @@ class RankFailure:
         if self.kind == HUNG or f"(rank {self.rank})" in self.message:
             return self.message
         return f"{self.host} (rank {self.rank}) failed: {self.message}"
+
+    def make_error(self, message: str) -> UserError | CheckFailed:
+        """Create the exception with which a rank that has no error of its own ends because of this failure."""
+        error = UserError(message) if self.exit_code == 2 else CheckFailed(message)
+        self.attach_to(error)
+        return error
 
     def attach_to(self, error: BaseException) -> None:
         """Store this failure in an exception, for :func:`find_failure`. It is pickled with the exception."""
