@@ -7,7 +7,6 @@ the cluster has room for all ranks, and restarts them from the last checkpoint i
 import logging
 import os
 import socket
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal
@@ -17,6 +16,7 @@ from pyarrow.fs import FSSpecHandler, PyFileSystem
 from ray.train import FailureConfig, RunConfig, ScalingConfig, TrainingFailedError, WorkerGroupError
 from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError, WorkerHealthCheckFailedError
 from ray.train.v2.api.data_parallel_trainer import DataParallelTrainer
+from ray.util.placement_group import PlacementGroup, placement_group_table, remove_placement_group
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._launchers import RankLauncher
@@ -174,27 +174,27 @@ def _saved_step(job: Job) -> int | None:
 class _RayTrainer(DataParallelTrainer):  # type: ignore[misc]
     """A trainer that installs no handler for Ctrl-C, and leaves no resources reserved."""
 
-    _controller: Any = None
-
     def fit(self) -> Any:
-        """Run the workers to their end, and then end Ray Train's controller.
+        """Run the workers to their end. If that fails, release their resources.
 
-        If a worker dies while they start, the controller keeps the others and their resources for as long as it lives.
+        Ray Train keeps its placement group, and with it the other workers, if one worker dies while they start.
         """
+        earlier_ids = _list_placement_group_ids()
         try:
             return super().fit()
         except TrainingFailedError:
-            if self._controller is not None:
-                with suppress(Exception):
-                    ray.kill(self._controller)
+            for group_id in _list_placement_group_ids() - earlier_ids:
+                remove_placement_group(PlacementGroup(ray.PlacementGroupID(bytes.fromhex(group_id))))
             raise
 
     def _register_sigint_handler(self, controller: Any) -> None:
-        """Leave Ctrl-C to the command. Ray Train would end the process with exit code 0, as if the run were complete.
+        """Leave Ctrl-C to the command. Ray Train would end the process with exit code 0, as if the run were complete."""
 
-        This is also the only place where Ray Train reveals its controller.
-        """
-        self._controller = controller
+
+def _list_placement_group_ids() -> set[str]:
+    """Return the ids of the placement groups that this Ray job has created. Such an id ends with that of its job."""
+    job_id = ray.get_runtime_context().get_job_id()
+    return {group_id for group_id in placement_group_table() if group_id.endswith(job_id)}
 
 
 def _build_trainer(

@@ -8,6 +8,7 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -151,6 +152,7 @@ def test_a_lack_of_memory_ends_the_run_with_its_remedy(run, launcher, rank):
     """Without restarts, torchrun does nothing about the other node, whose rank would wait for an hour."""
     run.launch(launcher, run.prepare(Fault("memory", rank)), restarts=0)
     assert run.wait() == ([1, 1] if launcher == "torchrun" else [2]), run.read_output()
+    assert time.time() - list_fault_times(run.folder)[0] < 60, "some rank waited for a timeout"
     assert run.count_starts() == [1, 1]
     message = read_status(run.out)["error"]
     assert re.match(rf"the GPU of \S+ \(rank {rank}\) ran out of memory in stage motion; ", message)

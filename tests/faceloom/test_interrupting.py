@@ -140,7 +140,7 @@ def test_a_program_keeps_its_handler_while_ray_starts_runs_and_ends() -> None:
 
 def test_ray_train_leaves_interruptions_to_the_command(monkeypatch) -> None:
     assert callable(TorchTrainer._register_sigint_handler)
-    _RayTrainer._register_sigint_handler(object.__new__(_RayTrainer), None)
+    _RayTrainer._register_sigint_handler(None, None)
     assert signal.getsignal(signal.SIGINT) == signal.default_int_handler
 
 
