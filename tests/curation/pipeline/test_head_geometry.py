@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 from faceloom import config
+from faceloom.audit.page._rules.moments import MomentFinder
 from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tables import LANE_EMBEDDINGS_TABLE
 from faceloom.curation._analyse.tools import FaceTools
@@ -15,6 +16,7 @@ from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
 from faceloom.landmarks.stored import record_of
@@ -150,6 +152,14 @@ def test_position_changes_neither_the_ledgers_yaw_nor_the_samples(fixed, at_the_
 
     middle_lane, new_lane = (each.selection.chosen[0].lane for each in (fixed, new))
     assert new_lane.embedding.turn_deg == pytest.approx(middle_lane.embedding.turn_deg, abs=1.5)
+
+
+def test_the_audit_traces_the_yaw_of_census_frames_as_the_track_has_it(at_the_side, tmp_path):
+    lane = at_the_side[1].selection.chosen[0].lane
+    rule = next(rule for rule in RULES if rule.name == "yaw")
+    evidence = MomentFinder(tmp_path, settings())._trace_census(rule, lane)
+    tracked_deg = head_pose_deg(lane.followed.track.record.pose)[evidence.frames, 0]
+    assert evidence.values == pytest.approx(np.abs(tracked_deg), abs=1)
 
 
 def test_samples_of_the_two_conventions_differ_in_a_tag_and_in_rotations_but_are_drawn_alike(at_the_side, tools):

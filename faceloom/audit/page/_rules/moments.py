@@ -336,12 +336,13 @@ class MomentFinder:
         census = lane.census
         angles = []
         for face in census.cast.main:
-            pose = (
-                self._estimate_centred_poses(face.points[None], face.box.centre, census.size, census.content)
-                if face
-                else None
+            if face is None:
+                angles.append(np.nan)
+                continue
+            pose = self._config._head_geometry.fit_poses_in_crop(
+                face.points[None], census.size, _load_canonical_face(), face.box.centre, census.content[2:]
             )
-            angles.append(np.nan if pose is None else abs(head_pose_deg(pose)[0, 0]))
+            angles.append(abs(head_pose_deg(pose)[0, 0]))
         frames = np.searchsorted(lane.sampling.times_s, census.cast.times_s)
 
         # The limit of 0 is a placeholder. Not being None, it makes the caller choose the frame with the nearest value.
