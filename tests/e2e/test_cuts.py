@@ -94,8 +94,9 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
         patch.setattr(Runner, "engine", lambda _: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             update_export(dataset, out / "export")
-    *_, refused, outdated = update_export(dataset, out / "export")
+    *_, refused, outdated, uncaptioned = update_export(dataset, out / "export")
     assert "measures/marks was joined before" in outdated
+    assert "may have captions for 2 new samples" in uncaptioned
     assert "a.mp4 at 1.0 s cannot be followed" in refused
 
     *staying, own, small = list_exported(out)

@@ -126,7 +126,8 @@ class GroupFilter:
 
         # If other rows have the video's root beside this one, as with /old/jan and /old/feb, these are two corpora. Paths
         # without a common parent may just be two disks whose files were brought together.
-        parents = (stated_root[:length] for length in range(len(stated_root) > 1, len(stated_root)))
+        min_parent_length = 1 if len(stated_root) > 1 else 0
+        parents = (stated_root[:length] for length in range(min_parent_length, len(stated_root)))
         if any((*parent, label) in self._stated_folders for parent in parents for label in own_labels):
             return False
 

@@ -256,8 +256,7 @@ class LedgerLookup:
                 candidates = remaining
                 unconfirmed += [cell] * (not is_confirmed)
             else:
-                prefer = self._prefer_full_paths_cached if len(candidates.videos) > 1 else self._prefer_full_paths
-                videos, is_exact = prefer(name, candidates)
+                videos, is_exact = self._prefer_full_paths_cached(name, candidates)
                 return _VideoMatches(videos, 0 if is_exact else looseness, tuple(unconfirmed))
         return _VideoMatches(excluded=excluded)
 
