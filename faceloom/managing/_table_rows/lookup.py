@@ -256,7 +256,9 @@ class LedgerLookup:
                 candidates = remaining
                 unconfirmed += [cell] * (not is_confirmed)
             else:
-                videos, is_exact = self._prefer_full_paths_cached(name, candidates)
+                # For a single video, the cache would cost more than it saves.
+                prefer = self._prefer_full_paths_cached if len(candidates.videos) > 1 else self._prefer_full_paths
+                videos, is_exact = prefer(name, candidates)
                 return _VideoMatches(videos, 0 if is_exact else looseness, tuple(unconfirmed))
         return _VideoMatches(excluded=excluded)
 
