@@ -2,6 +2,7 @@
 # come from CogVideoX or from SkyReels-A1's released inference code, and say so. The paper does not give the thresholds of
 # curation, so the defaults are used. SMIRK's landmarks need files with licences of their own. Those who lack them use
 # skyreels_a1_mediapipe. The paper selects videos of one person; a build also keeps each of several who can be cropped alone.
+# `motion.mode=all` is closer to the words of §5.1, but loses strong expressions with a still head (docs/guides/reproducing.md).
 curate:
   landmarks:
     backend: smirk               # §3.2: 3D landmarks; the released code takes them from SMIRK

@@ -14,6 +14,7 @@ With --groups, the landmarks are instead compared with the points that the maker
 in inst/neutral_front, and the table in data-raw. Photos are scaled to a sample's height. An error is the distance between two
 points with the same meaning, in % of the distance between the pupils; no offset between the two conventions is removed.
 Lips are closed if their inner middles are less than 3 % of that distance apart, which is about 2 mm.
+The figures for filmed lips in README.md come from :func:`film` with faces of 85, 120 and 200 px; they are not printed.
 """
 
 import argparse
