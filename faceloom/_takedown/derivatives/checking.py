@@ -25,10 +25,9 @@ def describe_unexplained_tars(root: Path) -> Iterator[str]:
     """
     base = DatasetRecord.load(root)
     sizes = file_sizes(root / SHARD_FOLDER)
-    for record in (base, *load_usable_layers(root, base)):
-        for tar in record.shards:
-            if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes:
-                yield f"{tar.file} holds more than its rows; see: faceloom verify {quote_path(root)}"
+    for tar in (*base.shards, *(tar for layer in load_usable_layers(root, base) for tar in layer.shards)):
+        if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes:
+            yield f"{tar.file} holds more than its rows; see: faceloom verify {quote_path(root)}"
 
     layers = {BASE_LAYER, *list_stored_layers(root, sizes)}
     own_names = {name for name in sizes if (parsed := parse_shard_name(name)) and parsed[0] in layers}
