@@ -50,8 +50,20 @@ def find_lists(out: Path, target: Target) -> list[Path]:
     return [out / target.listing] if target.loader.lists else []
 
 
+def lacks_added_configuration(out: Path, target: Target) -> bool:
+    """Return whether the export lacks a configuration file that was introduced after the export was written."""
+    name = target._trainer.added_configuration
+    return name is not None and not find_files(out, name)
+
+
 def write_all_lists(
-    out: Path, target: Target, lengths: Lengths, clips: Iterable[TrainerListEntry], clips_unchanged: bool = False
+    out: Path,
+    target: Target,
+    lengths: Lengths,
+    clips: Iterable[TrainerListEntry],
+    clips_unchanged: bool = False,
+    *,
+    keep_listing: bool = False,
 ) -> list[Path]:
     """Write the export's lists of clips, its configuration files and its README.
 
@@ -64,6 +76,7 @@ def write_all_lists(
         out: The export's folder.
         lengths: The frame counts that the export's clips may have.
         clips_unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
+        keep_listing: Leave the list ``target.listing`` as it is, with any edits by the user.
 
     Returns:
         The path of the backup of an edited ``dataset.toml`` that had to be replaced, as a list with at most one entry.
@@ -97,7 +110,7 @@ def write_all_lists(
     with ExitStack() as stack:
         # Consume the clips. A single list is written at once, while per-bucket lists are buffered until the
         # configuration is known. A trainer without lists needs only the buckets and the number of clips.
-        if target.loader.lists:
+        if target.loader.lists and not keep_listing:
             encode_row = _make_row_encoder(partial(_make_row, target))
             rows = chain(
                 (encode_row(clip, record_bucket(clip)[0]) for clip in clips),

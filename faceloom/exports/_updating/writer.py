@@ -39,7 +39,7 @@ from faceloom.exports._states import (
     read_state,
 )
 from faceloom.exports._targets.dataset_toml import is_legacy_dataset_toml
-from faceloom.exports._targets.lists import write_all_lists
+from faceloom.exports._targets.lists import lacks_added_configuration, write_all_lists
 from faceloom.exports._updating.clip_files import (
     mark_files_dirty,
     recover_dirty_files,
@@ -168,6 +168,8 @@ class _UpdateWriter:
                 self._pack_shards()
             elif self._has_changed:
                 self._write_lists()
+            elif self._record.complete and lacks_added_configuration(out, target):
+                self._write_lists(unchanged=True, keep_listing=True)
             update_catalogue(out)
         self._store(self._record)
 
@@ -225,14 +227,17 @@ class _UpdateWriter:
             _store_record(self._out, record)
             self._stored_record = record
 
-    def _write_lists(self, *, unchanged: bool = False) -> None:
+    def _write_lists(self, *, unchanged: bool = False, keep_listing: bool = False) -> None:
         """Write the trainer's lists and configurations from the rows.
 
         Args:
             unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
+            keep_listing: Leave the trainer's list of clips as it is, with any edits by the user.
         """
         clips = _list_clips(self._out, self._changes.parts)
-        self._followed.copies += write_all_lists(self._out, self._target, self._record.lengths, clips, unchanged)
+        self._followed.copies += write_all_lists(
+            self._out, self._target, self._record.lengths, clips, unchanged, keep_listing=keep_listing
+        )
 
     def _discard_stale_parts(self) -> None:
         """Remove the clips and the fragments of the stale parts."""
