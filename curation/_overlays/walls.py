@@ -85,9 +85,8 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
     x, y, width, height = (round(value * edges._scale) for value in region)
     inside = np.s_[y : y + height, x : x + width]
     face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * edges._scale - [[x], [y]]
-    other_centres = np.array([box.centre for box in other_faces if is_inside(box, region)]).reshape(
-        -1, 2
-    ) * edges._scale - [x, y]
+    source_centres = [box.centre for box in other_faces if is_inside(box, region)]
+    other_centres = np.reshape(source_centres, (-1, 2)) * edges._scale - [x, y]
     max_gutter_px = _MAX_GUTTER_FRACTION * edges._colour.shape[1]
 
     erased = copy.copy(edges)
@@ -152,7 +151,9 @@ class _ParallelLines:
         directions = np.where(positions > face_centre, 1, -1)
         self._distances = directions[:, None] * (positions - positions[:, None])
         self._end_distances = np.where(directions > 0, len(is_edge) - positions, positions)
-        self._is_between_faces = (directions[:, None] * (other_centres - positions[:, None]) > 0).any(axis=1)
+        self._is_between_faces: np.ndarray = np.asarray(
+            (directions[:, None] * (other_centres - positions[:, None]) > 0).any(axis=1)
+        )
         self._is_midway = (
             np.abs(positions[:, None] - (face_centre + other_centres) / 2)
             < _MIDWAY_FRACTION * np.abs(other_centres - face_centre)
@@ -194,7 +195,8 @@ class _ParallelLines:
             )
             end_distance = distances[is_seam & ~is_irregular & (distances > 0)].min(initial=self._end_distances[index])
             is_wall[index] = continues or end_distance <= max_end_distance
-        return self._positions[is_wall & ~self._find_central_break(pattern_positions, self._positions[is_seam])]
+        is_wall &= ~self._find_central_break(pattern_positions, self._positions[is_seam])
+        return np.asarray(self._positions[is_wall])
 
     def _find_repeated(self, is_twin: np.ndarray) -> np.ndarray:
         """Return which lines form a pattern with their twins, given the mask ``[K, K]`` of each line's twins."""
