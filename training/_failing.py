@@ -18,7 +18,7 @@ import torch.distributed as dist
 
 from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.training._steering.state import RunStateWriter
-from faceloom.training.ranks._failure import HUNG, LOST, RETRY_EXIT_CODE, RankFailure
+from faceloom.training.ranks._failure import HUNG, LOST, RETRY_EXIT_CODE, RankFailure, identify_launcher
 from faceloom.training.ranks._lifeline import Lifeline
 from faceloom.training.ranks.parallel import World
 from faceloom.training.ranks.stop import Stop
@@ -63,9 +63,11 @@ class FailureWatch:
         # Only the nodes on which a rank has failed count the restart, and only rank 0 has read the previous failure.
         is_restart = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0") != "0"
         answers: list[Any] = [None] * self._world.world
-        dist.all_gather_object(answers, (is_restart, self._state_writer.previous_failure))
-        if previous := answers[0][1]:
-            if previous.exit_code != RETRY_EXIT_CODE and any(is_restart for is_restart, _ in answers):
+        dist.all_gather_object(answers, (is_restart, identify_launcher(), self._state_writer.previous_failure))
+        restart_flags, launchers, previous_failures = zip(*answers, strict=True)
+        if previous := previous_failures[0]:
+            # After the failure of an earlier command, the user may have mended the cause.
+            if previous.exit_code != RETRY_EXIT_CODE and any(restart_flags) and previous.launcher in launchers:
                 raise previous.make_error(previous.message)
             self._previous_signature = previous.signature
         if self._world.world > 1:
@@ -130,10 +132,15 @@ class FailureWatch:
         """Record the run's first failure, and exit the process unless the main thread soon leaves the block."""
         failure = self._judge(first_failure)
         # Start the timer first, because recording may block on the storage.
-        timer = threading.Timer(_GRACE_S, lambda: self._has_left or _exit(failure))
+        timer = threading.Timer(_GRACE_S, self._exit_unless_left, [failure])
         timer.daemon = True
         timer.start()
         self._record(failure)
+
+    def _exit_unless_left(self, failure: RankFailure) -> None:
+        """Exit the process if the main thread is still inside the block."""
+        if not self._has_left:
+            _exit(failure)
 
 
 def _exit(failure: RankFailure) -> None:

@@ -91,6 +91,18 @@ def test_another_attempt_is_asked_for_unless_the_last_ended_alike(attempt, tmp_p
 
 
 @pytest.mark.slow
+def test_a_restart_is_not_refused_for_the_error_of_an_earlier_command(attempt, tmp_path, monkeypatch):
+    assert attempt(Fault("memory", step=1, step_s=0, is_like_nccl=False), 2)[0] == [2, 2]
+    monkeypatch.setenv("TORCHELASTIC_RESTART_COUNT", "1")
+    assert attempt(Fault(step_s=0), 2)[0] == [2, 2], "the ranks have the same parent, as under one torchrun"
+    path = tmp_path / "run/heartbeats/failure.json"
+    holder = json.loads(path.read_text())
+    holder["state"]["launcher"] = "another torchrun"
+    path.write_text(json.dumps(holder))
+    assert attempt(Fault(step_s=0), 2)[0] == [0, 0]
+
+
+@pytest.mark.slow
 def test_a_failure_at_another_step_is_worth_another_attempt(attempt):
     for step in (1, 2):
         assert attempt(Fault("exception", step=step, times=2, step_s=0, is_like_nccl=False), 2)[0] == [75, 75]

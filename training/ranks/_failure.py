@@ -1,7 +1,8 @@
 """Describe what has ended a training run, and whether another attempt can help. This does not import torch."""
 
+import os
 import socket
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.storage.storage_errors import scrubbed
@@ -17,6 +18,11 @@ HUNG = "hung"
 _ATTRIBUTE = "_rank_failure"
 
 
+def identify_launcher() -> str:
+    """Return a text that identifies the parent of this process, which under torchrun outlives the restarts."""
+    return f"{socket.gethostname()}:{os.getppid()}"
+
+
 @dataclass(frozen=True)
 class RankFailure:
     """The failure of one rank."""
@@ -29,6 +35,8 @@ class RankFailure:
     step: int | None
     """The number of steps that were done, or None if training had not begun."""
     exit_code: int = RETRY_EXIT_CODE
+    launcher: str = field(default_factory=identify_launcher)
+    """Identifies the process that started the rank which noticed the failure."""
 
     @classmethod
     def from_error(cls, error: BaseException, rank: int, step: int | None) -> "RankFailure":
