@@ -10,6 +10,7 @@ from bench.verdicts.scoring import Delivered, Lost, Verdicts
 from faceloom._review.clips import ReviewClips
 from faceloom.audit._reselect.block import _CLIP_COLUMNS, COLUMNS, _load_canonical_face
 from faceloom.building._overview.run import ReviewOverview
+from faceloom.curation._analyse.first_look import SKIPPED_KEY
 from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._clock import StepClock
@@ -68,6 +69,8 @@ def _read_crop(meta: dict) -> tuple[float, float, float, float]:
 def _find_cuts_s(clip: Clip, tables: ClipTables, config: CurationConfig) -> Iterator[float]:
     """The starts of shots, and the places where the largest face's track begins again."""
     for source, part in iter_stored_results(tables, PARTS):
+        if part.statistics.get(SKIPPED_KEY):  # Its lanes are groups of sparse detections, not shots.
+            continue
         store = AnalysisStore(clip.clip_id, source, tables, footage=False)
         shots = (
             ClipPipeline(clip, _load_canonical_face(), config, StepClock(), store)

@@ -4,11 +4,13 @@ A *look* is face detection on one frame. A span is *skipped* if its looks show n
 cuts are then unknown, so consecutive looks are grouped for as long as their faces stay in place.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
 
 from faceloom.curation._analyse.looks import CensusFrames, _select_characters
+from faceloom.curation._analyse.people import _select_track_in_box
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation.character._character import CharacterConfig
 from faceloom.landmarks.landmarker import Face
@@ -35,8 +37,15 @@ class LookGroup:
     people: list[list[TimedFace]]
 
 
-def group_looks(looks: CensusFrames, sampling: Sampling, config: CharacterConfig) -> list[LookGroup]:
-    """Divide the sampled frames of a skipped span into groups, in order. There must be at least one look."""
+def group_looks(
+    looks: CensusFrames, sampling: Sampling, config: CharacterConfig, chosen_box: Sequence[float] | None
+) -> list[LookGroup]:
+    """Divide the sampled frames of a skipped span into groups, in order. There must be at least one look.
+
+    Args:
+        chosen_box: The clip's box, if it has one. Only the face in it is then listed, because the clip's ``person_id``
+            names that face and no other.
+    """
     characters = [
         sorted(_select_characters(faces, looks.size, config), key=lambda face: face.box.x0) for faces in looks.faces
     ]
@@ -52,10 +61,10 @@ def group_looks(looks: CensusFrames, sampling: Sampling, config: CharacterConfig
     edges = [0, *np.searchsorted(sampling.times_s, middles_s).tolist(), len(sampling.times_s)]
     groups = []
     for run, start, stop in zip(runs, edges, edges[1:], strict=False):
-        people = [
-            [(float(looks.times_s[index]), characters[index][number]) for index in run]
-            for number in range(len(characters[run[0]]))
-        ]
+        tracks = [{index: characters[index][number] for index in run} for number in range(len(characters[run[0]]))]
+        if chosen_box and tracks:
+            tracks = _select_track_in_box(tracks, chosen_box, looks.size)
+        people = [[(float(looks.times_s[index]), face) for index, face in track.items()] for track in tracks]
         if start < stop:
             groups.append(LookGroup((start, stop), people))
     return groups

@@ -17,6 +17,7 @@ from faceloom.curation._analyse.first_look import (
     split_part,
 )
 from faceloom.curation._analyse.footage import get_looks_key
+from faceloom.curation._analyse.looks import CensusFrames
 from faceloom.curation._analyse.parts import SourceSegment
 from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tables import DAMAGE_TABLE, LOOKS_TABLE, SKIPPED_SPANS_TABLE
@@ -27,6 +28,10 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._damage.decoding import DamageInspection
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
 from faceloom.curation.footage.video import VideoError
+from faceloom.shards._decisions.decisions import ReviewDecision
+
+_LooksBySpan = dict[tuple[int, int], CensusFrames]
+"""The looks in each span without a usable face. The keys are ascending ``(start, stop)`` ranges of sampled frames."""
 
 
 class FacelessSpanSkipper:
@@ -35,6 +40,8 @@ class FacelessSpanSkipper:
     If any piece is skipped, analyse the pieces, and then ask :meth:`confirm_clean` whether the result is valid.
 
     Args:
+        cuts: The samples that reviewers have cut by hand. A span that overlaps one is not skipped, because such a sample
+            needs the shots, the people and the checks for damage and interlacing, like any other.
         is_inspected: Whether an earlier build has found the whole part free of damage.
 
     Attributes:
@@ -50,15 +57,23 @@ class FacelessSpanSkipper:
         config: CurationConfig,
         store: AnalysisStore,
         *,
+        cuts: Sequence[ReviewDecision],
         is_inspected: bool,
     ) -> None:
         self._store = store
         self._key = [*get_looks_key(part, config), compute_usable_height_px(config)]
-        self._spans, pieces = self._read_earlier_pieces(part, config) or _find_pieces(part, finder, config)
-        self.skipped = [piece for piece in pieces if piece.statistics[SKIPPED_KEY]]
+        if (looks_by_span := self._read_earlier_looks(part, config)) is None:
+            looks_by_span = _find_faceless_spans(part, finder, config)
+        self._spans = [*looks_by_span]
+        skipped_by_span = {
+            span: replace(piece, looks=looks_by_span[span])
+            for span, piece in zip(self._spans, _list_skipped_pieces(part, self._spans), strict=True)
+            if not _overlaps_cut(piece, cuts)
+        }
+        self.skipped = [*skipped_by_span.values()]
         self.analysed: list[SourceSegment] = []
         self._inspections: list[DamageInspection] = []
-        for piece in pieces if self.skipped else ():
+        for piece in split_part(part, [*skipped_by_span]) if self.skipped else ():
             if piece.statistics[SKIPPED_KEY]:
                 continue
             if is_inspected or store.peek(DAMAGE_TABLE, _get_damage_key(piece)) is not None:
@@ -82,37 +97,41 @@ class FacelessSpanSkipper:
         return True
 
     def record_spans(self) -> None:
-        """Store which spans were skipped, even if none was, so that a later build need not look again."""
+        """Store the spans without a usable face, even if there are none, so that a later build need not look again."""
         self._store.record_result(SKIPPED_SPANS_TABLE, self._key, self._spans)
 
-    def _read_earlier_pieces(
-        self, part: SourceSegment, config: CurationConfig
-    ) -> tuple[list[tuple[int, int]], list[SourceSegment]] | None:
-        """Return the skipped spans and all pieces that an earlier build stored for these settings, or None."""
+    def _read_earlier_looks(self, part: SourceSegment, config: CurationConfig) -> _LooksBySpan | None:
+        """Return the spans and looks that an earlier build stored for these settings, or None if any is missing."""
         if (spans := self._store.peek(SKIPPED_SPANS_TABLE, self._key)) is None:
             return None
-        pieces = split_part(part, spans)
-        for index, piece in enumerate(pieces):
-            if piece.statistics[SKIPPED_KEY]:
-                if (looks := self._store.peek(LOOKS_TABLE, get_looks_key(piece, config))) is None:
-                    return None
-                pieces[index] = replace(piece, looks=looks)
-        return spans, pieces
+        looks_by_span = {}
+        for span, piece in zip(spans, _list_skipped_pieces(part, spans), strict=True):
+            if (looks := self._store.peek(LOOKS_TABLE, get_looks_key(piece, config))) is None:
+                return None
+            looks_by_span[span] = looks
+        return looks_by_span
 
 
-def _find_pieces(
-    part: SourceSegment, finder: FaceFinder, config: CurationConfig
-) -> tuple[list[tuple[int, int]], list[SourceSegment]]:
-    """Look for faces in a part, and return the spans to skip and all pieces."""
+def _find_faceless_spans(part: SourceSegment, finder: FaceFinder, config: CurationConfig) -> _LooksBySpan:
+    """Look for faces in a part, and return the spans without a usable one."""
     span_finder = FacelessSpanFinder(part, finder, config)
     try:
         spans = span_finder.find_spans()
     except VideoError:  # The analysis of the whole part finds and names the damage.
-        spans = []
-    return spans, [
-        replace(piece, looks=span_finder.get_looks(piece)) if piece.statistics[SKIPPED_KEY] else piece
-        for piece in split_part(part, spans)
-    ]
+        return {}
+    return dict(zip(spans, map(span_finder.get_looks, _list_skipped_pieces(part, spans)), strict=True))
+
+
+def _list_skipped_pieces(part: SourceSegment, spans: Sequence[tuple[int, int]]) -> list[SourceSegment]:
+    """Return the piece of a part for each of the ascending ``spans``."""
+    return [piece for piece in split_part(part, spans) if piece.statistics[SKIPPED_KEY]]
+
+
+def _overlaps_cut(piece: SourceSegment, cuts: Sequence[ReviewDecision]) -> bool:
+    """Return whether a reviewer has cut a sample from some of a piece's time."""
+    # The times of a cut count from the file's first frame.
+    start_s, end_s = np.array([piece.sampling.times_s[0], piece.end_s]) - piece.probed.pts_s[0]
+    return any(start_s < t1_s and t0_s < end_s for t0_s, t1_s in (cut.places[0].span_s for cut in cuts))
 
 
 def _get_damage_key(piece: SourceSegment) -> list[object]:

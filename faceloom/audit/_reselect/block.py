@@ -202,10 +202,11 @@ def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
     source_fps = part.statistics["source_fps"]
     sampling = part.sampling
 
-    # A clip that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
-    # half a source frame.
     # A clip is sampled before its faceless spans are split off, so its pieces have the rate of the whole.
     duration_s = part.statistics["duration_s"] if SKIPPED_KEY in part.statistics else sampling.duration_s
+
+    # A clip that is slightly too short for a sample is analysed at a higher rate. The last argument is a tolerance of
+    # half a source frame.
     fps = analysis_fps(duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
     return fps == sampling.fps or first_failure({"duration_s": duration_s}, config) is not None
 

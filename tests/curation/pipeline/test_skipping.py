@@ -1,5 +1,6 @@
 """Footage without a usable face is skipped. The reference is the full analysis of the same file, with the real models."""
 
+from dataclasses import replace
 from itertools import pairwise
 from unittest.mock import patch
 
@@ -19,6 +20,7 @@ from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
 from tests import videos
 from tests.damage import list_packets
 
@@ -71,8 +73,9 @@ def film(tmp_path):
 
 @pytest.fixture
 def select(tools):
-    def select(clip, *more, earlier=None):
-        pipeline = ClipPipeline(clip, tools, settings(*more), StepClock(), AnalysisStore(clip.clip_id, "a", earlier))
+    def select(clip, *more, earlier=None, cuts=()):
+        store = AnalysisStore(clip.clip_id, "a", earlier)
+        pipeline = ClipPipeline(clip, tools, settings(*more), StepClock(), store, cuts=cuts)
         return pipeline.select_windows(probe(clip.path, salvage=True)), pipeline.get_analysis_tables()
 
     return select
@@ -80,9 +83,9 @@ def select(tools):
 
 @pytest.fixture
 def select_all(select):
-    def select_all(clip, *more):
+    def select_all(clip, *more, cuts=()):
         with patch.object(ClipPipeline, "_look_for_faces", return_value=None):
-            return select(clip, *more)
+            return select(clip, *more, cuts=cuts)
 
     return select_all
 
@@ -168,6 +171,29 @@ def test_a_looser_limit_is_open_without_the_footage_and_as_a_fresh_build_with_it
     (reused, reused_tables), (fresh, fresh_tables) = select(clip, *looser, earlier=tables), select(clip, *looser)
     assert skipped_s(fresh_tables) < skipped_s(tables)
     assert (samples(reused), reused.stretches, reused_tables) == (samples(fresh), fresh.stretches, fresh_tables)
+
+
+def test_a_reviewers_cut_in_skipped_time_is_made_as_without_skipping(film, select, select_all, talk):
+    small = shrink(talk, 0.45)
+    clip = film([*small, *small[::-1], *small, *talk, *scenery(6)])
+    first, tables = select(clip)
+    place = FaceSpan(dataset="set", source="a", t0_s=1, t1_s=3, face=first.stretches[0].face)
+    cuts = [ReviewDecision(action="cut", of="stretch", places=(place,))]
+    (updated, updated_tables), (reference, _) = select(clip, earlier=tables, cuts=cuts), select_all(clip, cuts=cuts)
+    assert updated.tried_cuts == {cuts[0].id: None}
+    assert (samples(updated), outcomes(updated)) == (samples(reference), outcomes(reference))
+    assert 4 < skipped_s(updated_tables) < 6  # The scenery is still skipped.
+    assert _reselect_clip(clip, updated_tables, settings(), cuts).stretches == updated.stretches
+    assert select(clip, earlier=updated_tables)[0].stretches == first.stretches  # The cut is undone.
+
+
+@pytest.mark.parametrize(("box", "rule"), [((0, 0, 0.2, 0.2), "no_face"), ((0.3, 0.2, 0.7, 0.8), "face_too_small")])
+def test_only_the_small_face_in_a_clips_box_gets_a_lane(film, select, select_all, talk, box, rule):
+    clip = replace(film(shrink(talk, 0.45)), box=box)
+    selection, tables = select(clip)
+    assert skipped_s(tables)
+    assert outcomes(selection) == outcomes(select_all(clip)[0]) == [(rule, 0)]
+    assert (LANE_EMBEDDINGS_TABLE.name in tables) == (rule != "no_face")
 
 
 def test_sideways_footage_keeps_its_reason(film, select, talk):
