@@ -21,7 +21,7 @@ from faceloom.curation._quality.mishaps import _is_rotated
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.footage.video import FrameReader, VideoError
 from faceloom.landmarks.landmarker import Face
 
 SKIPPED_KEY = "skipped"
@@ -120,7 +120,7 @@ class FacelessSpanFinder:
         """Return the ``(start, stop)`` spans of the part's sampled frames that can be skipped.
 
         Raises:
-            VideoError: If a frame cannot be decoded.
+            VideoError: If a frame is damaged, or cannot be decoded.
         """
         spans = []
         start: int | None = self._first
@@ -153,7 +153,7 @@ class FacelessSpanFinder:
         last_failed = None
         for run in self._plan_runs(start):
             # The frames are decoded only as far as they are read.
-            frames = FrameReader(self._part.probed).frames([index for index in run if not self._is_known(index)])
+            frames = self._read_frames([index for index in run if not self._is_known(index)])
             for index in run:
                 if not self._is_known(index):
                     self._look(index, next(frames))
@@ -223,8 +223,16 @@ class FacelessSpanFinder:
     def _shows_usable_face(self, index: int) -> bool:
         """Return whether a source frame has a usable face, decoding it unless it has been looked at."""
         if not self._is_known(index):
-            self._look(index, next(FrameReader(self._part.probed).frames([index])))
+            self._look(index, next(self._read_frames([index])))
         return index in self._usable_frames
+
+    def _read_frames(self, indices: Sequence[int]) -> Iterator[np.ndarray]:
+        """Yield source frames as RGB. Raise :class:`VideoError` at a damaged one, which may hide a face."""
+        reader = FrameReader(self._part.probed)
+        for index, frame in reader._iter_raw_frames(indices):
+            if frame.is_corrupt:
+                raise VideoError(f"{self._part.probed.path}: the frame at {self._pts_s[index]:.2f} s is damaged")
+            yield reader._to_display_rgb(frame, index)
 
     def _look(self, index: int, frame: np.ndarray) -> None:
         """Detect the faces in a source frame, and record the result."""

@@ -27,6 +27,7 @@ import av
 
 from faceloom.curation.footage._damage.strays import drop_stray_packets
 from faceloom.curation.footage._display import restore_colours
+from faceloom.curation.footage._old_x264 import read_x264_options
 from faceloom.curation.footage._timeline import ClockJumpDetector, RecordingSpan, find_recordings
 from faceloom.curation.footage.fields import deinterlaced
 from faceloom.host._pyav import open_input
@@ -110,7 +111,7 @@ def _find_video_stream(container: av.container.InputContainer) -> av.VideoStream
     )
     if stream.codec_context is not None:
         stream.codec_context.thread_count = 1
-        stream.codec_context.options = DECODER_OPTIONS
+        stream.codec_context.options = DECODER_OPTIONS | read_x264_options(stream, _OPTIONS | DECODER_OPTIONS)
         restore_colours(stream)
     return stream
 

@@ -29,7 +29,6 @@ import numpy as np
 from faceloom.curation.footage._damage.log import capture_log
 from faceloom.curation.footage._damage.packets import Span
 from faceloom.curation.footage.containers import (
-    DECODER_OPTIONS,
     _choose_decoder,
     _find_video_stream,
     _make_flush_packet,
@@ -187,7 +186,7 @@ class DamageInspection:
         is_timed = self._probed.timed
         assert stream is not None
         decoder = _choose_decoder(stream)
-        decoder.options = DECODER_OPTIONS | {"err_detect": "crccheck"}  # stricter checks reject undamaged files
+        decoder.options = decoder.options | {"err_detect": "crccheck"}  # Stricter checks reject undamaged files.
         decode = _ResizeSafeDecoder(decoder)
         flush_packet = _make_flush_packet(stream)
 
