@@ -73,8 +73,12 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
         return format_sbatch_command(launcher.sbatch or default_arguments, *words)
 
     ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
+    program = "torchrun"
     options: list[object] = ["--standalone"]
     if launcher.nodes > 1:
+        # Without this variable, a node that replaces a lost one cannot join.
+        program = "TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 torchrun"
+
         # HEAD is a placeholder for the user to replace. 29500 is PyTorch's usual port, and IPv6 hosts need brackets.
         host = launcher.address or "HEAD"
         endpoint = f"[{host}]:29500" if ":" in host else f"{host}:29500"
@@ -87,7 +91,7 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
         "-m",
         "faceloom.training",
     ]
-    return " ".join(["torchrun", *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
+    return " ".join([program, *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
 
 
 def advise_ranks_per_node(num_ranks: int) -> str:

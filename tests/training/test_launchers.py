@@ -26,9 +26,9 @@ def write_run(folder, launcher=None):
 
 def read_torchrun(command):
     """What torchrun itself makes of ``command``."""
-    program, *words = shlex.split(command)
-    assert program == "torchrun"
-    config, _, arguments = config_from_args(parse_args(words))
+    variables, _, words = command.partition("torchrun ")
+    config, _, arguments = config_from_args(parse_args(shlex.split(words)))
+    assert variables.split() == ["TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1"] * (config.max_nodes > 1)
     endpoint = config.rdzv_endpoint if config.max_nodes > 1 else ""
     return config.max_nodes, config.nproc_per_node, endpoint, arguments[arguments.index("-m") + 1 :]
 
