@@ -144,7 +144,7 @@ class RowMatcher:
         Raises:
             BadCell: If two entries have different values for the same sample or clip, or for the same name of a video.
         """
-        unmatched_rows = list(self._unknown_rows)
+        unmatched_rows = [*self._unknown_rows, *self._late_entries.values()]
 
         # The array's extra last column is what the index -1, which means "none", selects.
         entry_by_level = np.full((len(MatchLevel), len(self._is_kept) + 1), -1)
@@ -186,11 +186,34 @@ class RowMatcher:
         return trimmed_entries
 
     @cached_property
+    def _late_entries(self) -> dict[int, UnmatchedRow]:
+        """The entries whose times begin after their video has ended, by index, each with the reason to report.
+
+        Such times are probably frames, or positions in another file. The entry counts as unmatched, because a list of
+        test videos must not lose a row with only a note.
+        """
+        trimmed_entries = set(self._trimmed_entries)
+        late_entries = {}
+        for index, match in self._video_matches.items():
+            entry = self._entries[index]
+            if (span_s := entry.context.span_s) is None or index in trimmed_entries:
+                continue
+            if span_s[0] > (video_s := self._spans.video_s[match.number]) + _TRIMMING_TOLERANCE_S:
+                doubt = (
+                    f"starts at {span_s[0]:g} s, but {self._lookup.show(match.number)} ends at {video_s:.1f} s; give the "
+                    "times in seconds, or rename their columns to mean the whole video"
+                )
+                late_entries[index] = UnmatchedRow(entry.line, match.heading, entry.names[match.heading], doubt)
+        return late_entries
+
+    @cached_property
     def _entries_by_target(self) -> dict[_Target, list[int]]:
         """The indices of the entries that describe each sample, clip, video and excerpt."""
         trimmed_entries = set(self._trimmed_entries)
         entries_by_target = defaultdict[_Target, list[int]](list)
         for index, match in self._matches.items():
+            if index in self._late_entries:
+                continue
             span_s = None
             person = ""
             if match.level is MatchLevel.VIDEO:

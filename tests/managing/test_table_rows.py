@@ -103,7 +103,8 @@ def read_captions(root, text):
         ("long", "video,start,end,{}\nlong,0,5,a", "a-", "no row reaches 1 sample"),
         ("long", "video,start,end,{}\nlong,,,a\nlong,4,,b", "ab", ""),
         ("long", "video,start,end,{}\nlong,0,8.6,a\nlong,4,8.3,b", "ab", ""),
-        ("long", "video,start,end,{}\nlong,5,6,a\nlong,20,24,b", "-a", "1 row whose times have no sample"),
+        ("long", "video,start,end,{}\nlong,5,6,a\nlong,8.3,8.6,b", "-a", "1 row whose times have no sample"),
+        ("long", "video,start,end,{}\nlong,5,6,a\nlong,20,24,b", "-a", "starts at 20 s, but 'long.mp4' ends at 8.6 s"),
         ("long", "video;Start (ms);End (ms);{}\nlong;4000;8500;a", "-a", ""),
         ("long", "video,begin,duration,{}\nlong,0:04,4.5s,a", "-a", ""),
         ("long", "video,start_frame,end_frame,fps,{}\nlong,100,200,25,a", "-a", ""),
@@ -189,3 +190,9 @@ def test_an_id_reaches_the_samples_that_have_replaced_it_in_a_cut(tmp_path, head
     result = join_table(root, table(root, f"{heading}\n{LONG.clip_id}", "exam.csv"))
     assert column(root, "exam")[2:] == expected
     assert ("have been replaced" in "".join(result.notes)) == (not recut)
+
+
+def test_a_test_list_whose_times_are_frames_is_refused(make):
+    root = make("long")
+    with pytest.raises(UserError, match=r"line 2.* starts at 25 s, but 'long\.mp4' ends at 8\.6 s; give the times in"):
+        join_table(root, table(root, "video,start,end,split\nlong,25,200,test"), columns=["split"])
