@@ -164,6 +164,14 @@ def test_one_call_never_gives_an_id_twice(tmp_path):
     assert [clip.source_key for clip in list_clips([jan, backup])] == ["1.mp4"]
 
 
+def test_overlapping_clips_yield_the_sample_that_they_share_once(tmp_path):
+    video = write_man(tmp_path, 12)
+    (clips := video.with_name("clips.csv")).write_text("video,start,end\nman.mp4,0,9.5\nman.mp4,0,9.55\n")
+    decisions = [decision for decision, sample in faceloom.make_samples(clips, settings=SMALL | BARE) if sample]
+    assert [decision.of_clip is None for decision in decisions] == [True, False, True]
+    assert len({decision.clip.clip_id for decision in decisions}) == 3
+
+
 def test_it_works_in_the_worker_of_a_pool(tmp_path):
     video = write_blank(tmp_path / "videos/1.mp4", 0)
     with multiprocessing.get_context("spawn").Pool(1) as pool:
