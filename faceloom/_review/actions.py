@@ -308,7 +308,7 @@ def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
 
     # The batch of a cut or a stretch is one action on one subject, so its first decision describes it.
     if len(batch) == 1 or first_decision.action == "cut" or first_decision.of == "stretch":
-        return _describe_decision(first_decision)
+        return _describe_decision(state, first_decision)
 
     # Several decisions about people come from ``only``: a drop for each of the others, and then one keep.
     if first_decision.of == "person":
@@ -317,12 +317,13 @@ def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
     return f"{verb} {pluralize(len(batch), str(first_decision.of))}"
 
 
-def _describe_decision(decision: ReviewDecision) -> str:
+def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
     """Return a message that says what a single decision did, and where in the footage. It must not be an undo."""
     place = decision.places[0]
-    location = f"{place.source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else place.source
+    source = state.source_names.format_row({"dataset": place.dataset, "source_key": place.source})
+    location = f"{source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else source
     if decision.action == "cut":
-        return f"cut a clip from {place.source}, {' to '.join(map(format_video_time, place.span_s))}"
+        return f"cut a clip from {source}, {' to '.join(map(format_video_time, place.span_s))}"
     if decision.of == "stretch":
         no_clip_note = f"; it gives no clip, because {decision.text}" if decision.text else ""
         return f"marked {location} as {'rightly' if decision.action == 'drop' else 'wrongly'} rejected{no_clip_note}"

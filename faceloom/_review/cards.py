@@ -35,6 +35,7 @@ from faceloom.exports._updating.differences import AWAITS_UPDATE_MESSAGE, NOT_EX
 from faceloom.shards._decisions.places import RowIndices, get_face_span
 from faceloom.shards._decisions.verdicts import get_withheld_reason
 from faceloom.shards._format.photos import is_photo
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import FLOW_LAYER
@@ -86,7 +87,7 @@ def list_filter_choices(state: ReviewState) -> Card:
     top_person_rows = np.argsort(-counts_per_person, kind="stable")[
         : min(_MAX_SUGGESTIONS, np.count_nonzero(counts_per_person))
     ]
-    source_counts = pc.value_counts(state.clips.samples["source_key"])
+    source_counts = pc.value_counts(state.source_names.format_rows(state.clips.samples))
     top_source_indices = pc.array_sort_indices(source_counts.field("counts"), order="descending")[:_MAX_SUGGESTIONS]
     return {
         "columns": state.columns.list_columns(),
@@ -152,7 +153,10 @@ def make_faces_card(state: ReviewState, person_id: str, start: int) -> Card:
     lanes = people.lanes.take(lane_rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
         "total": len(lane_rows),
-        "faces": [{"id": lane["lane_id"], "sure": lane["sure"], **_describe_location(lane)} for lane in lanes],
+        "faces": [
+            {"id": lane["lane_id"], "sure": lane["sure"], **_describe_location(lane, state.source_names)}
+            for lane in lanes
+        ],
         "similar": _make_people_cards(
             state, similar_rows[np.argsort(-doubt_counts, kind="stable")[:_MAX_SIMILAR_PEOPLE]]
         ),
@@ -197,7 +201,7 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
         else _describe_person(state, person_row) | {"lane": people.lanes["lane_id"][lane_row].as_py()},
         "doubt": None if cut else state.clips.doubts.describe_sample(row),  # No filter applies to a cut.
         "values": [],
-        **_describe_location(sample),
+        **_describe_location(sample, state.source_names),
     }
 
 
@@ -224,7 +228,7 @@ def _make_still_card(state: ReviewState, still: Mapping[str, Any]) -> Card:
         "behind": still_id in state.stills.behind,
         "person": None if person_row < 0 else _describe_person(state, person_row) | {"lane": still["lane_id"]},
         "size": f"{still['width']} × {still['height']} px" if "width" in still else None,
-        "source": still["source_key"],
+        "source": state.source_names.format_row(still),
         "time": None if still["time_s"] is None else format_video_time(still["time_s"]),
     }
 
@@ -271,17 +275,17 @@ def _make_stretch_card(state: ReviewState, row: int) -> Card:
         "by_rule": stretch["outcome"] == "rejected",
         "cut": state.cuts.describe("stretch", stretch),
         "mark": state.marks.get(get_face_span(stretch, stretch["clip_id"])),
-        **_describe_location(stretch),
+        **_describe_location(stretch, state.rejected.source_names),
     }
 
 
-def _describe_location(row: Mapping[str, Any]) -> Card:
+def _describe_location(row: Mapping[str, Any], source_names: SourceNames) -> Card:
     """Return the ``source`` and the formatted ``time`` span of a sample, lane or stretch. The time is None if unknown,
     or for a photo.
     """
     has_time = row["t0_s"] is not None and not is_photo(row["source_key"])
     return {
-        "source": row["source_key"],
+        "source": source_names.format_row(row),
         "time": f"{format_video_time(row['t0_s'])} to {format_video_time(row['t1_s'])}" if has_time else None,
     }
 

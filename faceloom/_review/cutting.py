@@ -82,7 +82,8 @@ class CutTarget:
 
         # Find the other clips of this face. A cut that waits for the update counts instead of the clip that it will
         # replace.
-        is_near = (pc.field("part") == row["part"]) & (pc.field("source_key") == row["source_key"])
+        is_near = pc.field("part") == row["part"]
+        is_near &= (pc.field("dataset") == row["dataset"]) & (pc.field("source_key") == row["source_key"])
         is_near &= (pc.field("t1_s") > bounds.t0_s) & (pc.field("t0_s") < bounds.t1_s) & (pc.field("clip_id") != name)
         pending_cut = state.cuts.find_pending_cut(of, row)
         other_waiting_cuts = [cut for cut in state.cuts.waiting if cut is not pending_cut]
@@ -93,7 +94,10 @@ class CutTarget:
             if sample["clip_id"] not in replaced_ids
         ]
         nearby_places += [
-            place for cut in other_waiting_cuts for place in cut.places if place.source == row["source_key"]
+            place
+            for cut in other_waiting_cuts
+            for place in cut.places
+            if (place.dataset, place.source) == (row["dataset"], row["source_key"])
         ]
         other_spans = [place.span_s for place in nearby_places if is_same_face(place.face, row["face"])]
         return cls(is_clip, row, bounds, 1 / config.video.fps, pending_cut, other_spans)

@@ -166,7 +166,7 @@ def _compute_clip_filter_masks(state: ReviewState, query: ListingQuery) -> dict[
     if query.person:
         masks["person"] = to_numpy_mask(people.broadcast_to_clips(pa.array(_match_people(state, query.person))))
     if query.source:
-        masks["source"] = _match_substring(samples["source_key"], query.source)
+        masks["source"] = _match_substring(state.source_names.format_rows(samples), query.source)
     if query.text:
         has_text = _match_substring(state.get_all_captions(), query.text) | _match_substring(
             state.clips.texts.read_all()["words"], query.text
@@ -230,11 +230,11 @@ def _find_people_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
 
 def _find_still_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     """Return the rows of the stills, rejected photos and rejected frames that match the query, in ascending order."""
-    column_names = ("status", "person", "source_key", "caption", "reason", "still_id")
+    column_names = ("status", "person", "dataset", "source_key", "caption", "reason", "still_id")
     stills = pa.Table.from_pylist(
         state.stills.kept + state.stills.rejected, pa.schema(dict.fromkeys(column_names, pa.string()))
     )
-    is_shown = _match_substring(stills["source_key"], query.source)
+    is_shown = _match_substring(state.source_names.format_rows(stills), query.source)
     if not query.status:
         is_shown &= to_numpy_mask(pc.not_equal(stills["status"], STATUSES[LEFT_OUT]))
     elif query.status != "all":
@@ -254,7 +254,7 @@ def _find_stretch_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     by doubt.
     """
     stretches = state.rejected.rows
-    is_shown = _match_substring(stretches["source_key"], query.source)
+    is_shown = _match_substring(state.rejected.source_names.format_rows(stretches), query.source)
     if query.rule:
         is_shown &= to_numpy_mask(pc.equal(stretches["rule"], query.rule))
     return _sort_shown_rows(stretches, None if query.sort == "time" else pc.negate(stretches["doubt"]), is_shown, query)

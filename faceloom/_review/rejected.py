@@ -20,18 +20,23 @@ from faceloom.curation._time.words import MIN_PLAYED_STRETCH_S, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 
 
 class RejectedStretches:
     """The stretches of a dataset that were not kept, are long enough to be played, and were not removed by a takedown.
 
+    Args:
+        samples: The dataset's samples, with whose sources those of the stretches must not be confused.
+
     Attributes:
+        source_names: Gives the name by which the page calls the source of a stretch, which may have no face.
         rows: The table of these stretches, with two added columns. ``part`` is the number of the ledger file that has
             the stretch's clip, and ``doubt`` is near 1 if the stretch only just failed its rule.
     """
 
-    def __init__(self, dataset: Path, config: CurationConfig) -> None:
+    def __init__(self, dataset: Path, config: CurationConfig, samples: pa.Table) -> None:
         self._config = config
         tables = [SCHEMA.empty_table()]
         for batch in iter_stretch_batches(dataset):
@@ -49,6 +54,7 @@ class RejectedStretches:
         )
         rows = rows.append_column("part", pa.array(parts).take(pc.index_in(rows["clip_id"], clip_ids)))
         self.rows = rows.append_column("doubt", [score_near_misses(rows)])
+        self.source_names = SourceNames.from_rows(rows, samples)
 
     def get_row(self, row: int) -> dict[str, Any]:
         """Return the stretch with this row number. Raise :class:`UserError` if there is none."""

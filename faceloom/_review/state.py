@@ -55,6 +55,7 @@ from faceloom.shards._decisions.decisions import (
 )
 from faceloom.shards._decisions.stills import STILLS_NAME
 from faceloom.shards._decisions.verdicts import DecisionResolver
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.storage._reading_once import cache_reads
@@ -104,6 +105,8 @@ class ReviewState:
         marks: Maps the place of each marked stretch to ``keep`` (wrongly rejected) or ``drop`` (rightly rejected). The
             place of a cut that was made from a stretch maps to ``cut``.
         dropped_people: The ids of the people who are dropped.
+        source_names: Gives the name by which the page calls a source. Only sources with a face are compared, which
+            spares a pass over the ledger.
     """
 
     def __init__(self, dataset: Path, export: Path | None, *, stores: bool = False) -> None:
@@ -199,6 +202,7 @@ class ReviewState:
             )
             self._find_people = cache(self._resolver.find_people)
             self.columns = ReviewColumns(self.dataset, clips)
+            self.source_names = SourceNames.from_rows(clips.samples, people.lanes)
         if must_reload_clips or "stills" in changed_groups:
             self.edition = secrets.token_hex(4)
             self._rejected = None
@@ -256,7 +260,7 @@ class ReviewState:
     def rejected(self) -> RejectedStretches:
         """The stretches that gave no sample. They are read on first use."""
         if self._rejected is None:
-            self._rejected = RejectedStretches(self.dataset, self.clips.config)
+            self._rejected = RejectedStretches(self.dataset, self.clips.config, self.clips.samples)
         return self._rejected
 
     @property

@@ -175,7 +175,7 @@ class ReviewStills:
         )
         lanes = self._people.lanes.filter(pc.field("chosen") & ~pc.field("person").isin(people_with_enough))
         rows = self._table.filter(pc.field("time_s").is_valid() & (pc.field("outcome") == "rejected"))
-        rows = rows.select(["still_id", "lane_id", "source_key", "time_s", "reason", "caption"])
+        rows = rows.select(["still_id", "lane_id", "dataset", "source_key", "time_s", "reason", "caption"])
         rows = rows.join(lanes.select(["lane_id", "person", "part", "clip_id"]), "lane_id", join_type="inner")
         rows = rows.sort_by([(name, "ascending") for name in ("source_key", "time_s", "still_id")])
         return [row | {"status": "rejected"} for row in rows.to_pylist()]

@@ -72,7 +72,7 @@ def audit_page(
         typer.Option(
             "--frames-of",
             metavar="CLIP",
-            help="Give every stretch of this clip id or source key a frame in its timeline; can be repeated.",
+            help="Give every stretch of this clip id, source key or dataset/key a frame in its timeline; can be repeated.",
         ),
     ] = None,
 ) -> None:

@@ -12,8 +12,9 @@ example those of ``jan/videos`` and ``feb/videos``. Their clips then have equal 
 and times. Code that compares builds must therefore use :func:`identify_sources`, and never names or ids alone.
 """
 
-from collections.abc import Iterable
-from typing import TypeAlias
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Self, TypeAlias
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -66,12 +67,45 @@ def format_sources(rows: pa.Table, among: pa.Table | None = None) -> pa.Array:
         among: Rows of all sources that a name could be mistaken for, which usually are those of the whole build. The
             default is ``rows``.
     """
-    keys = _read_texts(rows, "source_key")
     sources = pa.concat_tables(_select_names(table) for table in (rows, among) if table is not None)
-    sources = sources.filter(pc.is_in(sources["source_key"], keys))
-    counts = sources.group_by("source_key").aggregate([("dataset", "count_distinct")])
-    ambiguous_keys = counts["source_key"].filter(pc.greater(counts["dataset_count_distinct"], 1))
-    return pc.if_else(pc.is_in(keys, ambiguous_keys), qualify_keys(rows), keys)
+    sources = sources.filter(pc.is_in(sources["source_key"], _read_texts(rows, "source_key")))
+    return SourceNames.from_rows(sources).format_rows(rows)
+
+
+@dataclass(frozen=True)
+class SourceNames:
+    """Names sources as :func:`format_sources` does, for callers that name many at different times.
+
+    Attributes:
+        ambiguous_keys: The keys that several datasets have.
+    """
+
+    ambiguous_keys: frozenset[str] = frozenset()
+
+    @classmethod
+    def from_rows(cls, *tables: pa.Table) -> Self:
+        """Find the ambiguous keys among the sources in some tables."""
+        sources = pa.concat_tables(map(_select_names, tables))
+        if pc.count_distinct(sources["dataset"]).as_py() < 2:
+            return cls()
+        counts = sources.group_by("source_key").aggregate([("dataset", "count_distinct")])
+        return cls(frozenset(counts["source_key"].filter(pc.greater(counts["dataset_count_distinct"], 1)).to_pylist()))
+
+    def format_row(self, row: Mapping[str, Any]) -> str:
+        """Return the name to print for the source of a row."""
+        key: str = row["source_key"]
+        return f"{row['dataset']}/{key}" if key in self.ambiguous_keys else key
+
+    def format_rows(self, rows: pa.Table) -> pa.Array:
+        """Return the name to print for the source of each row."""
+        keys = _read_texts(rows, "source_key")
+        if not self.ambiguous_keys:
+            return keys
+        return pc.if_else(pc.is_in(keys, pa.array(self.ambiguous_keys, pa.string())), qualify_keys(rows), keys)
+
+    def replace_keys(self, rows: pa.Table) -> pa.Table:
+        """Return the rows with the name to print in place of each ``source_key``."""
+        return rows.set_column(rows.column_names.index("source_key"), "source_key", self.format_rows(rows))
 
 
 def list_possible_keys(names: Iterable[str]) -> list[str]:

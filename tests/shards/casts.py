@@ -26,9 +26,9 @@ class Role:
     yaw_deg: float = 10.0
 
 
-def scene(source, *roles, path=None, empty=(), **fields):
+def scene(source, *roles, path=None, empty=(), dataset="set", **fields):
     """The rows of a clip in the ledger, and its lanes. ``empty`` is a span in which nobody is seen."""
-    whole = Clip("set", source, str(path or f"/nowhere/{source}"), **fields)
+    whole = Clip(dataset, source, str(path or f"/nowhere/{source}"), **fields)
     rows, lanes = [], []
     stretches = [Stretch(None, *empty, "rejected", "no_face", 0.0, 1.0)] if empty else []
     for role in roles:
@@ -43,9 +43,9 @@ def scene(source, *roles, path=None, empty=(), **fields):
         if role.lost_s:
             stretches.append(Stretch(role.lane, end_s - role.lost_s, end_s, "rejected", "yaw", 61.0, 45.0, face=face))
         if role.person:
-            where = {"clip_id": whole.clip_id, "dataset": "set", "source_key": source, "t1_s": end_s, "face": face}
+            where = {"clip_id": whole.clip_id, "dataset": dataset, "source_key": source, "t1_s": end_s, "face": face}
             who = {
-                "lane_id": f"{source} {len(lanes)}",
+                "lane_id": f"{source} {len(lanes)}" if dataset == "set" else f"{dataset}/{source} {len(lanes)}",
                 "track": track,
                 "person_name": role.name,
                 "sure": not role.may_be,

@@ -30,7 +30,7 @@ def read_exported_thumbnail(export: ExportLookup, row: Mapping[str, Any]) -> dic
 
     If the video cannot be read, the entry's ``picture`` is None and its ``note`` says why.
     """
-    entry = {"source": row["source_key"], "sample": row["clip_id"], "prompt": get_exported_prompt(export, row)}
+    entry = {"sample": row["clip_id"], "prompt": get_exported_prompt(export, row)}
     try:
         (frame,) = FrameReader(probe(str(_find_video(export, row)))).frames(np.zeros(1, np.int64))
     except Exception as error:  # Any error should cost the page only this image.

@@ -88,7 +88,7 @@ def read_sample_thumbnail(fields: SampleFieldReader, row: Mapping[str, Any]) -> 
 
     If the frame cannot be read, the entry's ``picture`` is None and its ``note`` says why.
     """
-    entry = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
+    entry = {"sample": row["clip_id"], "picture": None, "note": ""}
     index = index_path(fields.dataset, row[PART_COLUMN])
     tar = tar_path(fields.dataset, row[PART_COLUMN])
     try:

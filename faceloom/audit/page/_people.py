@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from faceloom.audit.page._fields import SampleFieldReader
 from faceloom.shards._contents.clips import PART_COLUMN
 from faceloom.shards._decisions.replaced import read_replaced
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards._selecting.scratch_sql import ScratchDatabase
 from faceloom.shards._selecting.traits import LedgerSamples
 from faceloom.shards._side_tables.people_of_samples import has_people, iter_people_batches
@@ -49,7 +50,7 @@ CREATE TABLE totals AS
 CREATE TABLE shown AS SELECT * FROM totals ORDER BY round(kept_s, 3) DESC, round(seen_s, 3) DESC, person LIMIT {};
 CREATE TABLE their_lanes AS SELECT * FROM lanes SEMI JOIN shown USING (person);
 CREATE TABLE their_sources AS
-    SELECT person, source_key, sum(t1_s - t0_s) AS seconds FROM their_lanes GROUP BY person, dataset, source_key;
+    SELECT person, dataset, source_key, sum(t1_s - t0_s) AS seconds FROM their_lanes GROUP BY 1, 2, 3;
 """
 """Computes each person's totals from the tables ``pictured`` (one row per sample) and ``lanes``, and puts the people
 with the most time into ``shown``. The placeholder is their maximum number.
@@ -58,8 +59,9 @@ _PERSON_QUERIES = (
     "SELECT * FROM shown ORDER BY round(kept_s, 3) DESC, round(seen_s, 3) DESC, person",
     "SELECT person, min(person_name) AS name, bool_or(chosen) AS chosen FROM their_lanes GROUP BY 1",
     "SELECT person, count(*) AS sources FROM their_sources GROUP BY 1",
-    "SELECT person, list(source_key ORDER BY seconds DESC, source_key) AS mostly_in FROM (SELECT * FROM their_sources "  # noqa: S608
-    f"QUALIFY row_number() OVER (PARTITION BY person ORDER BY seconds DESC, source_key) <= {_MAX_LISTED_SOURCES}) GROUP BY 1",
+    "SELECT person, list({'dataset': dataset, 'source_key': source_key} ORDER BY place) AS mostly_in FROM ("  # noqa: S608
+    "SELECT *, row_number() OVER (PARTITION BY person ORDER BY seconds DESC, source_key, dataset) AS place "
+    f"FROM their_sources) WHERE place <= {_MAX_LISTED_SOURCES} GROUP BY 1",
     "SELECT person, arg_max({'clip_id': clip_id, 'part': part}, (worth, clip_id)) AS best "
     "FROM kept SEMI JOIN shown USING (person) GROUP BY 1",
 )
@@ -102,7 +104,7 @@ class PeopleGalleryBuilder:
 
         At least one batch must have been added. ``people`` counts everybody, ``with_samples`` counts those who have a
         sample, and ``shown`` has an entry for each person in the gallery. An entry's ``picture`` is a base64 JPEG, or
-        None.
+        None. Pass the result to :func:`name_main_sources`.
         """
         if not self._has_people:
             return None
@@ -127,6 +129,16 @@ class PeopleGalleryBuilder:
             entry["picture"] = best_sample and faces[best_sample["clip_id"]]
             entry |= {name: round(entry[name], 3) for name in ("kept_s", "seen_s")}
         return {**counts.to_pylist()[0], "shown": list(entries.values())}
+
+
+def name_main_sources(people: Mapping[str, Any], source_names: SourceNames) -> None:
+    """Replace the dataset and key of each source in a person's ``mostly_in`` by the name to print, in place.
+
+    Args:
+        people: The result of :meth:`PeopleGalleryBuilder.finish`.
+    """
+    for entry in people["shown"]:
+        entry["mostly_in"] = list(map(source_names.format_row, entry["mostly_in"]))
 
 
 def add_fallback_portraits(

@@ -30,6 +30,7 @@ from faceloom.curation.rules.redecide import (
 from faceloom.shards._contents.batches import locate_rows_in_batch
 from faceloom.shards._contents.clips import ROW_COLUMN, concat_ledger_rows
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards._format.source_identity import NAME_COLUMNS, SourceNames
 
 _DATASETS_SHOWN = 40
 """The maximum number of input datasets that the page lists. Beyond that, the last entry combines the remaining ones."""
@@ -61,6 +62,11 @@ class PageRowSampler:
         self._strata: list[Stratum] = []
         self._chosen_rows = self._example_rows = np.zeros(0, np.int64)
         self._collected_tables: list[pa.Table] = []
+
+    @property
+    def num_datasets(self) -> int:
+        """The number of input datasets among the rows that have been surveyed."""
+        return len(self._index_by_dataset)
 
     def survey(self, batch: pa.Table, statistics: dict[str, npt.NDArray[np.float64]]) -> None:
         """Record the input dataset and the decision of each row of a batch, in the first pass.
@@ -139,7 +145,7 @@ class PageRowSampler:
         """Store the chosen rows that lie in this batch, in the second pass."""
         # Take the columns with which rules are re-applied, except two that are not statistics and so are not packed:
         # the list of jumps between frames, and the id of a reviewer's cut.
-        packed_columns = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT_COLUMN}
+        packed_columns = {*NAME_COLUMNS, "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT_COLUMN}
         chosen_rows = batch.select([name for name in batch.column_names if name in packed_columns]).take(
             locate_rows_in_batch(batch, self._chosen_rows)
         )
@@ -148,12 +154,12 @@ class PageRowSampler:
         if len(example_indices := locate_rows_in_batch(batch, self._example_rows)):
             self.shown |= {row[ROW_COLUMN]: row for row in batch.take(example_indices).to_pylist()}
 
-    def as_json(self) -> dict[str, Any]:
+    def as_json(self, source_names: SourceNames) -> dict[str, Any]:
         """Return the list of input datasets, the strata and the packed rows as JSON data.
 
         The entry ``otherwise`` counts the rows for which this release's rules disagree with the recorded decision.
         """
-        chosen_rows = concat_ledger_rows(self._collected_tables)
+        chosen_rows = source_names.replace_keys(concat_ledger_rows(self._collected_tables))
         columns = statistic_columns(chosen_rows, self._config)
 
         # Convert ledger row numbers to positions in the collected table, which has the rows `_chosen_rows` in order.

@@ -52,6 +52,7 @@ from faceloom.host._commands import quote_path
 from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.shards._contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards._format.source_identity import NAME_COLUMNS, SourceNames
 from faceloom.shards._selecting.running_composition import RunningComposition
 from faceloom.shards._selecting.scratch_sql import ScratchDatabase, open_scratch_database
 from faceloom.shards._selecting.traits import COLUMNS as TRAIT_COLUMNS
@@ -98,6 +99,7 @@ class OutcomeSummary:
         contents: The page's JSON data for charts, controls, embedded rows, failures, licences and added columns.
         examples: Each example with its ledger row, which includes ``PART_COLUMN``.
         gallery: The ledger rows of the samples in the gallery at the top of the page.
+        source_names: Gives the name by which the whole page calls a source.
     """
 
     rows: int
@@ -106,6 +108,7 @@ class OutcomeSummary:
     contents: dict[str, Any]
     examples: list[tuple[Example, dict[str, Any]]]
     gallery: list[dict[str, Any]]
+    source_names: SourceNames
 
 
 @dataclass(frozen=True)
@@ -264,6 +267,7 @@ class _DecisionSurvey:
 
     def __init__(self, request: AuditPageRequest, scratch: ScratchDatabase) -> None:
         self._request = request
+        self._scratch = scratch
         self._kept_out = receipts.kept_out(request.dataset)
         self._charts = None if request.config._fills_shots else _ChartBuilder(request.config)
         self._failures = _FailureTally()
@@ -288,6 +292,7 @@ class _DecisionSurvey:
         self._added_columns.survey(batch, collect_added_values(request.dataset, self.measures, batch))
         self._failures.add(batch)
         self._licences.add(batch)
+        self._scratch.append("source_names", batch.select(NAME_COLUMNS))
         request.shown.add(batch)
 
     def choose(self) -> None:
@@ -317,10 +322,11 @@ class _DecisionSurvey:
         """Return the summary of the decisions, after the second pass."""
         row_sampler = self._row_sampler
         row_sampler.gallery.look_up_people(self._request.dataset)
+        source_names = self._find_source_names() if row_sampler.num_datasets > 1 else SourceNames()
         contents = {
             **(self._charts.as_json() if self._charts else {"charts": [], "controls": []}),
-            **row_sampler.as_json(),
-            "failures": self._failures.as_json(),
+            **row_sampler.as_json(source_names),
+            "failures": self._failures.as_json(source_names),
             "licences": self._licences.as_json(),
             "added": self._added_columns.as_json(),
         }
@@ -333,7 +339,15 @@ class _DecisionSurvey:
             contents,
             examples,
             row_sampler.gallery.choose_rows(),
+            source_names,
         )
+
+    def _find_source_names(self) -> SourceNames:
+        """Find the keys that several input datasets have, among the sources of the first pass."""
+        tables = self._scratch.select(
+            "SELECT source_key FROM source_names GROUP BY 1 HAVING min(dataset) < max(dataset)"
+        )
+        return SourceNames(frozenset(key for table in tables for key in table["source_key"].to_pylist()))
 
 
 class _MakeupSurvey:

@@ -54,7 +54,7 @@ class Packed:
     """The compressed timelines of some source videos.
 
     Attributes:
-        listed: One entry per source for the page's list: its dataset, its key, and its seconds by cause.
+        listed: One entry per source for the page's list: its dataset, its name, and its seconds by cause.
         chunks: The compressed timelines, in groups of :data:`TIMELINES_PER_CHUNK`.
     """
 
@@ -69,7 +69,7 @@ class Packed:
         """Make a stretch the example of its cause, if it is the best one so far.
 
         Args:
-            source: The key of the stretch's source.
+            source: The name of the stretch's source.
             note: Why that source lacks thumbnails, or an empty string.
             stretch: The stretch as the list that :func:`_pack_source` makes of it.
         """
@@ -89,7 +89,7 @@ def pack_timelines(
     """Compress the timelines of the given source videos, and choose an example stretch for each cause.
 
     Args:
-        table: The table of stretches that the sources' ``rows`` refer to.
+        table: The table of stretches that the sources' ``rows`` refer to. Its ``source_key`` is the name to print.
         breakdown: The time per outcome and rule, whose order numbers the causes.
         dropped_ids: The samples that a reviewer has dropped. Their stretches are labelled accordingly.
     """
@@ -145,7 +145,7 @@ def _pack_source(
     """Convert the stretches of one source to the compact lists that the page reads.
 
     Returns:
-        The source's entry in the page's list (dataset, key, and seconds by cause), and its timeline. There, each
+        The source's entry in the page's list (dataset, name, and seconds by cause), and its timeline. There, each
         stretch is a list of its start, end, line, lane, cause, description, clip index, sample id, whether its position
         is estimated, face box in thousandths of the frame, thumbnail time and thumbnail index.
     """

@@ -64,6 +64,7 @@ from faceloom.host._commands import quote_path
 from faceloom.host._counting import iter_with_progress
 from faceloom.shards._contents.clips import PART_COLUMN, ROW_COLUMN, concat_ledger_rows
 from faceloom.shards._format.photos import drop_photo_stretches
+from faceloom.shards._format.source_identity import SourceNames, qualify_keys
 from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
@@ -243,6 +244,7 @@ def build_timelines(
     record: DatasetRecord,
     breakdown: TimeBreakdown,
     sampler: TimelineSourceSampler,
+    names: SourceNames,
     report_progress: Callable[[str], None],
     people: Mapping[str, Any] | None,
     dropped_ids: Container[str],
@@ -256,6 +258,7 @@ def build_timelines(
     Args:
         breakdown: The total time per cause in the whole dataset.
         sampler: Holds the sources that get a timeline. It must have seen the whole ledger.
+        names: Gives the name by which the page calls each source.
         people: The gallery of people, if there is one. Missing portraits are filled in, in place.
         dropped_ids: The samples that a reviewer has dropped. Their stretches are labelled accordingly.
         budget: Limits the decoding of sources. With a budget, the kept stretches of a local dataset show their sample's
@@ -300,7 +303,7 @@ def build_timelines(
     # On remote storage, reading the stored analysis would cost several requests per block of clips.
     if not is_remote(dataset):
         _add_cut_times_to_sources(dataset, config, videos, table, ledger)
-    packed = pack_timelines(videos, table, breakdown, config, dropped_ids)
+    packed = pack_timelines(videos, names.replace_keys(table), breakdown, config, dropped_ids)
 
     # With "kept", the page computes how much footage remains under other thresholds. That needs the stretches of every
     # source, and sliders, which the page of a build (`_fills_shots`) does not have.
@@ -457,10 +460,12 @@ def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
 
 
 def _flag_named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
-    """Return a mask of the ledger rows whose clip id, source key or parent clip is among the names."""
+    """Return a mask of the ledger rows whose clip id, parent clip, source key or ``dataset/key`` is among the names."""
     is_named = np.zeros(len(rows), bool)
-    for column in ("clip_id", "source_key", "of_clip") if named else ():
-        is_named |= pc.is_in(conform_ledger_columns(rows)[column], pa.array(named, pa.string())).to_numpy()
+    if named:
+        columns = conform_ledger_columns(rows).select(["clip_id", "of_clip", "source_key"]).columns
+        for column in (*columns, qualify_keys(rows)):
+            is_named |= np.asarray(pc.is_in(column, pa.array(named, pa.string())))
     return is_named
 
 
@@ -556,7 +561,7 @@ def _take_sample_thumbnails(
         ledger["clip_id"],
         pa.array([sample_id for sample_id in position_by_sample if sample_id not in dropped_ids], pa.string()),
     )
-    rows = ledger.select(["clip_id", "source_key", PART_COLUMN]).filter(is_requested).to_pylist()
+    rows = ledger.select(["clip_id", PART_COLUMN]).filter(is_requested).to_pylist()
     thumbnails = {
         position_by_sample[row["clip_id"]]: picture
         for row in rows

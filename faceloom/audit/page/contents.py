@@ -45,6 +45,7 @@ from faceloom.curation.rules.expressions import (
 from faceloom.curation.rules.redecide import redecide
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import rules_as_json, rules_under
+from faceloom.shards._format.source_identity import NAME_COLUMNS, SourceNames
 
 _MAX_FAILURE_CAUSES = 50
 _MAX_MESSAGES_PER_CAUSE = 3
@@ -288,7 +289,7 @@ def failures(ledger: pa.Table) -> list[dict[str, Any]]:
     """Return the most frequent causes of failure in descending order, each with a few clips and their error messages."""
     tally = _FailureTally()
     tally.add(ledger)
-    return tally.as_json()
+    return tally.as_json(SourceNames.from_rows(ledger))
 
 
 class _FailureTally:
@@ -296,33 +297,39 @@ class _FailureTally:
 
     def __init__(self) -> None:
         self._clip_counts: Counter[tuple[str, str]] = Counter()
-        self._messages: defaultdict[tuple[str, str], list[dict[str, str]]] = defaultdict(list)
+        self._example_rows: defaultdict[tuple[str, str], list[dict[str, str]]] = defaultdict(list)
 
     def add(self, batch: pa.Table) -> None:
         """Count the failures in a batch, and store the first few messages of each cause."""
-        failed_rows = batch.select(["stage", "error", "message", "source_key", "clip_id"])
+        columns = ("stage", "error", "message", "clip_id", *NAME_COLUMNS)
+        failed_rows = batch.select([name for name in columns if name in batch.column_names])
         failed_rows = failed_rows.filter(pc.equal(batch["outcome"], "failed"))
         for group in (
             failed_rows.group_by(["stage", "error"], use_threads=False).aggregate([([], "count_all")]).to_pylist()
         ):
             cause = stage, error = group["stage"], group["error"]
             self._clip_counts[cause] += group["count_all"]
-            if num_missing := _MAX_MESSAGES_PER_CAUSE - len(self._messages[cause]):
+            if num_missing := _MAX_MESSAGES_PER_CAUSE - len(self._example_rows[cause]):
                 cause_rows = failed_rows.filter(
                     pc.and_(pc.equal(failed_rows["stage"], stage), pc.equal(failed_rows["error"], error))
                 )
-                self._messages[cause] += [
-                    {"source": row["source_key"], "clip": row["clip_id"], "message": row["message"]}
-                    for row in cause_rows.slice(0, num_missing).to_pylist()
-                ]
+                self._example_rows[cause] += cause_rows.slice(0, num_missing).to_pylist()
 
-    def as_json(self) -> list[dict[str, Any]]:
+    def as_json(self, source_names: SourceNames) -> list[dict[str, Any]]:
         """Return the most frequent causes in descending order. Each has its example messages under ``told``."""
         causes = sorted(self._clip_counts, key=lambda cause: (-self._clip_counts[cause], *map(str, cause)))[
             :_MAX_FAILURE_CAUSES
         ]
         return [
-            {"stage": cause[0], "error": cause[1], "clips": self._clip_counts[cause], "told": self._messages[cause]}
+            {
+                "stage": cause[0],
+                "error": cause[1],
+                "clips": self._clip_counts[cause],
+                "told": [
+                    {"source": source_names.format_row(row), "clip": row["clip_id"], "message": row["message"]}
+                    for row in self._example_rows[cause]
+                ],
+            }
             for cause in causes
         ]
 

@@ -26,6 +26,7 @@ from faceloom.audit.page._budget import DecodeBudget, open_decode_budget
 from faceloom.audit.page._exported import get_exported_prompt, make_exported_preview, read_exported_thumbnail
 from faceloom.audit.page._fields import SampleFieldReader
 from faceloom.audit.page._gallery import read_sample_thumbnail
+from faceloom.audit.page._people import name_main_sources
 from faceloom.audit.page._rules.charts import RebuildCommandFactory, chart_rules
 from faceloom.audit.page._rules.tried import read_tried_changes
 from faceloom.audit.page._shown import DisplayableSamples, ExportLookup
@@ -58,6 +59,7 @@ from faceloom.shards._decisions.spot_checks import describe_latest_checks, list_
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.shards._format.commits import find_last_commit
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import DatasetRecord
@@ -121,8 +123,8 @@ def write_page(
         say: Receives progress messages.
         most_rows: If the ledger has more rows than this, the page embeds a random sample of them.
         review: The minimum number of example clips to show, if there are that many.
-        frames_of: Clip ids or source keys. The timelines then have a thumbnail for each of their stretches, and for no
-            others.
+        frames_of: Clip ids, source keys or ``dataset/key``. The timelines then have a thumbnail for each of their
+            stretches, and for no others.
         export: If this export has any of the samples, the kept examples and the gallery are shown from its videos.
         stamp: A text that is stored in the page, by which the caller can recognise it later.
         _on_cluster: Whether the nodes can read the dataset, in case this process has joined a cluster.
@@ -149,6 +151,9 @@ def write_page(
     outcomes = summary.decided
     makeup = summary.makeup
     spent = summary.spent
+    source_names = outcomes.source_names
+    if makeup["people"]:
+        name_main_sources(makeup["people"], source_names)
 
     # Read the thumbnails and previews. An export without any of the samples is ignored. Examples are withheld if their
     # source may show a person who was taken down.
@@ -156,16 +161,26 @@ def write_page(
     withheld_rows = summary.list_withheld(kept_out(dataset))
     with open_decode_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
         time_contents = build_timelines(
-            field_reader, record, spent.account, spent.sources, say, makeup["people"], displayable.dropped, budget
+            field_reader,
+            record,
+            spent.account,
+            spent.sources,
+            source_names,
+            say,
+            makeup["people"],
+            displayable.dropped,
+            budget,
         )
         examples = _build_examples(
-            field_reader, export, outcomes.examples, withheld_rows, [*own_texts(config)], say, budget
+            field_reader, export, outcomes.examples, source_names, withheld_rows, [*own_texts(config)], say, budget
         )
 
         # A dataset whose shots were filled with samples, as by `build`, gets a chart per rule instead of sliders.
         rule_charts = None
         if config._fills_shots:
-            rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, budget, _second_cuts)
+            rule_charts = chart_rules(
+                field_reader, config, spent.account, spent.tallies, source_names, budget, _second_cuts
+            )
 
     # The order matters: `is_page_of` looks for the first two keys, and `_rules/tried.py` expects "tried" to be last.
     contents: dict[str, Any] = {
@@ -175,6 +190,7 @@ def write_page(
         "review": None if is_remote(dataset) else f"faceloom review {quote_path(dataset)}",
         "stamp": stamp,
         "by_dataset": spent.datasets,
+        "has_namesakes": bool(source_names.ambiguous_keys),
         "dropped": len(displayable.dropped),
         "checks": _describe_checks(dataset, record, config),
         "exported": outcomes.exported,
@@ -190,7 +206,8 @@ def write_page(
         **makeup,
         "time": time_contents,
         "gallery": [
-            read_exported_thumbnail(export, row) if export else read_sample_thumbnail(field_reader, row)
+            (read_exported_thumbnail(export, row) if export else read_sample_thumbnail(field_reader, row))
+            | {"source": source_names.format_row(row)}
             for row in outcomes.gallery
         ],
         "examples": examples,
@@ -257,6 +274,7 @@ def _build_examples(
     field_reader: SampleFieldReader,
     export: ExportLookup | None,
     examples: Sequence[tuple[Example, Mapping[str, Any]]],
+    source_names: SourceNames,
     withheld_rows: set[int],
     text_columns: Sequence[str],
     report_progress: Callable[[str], None],
@@ -304,7 +322,8 @@ def _build_examples(
         texts = [
             [name, row[name][:_MAX_TEXT_LENGTH]] for name in text_columns if row.get(name) and name != WORDS_COLUMN
         ]
-        entries.append(_describe_example(example, row, preview) | {"caption": caption, "texts": texts})
+        entry = _describe_example(example, row, source_names.format_row(row), preview)
+        entries.append(entry | {"caption": caption, "texts": texts})
         report_progress(f"{number} of {len(examples)} previews")
     return entries
 
@@ -340,13 +359,13 @@ def _make_preview_clip(row: Mapping[str, Any]) -> Clip:
     return replace(clip, t0_s=longest["t0_s"], t1_s=longest["t1_s"])
 
 
-def _describe_example(example: Example, row: Mapping[str, Any], preview: Preview) -> dict[str, Any]:
+def _describe_example(example: Example, row: Mapping[str, Any], source_name: str, preview: Preview) -> dict[str, Any]:
     """Return an example's ledger row and its preview as JSON data, with the video in base64."""
     return {
         "rule": example.rule,
         "clip": row["clip_id"],
         "dataset": row["dataset"],
-        "source": source_text(row["source_key"], row["t0_s"], row["t1_s"]),
+        "source": source_text(source_name, row["t0_s"], row["t1_s"]),
         "key": row["source_key"],
         "start": row["t0_s"],
         "end": row["t1_s"],

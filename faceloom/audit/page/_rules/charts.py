@@ -20,10 +20,11 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, settings_in
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.host._commands import format_command
+from faceloom.shards._format.source_identity import SourceNames
 
 _ALWAYS_SHOWN_RULES = ("yaw", "motion")
 """The rules that get a card even if they have rejected nothing."""
-_STRETCH_KEYS = ("source_key", "t0_s", "t1_s", "value", "pictures", "at", "shows", "own", "note")
+_STRETCH_KEYS = ("t0_s", "t1_s", "value", "pictures", "at", "shows", "own", "note")
 """The entries of a stretch that the page gets. Those from ``pictures`` on are set by :func:`add_rule_thumbnails`."""
 
 RebuildCommandFactory = Callable[[int], list[str]]
@@ -37,6 +38,7 @@ def chart_rules(
     config: CurationConfig,
     breakdown: TimeBreakdown,
     tallies: Mapping[str, RuleTimeTally],
+    source_names: SourceNames,
     budget: DecodeBudget | None,
     make_rebuild_commands: RebuildCommandFactory | None,
 ) -> dict[str, Any]:
@@ -82,7 +84,10 @@ def chart_rules(
                 "chart": rule and _describe_chart(rule, tally),
                 "part": _describe_chart(LIPS, tallies[LIPS.name]) if name == "motion" else None,
                 "lost": tally.lost.sums.sum(axis=1).round(6).tolist(),
-                "nearest": [[*map(_describe_near_stretch, side.nearest)] for side in (tally.kept, tally.lost)],
+                "nearest": [
+                    [_describe_near_stretch(near, source_names) for near in side.nearest]
+                    for side in (tally.kept, tally.lost)
+                ],
                 "settings": suggest_settings(rule, tally, config, field_reader.dataset) if rule else [],
                 "length": bool(rule and is_length_rule(rule) and tally.bins and config.export.frames),
                 "analysed": all(near_stretch.stretch["is_followed"] for near_stretch in tally.lost.nearest[:1]),
@@ -126,9 +131,9 @@ def _describe_chart(rule: Rule, tally: RuleTimeTally) -> dict[str, Any] | None:
     }
 
 
-def _describe_near_stretch(near: NearLimitStretch) -> dict[str, Any]:
-    """Return the time span, value and thumbnails of a stretch near a rule's limit, as JSON data."""
-    return {name: near.stretch.get(name) for name in _STRETCH_KEYS}
+def _describe_near_stretch(near: NearLimitStretch, source_names: SourceNames) -> dict[str, Any]:
+    """Return the source, time span, value and thumbnails of a stretch near a rule's limit, as JSON data."""
+    return {"source_key": source_names.format_row(near.row), **{name: near.stretch.get(name) for name in _STRETCH_KEYS}}
 
 
 def _describe_idle_rule(rule: Rule, tally: RuleTimeTally | None, config: CurationConfig) -> dict[str, Any]:

@@ -19,9 +19,17 @@ function howMany(number, one) {
   return `${whole.format(number)} ${noun(number, one)}`;
 }
 
+// Whether several datasets have a source with the same key. It is set when the page starts.
+let hasNamesakes = false;
+
+// The name of a source where room is short: its file name, unless that would hide which dataset it is from.
+function shortName(source) {
+  return hasNamesakes ? source : source.split("/").at(-1);
+}
+
 // The name of a source, to lie on a picture of it.
 function nameTag(source) {
-  return h("span", { class: "tag", title: source }, h("bdi", {}, source.split("/").at(-1)));
+  return h("span", { class: "tag", title: source }, h("bdi", {}, shortName(source)));
 }
 
 function heading(contents) {
@@ -170,7 +178,7 @@ class Opening {
         h("p", { class: "lost" }, h("strong", {}, time), " ", share),
         people ? h("p", { class: "each unit" }, people) : null,
         h("h3", { title: because }, capital(label)),
-        h("p", { class: "why", title: why }, source && !(framed && source === example.source) ? [h("bdi", { title: source }, source.split("/").at(-1)), sentence && ": "] : null, sentence),
+        h("p", { class: "why", title: why }, source && !(framed && source === example.source) ? [h("bdi", { title: source }, shortName(source)), sentence && ": "] : null, sentence),
         h("p", { class: "links" },
           link(show, () => this.#where(cause), `${show}: ${label}`),
           card ? link(reach, () => card.reach(), `${reach}: ${label}`) : null)));

@@ -6,6 +6,7 @@ async function start() {
     document.getElementById("main").focus();
   });
   document.title = `${contents.title}: Faceloom audit`;
+  hasNamesakes = contents.has_namesakes;
   const columns = await unpackColumns(contents.packed.columns, contents.packed.statistics.length, contents.packed.rows);
   const decider = new Decider(contents, columns);
   const statistics = new Map(contents.charts.map(({ title, unit, meaning }) => [title, `${title}: ${meaning} (${unit})`]));

@@ -16,7 +16,7 @@ function peopleSection({ people, time }, timelines) {
     goTo(".time");
   };
   const sourceName = (source) => {
-    const name = h("bdi", { title: source }, source.split("/").at(-1));
+    const name = h("bdi", { title: source }, shortName(source));
     return timelines.sources.some(({ key }) => key === source) ? link(name, () => where(source)) : name;
   };
   const cards = people.shown.map(({ person, name, picture, kept_s: kept, seen_s: seen, samples, sources, mostly_in: mostly, chosen }, at) =>

@@ -66,7 +66,7 @@ function nearFigure({ source_key: source, value, own, shows, pictures, at, t0_s:
   return h("figure", { title: `${source}, ${span}`, "data-shows": shows },
     pictures.map((picture, n) => h("div", { class: "view" },
       h("img", { src: `data:image/jpeg;base64,${picture}`, alt: `The frame at ${clock(at[n])}` }), h("span", {}, times[n]))),
-    h("figcaption", {}, h("b", {}, told && shows !== "unknown" ? `${told}: ` : "", kind), h("bdi", {}, source.split("/").at(-1)), remark));
+    h("figcaption", {}, h("b", {}, told && shows !== "unknown" ? `${told}: ` : "", kind), h("bdi", {}, shortName(source)), remark));
 }
 
 class RuleCards {

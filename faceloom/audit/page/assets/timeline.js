@@ -61,7 +61,7 @@ class Timeline {
     const kept = source.seconds.get(causes.findIndex(({ outcome }) => outcome === "kept")) ?? 0;
     this.element = h("li", { class: "timeline" },
       h("header", {},
-        h("bdi", { class: "source", title: `${source.dataset}: ${source.key}` }, source.key),
+        h("bdi", { class: "source", title: source.key.startsWith(`${source.dataset}/`) ? source.key : `${source.dataset}: ${source.key}` }, source.key),
         h("span", { class: "unit" }, source.total ? `${amount(source.total - kept, source.total)} lost; ${amount(kept, source.total)} of ${amount(source.total)} kept, ${percent.format(kept / source.total)}` : "length unknown"),
         this.length > 30 ? h("span", { class: "zoom" }, this.buttons) : null),
       people ? h("div", { class: "lined" }, this.#names(people.slice(0, drawn.people.own), portraits), this.track) : this.track);
