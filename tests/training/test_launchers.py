@@ -120,7 +120,7 @@ def test_torchrun_in_a_slurm_job_does_not_name_a_node_of_that_job(folder, enter_
         (SLURM_RANK, "train --resume --out r", [*SBATCH, "--time=1-12:00:00", "train.sbatch"]),
         (SLURM_JOB | {"FACELOOM_EXIT_FILE": "f"}, "build v --out r", [*SBATCH, "--time=1-12:00:00", "build.sbatch"]),
         (SLURM_JOB | {"SLURM_PROCID": 0}, "train --resume --out r", ["faceloom", "train"]),  # in a shell of srun --pty
-        (TORCHRUN_RANK, "train --resume --out r", ["torchrun", "--nnodes", "4"]),
+        (TORCHRUN_RANK, "train --resume --out r", ["TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1", "torchrun", "--nnodes"]),
     ],
 )
 def test_an_interrupted_command_names_its_launcher(monkeypatch, enter_job, variables, line, start):
