@@ -270,11 +270,6 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         with repeatable_inference():
             face_tokens = self._face_tokens(face).to(device, self.transformer.dtype)
 
-        # TF32 concerns only float32. It stays on for other dtypes, because `torch.compile(mode="max-autotune")` reads a
-        # flag that raises an error while it is off.
-        parts = [part for part in (self.transformer, self.guider, self.vae) if part is not None]
-        allows_tf32 = all(weight.dtype != torch.float32 for part in parts for weight in part.parameters())
-
         # ``ties`` remembers the last latents of each window at every step, so that the next window can blend the
         # latents that they share. With ``faded`` seams, ``begin`` also gives these the same initial noise.
         ties = Ties(seams, steps)
@@ -292,7 +287,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                 nonlocal reference
                 # The release generates each window as if it were the first, so it samples the reference latent again.
                 if reference is None or seams == "release":
-                    with repeatable_inference(tf32=allows_tf32):
+                    with repeatable_inference():
                         reference = self._encode_reference(canvas, generator, model.latent_shape[0])
                 noise = ties.begin(window, torch.randn(1, *model.latent_shape, generator=generator))
 
@@ -308,7 +303,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                 drawing_frames = window_drawings(
                     window, drawings, reference_drawing if self.layout == "ref1+48" else None
                 )
-                with repeatable_inference(tf32=allows_tf32):
+                with repeatable_inference():
                     landmarks = model.landmark_latents(torch.from_numpy(drawing_frames)[None].to(device))
                     latents = sample(
                         model,

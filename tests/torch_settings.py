@@ -7,16 +7,16 @@ import torch
 
 
 def read_settings() -> list[object]:
-    """Return every setting that a caller can read. One that torch refuses to give is None."""
+    """Return every setting that a caller can read, with ``cudnn.allow_tf32`` last. One that torch refuses is None."""
     backends = torch.backends
     settings: list[object] = [torch.get_default_dtype(), torch.is_autocast_enabled("cpu"), backends.mkldnn.enabled]
     settings += [backends.cudnn.enabled, backends.cudnn.benchmark, backends.cudnn.deterministic]
     nodes = (backends, backends.cudnn, backends.cudnn.conv, backends.cudnn.rnn, backends.cuda.matmul)
     settings += [node.fp32_precision for node in (*nodes, backends.mkldnn.conv, backends.mkldnn.matmul)]
     for read in (
-        lambda: backends.cudnn.allow_tf32,
         lambda: backends.cuda.matmul.allow_tf32,
         torch.get_float32_matmul_precision,
+        lambda: backends.cudnn.allow_tf32,
     ):
         try:
             settings.append(read())

@@ -27,10 +27,13 @@ class _GlobalDefaults:
         self._lock = Lock()
         self._num_users = 0
         self._undo = ExitStack()
+        self.was_cudnn_flag_readable = True
+        """Whether the caller's own settings allowed reading ``cudnn.allow_tf32``."""
 
     def __enter__(self) -> None:
         with self._lock:
             if not self._num_users:
+                self.was_cudnn_flag_readable = _read_cudnn_flag() is not None
                 with ExitStack() as undo:
                     _reset_switches(undo)
                     _reset_precisions(undo)
@@ -78,8 +81,17 @@ def set_cudnn_flags(**flags: bool) -> Iterator[None]:
 
 @contextmanager
 def disable_cudnn_tf32() -> Iterator[None]:
-    """Make cuDNN compute in full float32 precision in the ``with`` block. Use this inside :func:`use_torch_defaults`."""
+    """Make cuDNN compute in full float32 precision in the ``with`` block. Use this inside :func:`use_torch_defaults`.
+
+    ``cudnn.allow_tf32`` stays readable if it was, because ``cudnn.flags``, ``torch.compile`` and users' code read it.
+    """
+    import torch
+
     with ExitStack() as undo:
+        # Like `cudnn.flags`, this leaves cuDNN's leaves set to TF32, so they no longer follow their parents. A caller who
+        # has turned TF32 off through a parent needs them to, and could not read the flag anyway.
+        if _GLOBAL_DEFAULTS.was_cudnn_flag_readable and _read_cudnn_flag():
+            _set_attributes(undo, torch.backends.cudnn, allow_tf32=False)
         _set_precision(undo, ("cuda", "all"), "ieee")
         _set_cudnn_leaves(undo, "ieee")
         yield
@@ -108,13 +120,21 @@ def _reset_precisions(undo: ExitStack) -> None:
     # is restored first, because that overwrites leaves.
     undo.callback(torch.set_float32_matmul_precision, torch.get_float32_matmul_precision())
     torch.set_float32_matmul_precision("highest")
-    try:
-        _ = torch.backends.cudnn.allow_tf32
-    except RuntimeError:
+    if _read_cudnn_flag() is None:
         for leaf in _CUDNN_LEAVES:
             _set_precision(undo, leaf, "tf32")
         undo.callback(setattr, torch.backends.cudnn, "allow_tf32", False)
         torch.backends.cudnn.allow_tf32 = True
+
+
+def _read_cudnn_flag() -> bool | None:
+    """Return ``cudnn.allow_tf32``, or None if it disagrees with the tree of precisions."""
+    import torch
+
+    try:
+        return torch.backends.cudnn.allow_tf32
+    except RuntimeError:
+        return None
 
 
 def _set_cudnn_leaves(undo: ExitStack, precision: str) -> None:

@@ -27,6 +27,9 @@ def test_repeatable_inference_keeps_cudnn_on_and_restores_its_flags():
     with repeatable_inference():
         assert torch.backends.cudnn.enabled
         assert torch.backends.cudnn.deterministic
+        with torch.backends.cudnn.flags(enabled=False):  # This reads all flags. Models of transformers do it.
+            assert not torch.backends.cudnn.enabled
+        assert not torch.backends.cudnn.allow_tf32
         assert torch.backends.cudnn.conv.fp32_precision == "ieee"
         assert torch.is_inference_mode_enabled()
     assert (torch.backends.cudnn.deterministic, torch.backends.cudnn.allow_tf32) == before

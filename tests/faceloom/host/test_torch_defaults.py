@@ -1,6 +1,7 @@
 """Whatever a caller has set in torch, our models see the same settings, and the caller gets its own back."""
 
 import multiprocessing
+from contextlib import nullcontext
 from itertools import product
 
 import pytest
@@ -23,16 +24,14 @@ CHANGES = [
 ]
 
 
-def observe(changes, uses_models):
-    """Return the settings inside our blocks, and those that the caller sees then and after changing the root."""
+def observe(changes, block):
+    """Return the settings inside a block, and those that the caller sees afterwards and after changing the root."""
     for index in changes:
         CHANGES[index]()
-    inside = []
-    for block in (use_torch_defaults, repeatable_inference) if uses_models else ():
-        with block():
-            inside.append(read_settings())
+    with block():
+        inside = read_settings()
     afterwards = [read_settings()]
-    for precision in ("ieee", "none"):
+    for precision in ("none", "ieee"):
         torch.backends.fp32_precision = precision
         afterwards.append(read_settings())
     return inside, afterwards
@@ -43,10 +42,21 @@ def test_any_two_settings_of_the_caller_are_hidden_and_then_restored_exactly():
     # Some settings cannot be undone, so each case gets a process of its own.
     cases = [(first, second) for first, second in product(range(len(CHANGES)), repeat=2) if first <= second]
     with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=1) as pool:
-        untouched, used = (pool.starmap(observe, product(cases, [flag]), chunksize=1) for flag in (False, True))
-    for case, (_, expected), (inside, afterwards) in zip(cases, untouched, used, strict=True):
-        assert inside == used[0][0], case
-        assert afterwards == expected, case
+        untouched, defaults, repeatable = (
+            pool.starmap(observe, product(cases, [block]), chunksize=1)
+            for block in (nullcontext, use_torch_defaults, repeatable_inference)
+        )
+    for case, (_, expected), result in zip(cases, untouched, defaults, strict=True):
+        assert result == (defaults[0][0], expected), case
+
+    for case, (before, expected), (inside, afterwards) in zip(cases, untouched, repeatable, strict=True):
+        assert inside[:-1] == repeatable[0][0][:-1], case
+        if before[-1] is None:
+            assert afterwards == expected, case
+        else:
+            # Torch cannot make cuDNN follow the root again once `cudnn.allow_tf32` has been set.
+            assert inside[-1] is False, case
+            assert afterwards[:2] == expected[:2], case
 
 
 def test_overlapping_blocks_of_two_threads_restore_the_settings_once(request):
