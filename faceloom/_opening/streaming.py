@@ -10,7 +10,8 @@ itself, the *effective* rank and world size are 0 and 1.
 
 import copy
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from functools import partial
 from itertools import islice
 from random import Random
 from typing import Any
@@ -41,6 +42,7 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
 
     def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
         webdataset.DataPipeline.__init__(self, _WorkerSampleSource(selection, seed, rank, world))
+        self._own_fields = frozenset(filter(find_own_layer, selection._fields))
 
     def set_epoch(self, epoch: int) -> None:
         """Set the epoch that determines the order of the next pass.
@@ -59,16 +61,17 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
         Videos stay bytes by default; use ``Dataset.torch()`` to get them decoded. The arrays of a user's layer become
         NumPy arrays, or tensors if they are bfloat16.
         """
-        return super().decode(_decode_own_array, *handlers, **options).map(_wrap_meta)
+        return super().decode(partial(_decode_own_array, self._own_fields), *handlers, **options).map(_wrap_meta)
 
 
-def _decode_own_array(key: str, data: bytes) -> Any:
+def _decode_own_array(own_fields: Collection[str], key: str, data: bytes) -> Any:
     """Decode an array of a user's layer, as a handler of ``webdataset``. Return None for any other field.
 
     Args:
+        own_fields: The requested arrays. A field that an earlier stage has added, such as ``label.cls``, looks alike.
         key: The requested name of the field, after a dot.
     """
-    if find_own_layer(name := key.removeprefix(".")) is None:
+    if (name := key.removeprefix(".")) not in own_fields:
         return None
     array = decode_field(name, data).copy()  # PyTorch cannot collate a read-only array.
     return torch.from_numpy(array).view(torch.bfloat16) if array.dtype == np.uint16 else array

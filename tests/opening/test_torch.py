@@ -209,6 +209,11 @@ def test_an_open_dataset_has_a_length_and_its_stream_can_be_batched(show):
     assert (batch["meta.json"]["prompt"], batch["meta.json"]["n_valid"].tolist()) == ([None, "hello"], [49, 49])
 
 
+def test_a_stream_decodes_a_field_that_the_user_adds_by_its_extension(show):
+    stream = faceloom.open(show).webdataset([]).map(lambda sample: sample | {"label.cls": b"3"})
+    assert next(iter(stream.decode()))["label.cls"] == 3
+
+
 def test_mixed_shapes_need_the_sampler_or_a_collation_of_their_own(export):
     clips = faceloom.open(export).torch(["video", "landmarks"])
     assert clips.shapes == Counter(SHAPES.values())

@@ -49,6 +49,7 @@ class MixedSelection(SelectedSamples):
             for selection in selections.values()
         )
         self._selections = selections
+        self._fields = first._fields
         self._keys = keys
         self._parts = [
             (dataset_index, part) for dataset_index, selection in selections.items() for part in selection.sizes
