@@ -28,7 +28,7 @@ from faceloom.host._plural import pluralize
 from faceloom.inputs.tables import BadCell
 from faceloom.managing._table_rows.context import ContextColumns
 from faceloom.managing._table_rows.entries import GroupCell, UnmatchedRow, UserTableRow
-from faceloom.managing._table_rows.groups import fold_label
+from faceloom.managing._table_rows.labels import fold_label
 from faceloom.managing._table_rows.lookup import EntryMatch, LedgerLookup, MatchLevel
 from faceloom.managing._table_rows.spans import (
     SPAN_COLUMNS,
@@ -418,13 +418,9 @@ class RowMatcher:
             )
 
     def list_context_headings(self) -> set[str]:
-        """Return the headings of the columns of times, and of the columns of groups that fit a matched video."""
-        headings = {
-            cell.heading
-            for index, match in self._video_matches.items()
-            for cell in self._entries[index].context.groups
-            if cell not in match.unconfirmed
-        }
+        """Return the headings of the columns of times, and of the columns of groups that fit every matched video."""
+        headings = {cell.heading for index in self._video_matches for cell in self._entries[index].context.groups}
+        headings -= {cell.heading for match in self._video_matches.values() for cell in match.unconfirmed}
         return headings.union(self._columns.time_headings if self._columns and self._video_matches else ())
 
 
@@ -440,10 +436,10 @@ def _advise_on_conflict(unused_headings: Sequence[str]) -> str:
 
 def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[str]:
     """Yield one message for each kind of unmatched row, with their number and an example."""
-    rows_by_kind = defaultdict[tuple[bool, bool], list[UnmatchedRow]](list)
+    rows_by_kind = defaultdict[tuple[bool, bool, bool], list[UnmatchedRow]](list)
     for row in unmatched_rows:
-        rows_by_kind[row.is_ambiguous, bool(row.doubt)].append(row)
-    for (is_ambiguous, _), (example, *other_rows) in sorted(rows_by_kind.items(), reverse=True):
+        rows_by_kind[row.is_ambiguous, row.is_excluded, bool(row.doubt)].append(row)
+    for (is_ambiguous, *_), (example, *other_rows) in sorted(rows_by_kind.items(), reverse=True):
         kind = "with an ambiguous name" if is_ambiguous else "for nothing in the dataset"
         row_count_text = pluralize(len(other_rows) + 1, "row", grouped=True)
         yield (

@@ -41,6 +41,14 @@ LEDGERS = {
     "actors": keep("set", "/d/set", "Actor_01/001.mp4", "Actor_01/002.mp4", "Actor_02/001.mp4"),
     "hosts": keep("set", "/home/anna/set", "anna/interview.mp4", "bob/speech.mp4"),
     "named": [*keep("set", "/d", "a.mp4", person_id="Anna"), *keep("set", "/d", "b.mp4", person_id="Bob")],
+    "train": keep("train", "/data/train", "001.mp4", "002.mp4"),
+    "below_train": keep("videos", "/data/train/videos", "a.mp4", "b.mp4"),
+    "splits": [*keep("train", "/data/train", "001.mp4", "002.mp4"), *keep("test", "/data/test", "003.mp4")],
+    "disks": [*keep("set", "/mnt/disk1/set", "a.mp4", "b.mp4"), *keep("set", "/mnt/disk2/set", "c.mp4")],
+    "disk_each": [*keep("jan", "/mnt/disk1/videos", "a.mp4"), *keep("feb", "/mnt/disk2/videos", "b.mp4")],
+    "home_each": [*keep("jan", "/home/jan", "a.mp4"), *keep("feb", "/home/feb", "b.mp4")],
+    "disk_namesakes": [*keep("disk1", "/disk1", "001.mp4", "002.mp4"), *keep("disk2", "/disk2", "001.mp4")],
+    "disk_keys": keep("mnt", "/mnt", "disk1/001.mp4", "disk1/002.mp4", "disk2/001.mp4"),
     "long": [
         *cut(LONG, (0, 4.1), (4.1, 8.2), length_s=8.6),
         Decision(Clip("set", "twin.mp4", "/twin.mp4", duplicate_of="long.mp4"), Rejected("duplicate", 1, 0)),
@@ -97,6 +105,27 @@ def read_captions(root, text):
         ("hosts", "speaker,video,{}\nbob,interview.mp4,a\nbob,speech.mp4,b", "ab", "'speaker' was not used for 1 row"),
         ("actors", "actor,video,{}\nActor_02,Actor_01/002.mp4,a", "-a-", "'actor' was not used"),
         ("actors", "who,video,{}\nActor_02,002.mp4,a", "-a-", "the column 'who' was not used"),
+        # A split that no video lies in is assigned by the table, unless each split has its own 001.mp4.
+        (
+            "train",
+            "dataset,video,{}\ntrain,001.mp4,a\ntest,002.mp4,b",
+            "ab",
+            "'dataset' was not used for 1 row: line 3",
+        ),
+        ("below_train", "dataset,video,{}\nTrain,a,a\nvalidation,b,b", "ab", "'dataset' was not used for 1 row"),
+        ("train", "dataset,video,{}\ntrain,001,a\ntest,001,b\ntest,002,c", "a-", "rename the column 'dataset'"),
+        ("splits", "dataset,video,{}\ntrain,001,a\ntest,002,b", "a--", "rename the column 'dataset'"),
+        ("train", "dataset,video,{}\ntrain,001,a\nHDTF,002,b", "a-", "rename the column 'dataset'"),
+        # A file may move between disks, unless they stand for corpora or tell files apart.
+        ("disks", "video,{}\n/mnt/disk2/set/b.mp4,b\n/mnt/disk2/set/c.mp4,c", "-bc", "was not used for 1 row: line 2"),
+        ("disk_each", "video,{}\n/mnt/disk2/videos/a.mp4,a\nb,b", "-b", "remove '/mnt/disk2/videos/' from the paths"),
+        ("disk_each", "folder,video,{}\n/mnt/disk2/videos,a,a\n/mnt/disk2/videos,b,b", "-b", "has the folder"),
+        ("home_each", "video,{}\n/home/feb/a.mp4,a\n/home/feb/b.mp4,b", "-b", "another folder"),
+        ("disk_namesakes", "video,{}\n/disk2/001.mp4,a\n/disk2/002.mp4,b", "--a", "another folder"),
+        ("disk_namesakes", "folder,video,{}\ndisk2,001.mp4,a\ndisk2,002.mp4,b", "--a", "has the folder 'disk2'"),
+        ("disk_keys", "folder,video,{}\ndisk2,001.mp4,a\ndisk2,002.mp4,b", "--a", "has the folder 'disk2'"),
+        # Other doubts do not hide an excluded row.
+        ("months", "dataset,video,{}\njan,3.mp4,a\nfeb,003.mp4,b\njan,001,c", "c--", "rename the column 'dataset'"),
         # Times.
         ("long", "video,start,end,{}\nlong,0,4,a", "a-", ""),
         ("long", "video,start,end,{}\nlong,0,4.2,a\nlong,4.2,8.6,b", "ab", ""),
@@ -127,6 +156,69 @@ def test_a_row_reaches_what_it_describes(make, ledger, text, expected, note):
     assert captions == "".join(value or "-" for value in column(root, "mine")) == expected
     for notes in (caption_notes, "\n".join(result.notes)):
         assert note in notes if note else not notes
+
+
+def write_two_folders(tmp_path, here, there, separator, *, has_namesake=False):
+    """Write a dataset of two videos in ``here``, and return it with a table that has the second one in ``there``.
+
+    Args:
+        separator: A slash gives paths, and a comma gives a column of folders.
+    """
+    write_whole_dataset(root := tmp_path / "set", [keep(here.rpartition("/")[2], here, "001.mp4", "002.mp4")])
+    rows = [(here, "001.mp4,a"), (there, "002.mp4,b"), *[(there, "001.mp4,c")] * has_namesake]
+    return root, "\n".join(["folder," * (separator == ",") + "video,{}", *map(separator.join, rows)])
+
+
+@pytest.mark.parametrize("separator", ["/", ","])
+@pytest.mark.parametrize(
+    ("here", "there"),
+    [
+        ("/mnt/disk1", "/mnt/disk2"),
+        ("/mnt/disk1/videos", "/mnt/disk2/old"),
+        ("/home/user1", "/home/user2"),
+        ("/Users/anna/videos", "/Users/bob/videos"),
+        ("/lab/node01/videos", "/lab/node02/videos"),
+        ("/data1/videos", "/data2/videos"),
+        ("/mnt/ssd/clips", "/mnt/hdd_4TB/clips"),
+    ],
+)
+def test_a_file_that_has_moved_between_disks_machines_or_homes_keeps_its_row(tmp_path, here, there, separator):
+    captions, notes = read_captions(*write_two_folders(tmp_path, here, there, separator))
+    assert captions == "ab"
+    assert f"line 3 has {there!r}, and reaches" in notes
+
+
+@pytest.mark.parametrize("separator", ["/", ","])
+@pytest.mark.parametrize(
+    ("here", "there", "has_namesake"),
+    [
+        ("/mnt/part1", "/mnt/part2", False),
+        ("/mnt/disk1/jan/videos", "/mnt/disk1/feb/videos", False),
+        ("/home/anna/Actor_01", "/home/anna/Actor_02", False),
+        ("/mnt/study/user1", "/mnt/study/user2", False),
+        ("/d/observer1", "/d/observer2", False),
+        ("/mnt/disk1", "/mnt/disk2", True),
+    ],
+)
+def test_a_row_of_another_folder_is_used_only_after_the_advised_change(tmp_path, here, there, has_namesake, separator):
+    root, text = write_two_folders(tmp_path, here, there, separator, has_namesake=has_namesake)
+    captions, notes = read_captions(root, text)
+    assert captions == "a-"
+    if separator == "/":
+        assert f"remove '{there}/' from the paths" in notes
+        text = text.replace(f"{there}/", "")
+    else:
+        assert "rename the column 'folder'" in notes
+        text = text.replace("folder", "origin")
+    assert read_captions(root, "\n".join(text.splitlines()[:3]))[0] == "ab"
+
+
+def test_a_column_of_splits_called_dataset_is_not_dropped(make):
+    path = table(root := make("train"), "video,dataset\n001.mp4,train\n002.mp4,test")
+    with pytest.raises(UserError, match="'dataset' is a column of the ledger"):
+        join_table(root, path)
+    join_table(root, path, columns=["dataset=split"])
+    assert column(root, "split") == ["train", "test"]
 
 
 @pytest.mark.parametrize(

@@ -47,6 +47,7 @@ class UnmatchedRow(NamedTuple):
     Attributes:
         heading: The heading of the column that has the name.
         doubt: A clause that says what the name nearly matches and what the user should do, or an empty string.
+        is_excluded: A video has the name, but the row's dataset, folder or person is another.
     """
 
     line: int
@@ -54,3 +55,4 @@ class UnmatchedRow(NamedTuple):
     name: str
     doubt: str = ""
     is_ambiguous: bool = False
+    is_excluded: bool = False

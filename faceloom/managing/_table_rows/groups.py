@@ -10,6 +10,10 @@ where the dataset is called ``videos``, and a path may be that of another machin
 
 Otherwise the word is *unconfirmed*: the video stays a candidate, and the user is told.
 
+Two kinds of words are unconfirmed despite such evidence, as long as the names do not need them to be unique. *Storage
+folders* (disks, machines and users' homes) change when files are moved. And a column ``dataset`` with ``train`` and
+``test`` often assigns videos to splits, wherever they lie.
+
 A video is identified by the index of its first row in the *ledger*, the table of per-clip results. Its *root* is the
 folder to which its source key is relative. A *label* is the name of a group after :func:`fold_label`.
 """
@@ -18,20 +22,21 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 
 from faceloom.inputs._caption_tables import normalise_source_path
-from faceloom.inputs.tables import plain
 from faceloom.managing._table_rows.entries import GroupCell, GroupKind, UserTableRow
+from faceloom.managing._table_rows.labels import (
+    ABSOLUTE_PATH_PATTERN,
+    COMMON_FOLDERS,
+    SPLIT_PATTERN,
+    fold_label,
+    list_portable_labels,
+    list_telling_labels,
+    split_labels,
+)
+from faceloom.managing._table_rows.roots import PathChecker
 from faceloom.managing._table_rows.video_index import VideoIndex, VideoPlace
-
-ABSOLUTE_PATH_PATTERN = re.compile(r"/|\w+:/")
-"""Matches the start of an absolute path or a URL, after backslashes have become slashes."""
-_COMMON_FOLDERS = {
-    *("videos", "video", "clips", "data", "dataset", "datasets", "raw", "footage", "media", "files", "mp4"),
-    *("download", "downloads", "input", "output"),
-}
-"""The labels of folders that any corpus may have, and that therefore say nothing about which one a path is from."""
 
 
 @dataclass(eq=False)
@@ -60,12 +65,14 @@ class GroupFilter:
         self,
         entries: Sequence[UserTableRow],
         index: VideoIndex,
+        paths: PathChecker,
         people_by_video: Mapping[int, set[str]],
     ) -> None:
         self._entries = entries
         self._index = index
         self._people_by_video = people_by_video
-        self._path_verdicts: dict[tuple[object, ...], bool | None] = {}
+        self._paths = paths
+        self._list_deciding_labels_cached = cache(self._list_deciding_labels)
 
     def filter_by_cell(
         self, candidates: Candidates, cell: GroupCell, *, trusts_folders: bool
@@ -83,7 +90,8 @@ class GroupFilter:
             return candidates, bool(labels)
 
         # A cell may hold several folders. Go outwards, because the outer ones of an absolute path may be another machine's.
-        for position, label in enumerate(reversed(labels)):
+        deciding_labels = self._list_deciding_labels_cached(cell)
+        for position, label in enumerate(reversed(deciding_labels)):
             by_label = self._divide(candidates, cell)
             if label in by_label:
                 candidates = by_label[label]
@@ -96,43 +104,29 @@ class GroupFilter:
                 return Candidates([]), False
             else:
                 candidates = self._drop_siblings(by_label[None], cell.kind, label)
-        return candidates, is_confirmed
 
-    def check_path(self, folder: str, video: int) -> bool | None:
-        """Return whether the folder of an absolute path is where a video comes from, or None if that is unconfirmed.
+        # If the innermost folder was passed over, as in /lab/node02, the outer ones confirm too little.
+        return candidates, is_confirmed and labels[-1] in deciding_labels
 
-        The folders that are part of the video's key have been compared already, so this compares the roots.
-        """
-        place = self._index.get_place(video)
-        if folder == place.path_folder:
-            return True
-        key = _list_root_labels(folder, place.key_folder), _list_own_roots(place)
-        if key not in self._path_verdicts:
-            self._path_verdicts[key] = self._compare_roots(*key)
+    def _list_deciding_labels(self, cell: GroupCell) -> list[str]:
+        """Return the labels of a cell, without the storage folders and splits that must not exclude a video."""
+        labels = _list_cell_labels(cell)
+        if cell.kind == "dataset":
+            return [label for label in labels if not self._is_assigned_split(label)]
+        if cell.kind == "folder":
+            folder = normalise_source_path(cell.text)
+            storage_labels = set(list_telling_labels(folder)).difference(list_portable_labels(folder))
+            if storage_labels and self._paths.is_storage_incidental(folder):
+                return [label for label in labels if label not in storage_labels or label in self._key_labels]
+        return labels
 
-        # The folders of a key have confirmed the path already.
-        return True if self._path_verdicts[key] is None and place.key_folder else self._path_verdicts[key]
-
-    def _compare_roots(self, stated_root: tuple[str, ...], own_roots: Sequence[tuple[str, ...]]) -> bool | None:
-        """Return whether the root in a table's path is one of a video's own, or None if that is unconfirmed."""
-        num_shared = max(_count_shared_ending(stated_root, own_root) for own_root in own_roots)
-        if num_shared < len(stated_root) and stated_root[-num_shared - 1 :] in self._root_endings:
-            return False  # The path agrees for longer with the root of other videos.
-        own_labels = {own_root[-1] for own_root in own_roots if own_root}
-        if num_shared or not own_labels.isdisjoint(stated_root):
-            return True
-        if not self._datasets.isdisjoint(stated_root):
-            return False
-
-        # If other rows have the video's root beside this one, as with /old/jan and /old/feb, these are two corpora. Paths
-        # without a common parent may just be two disks whose files were brought together.
-        min_parent_length = 1 if len(stated_root) > 1 else 0
-        parents = (stated_root[:length] for length in range(min_parent_length, len(stated_root)))
-        if any((*parent, label) in self._stated_folders for parent in parents for label in own_labels):
-            return False
-
-        # A path of only common folders makes no claim.
-        return None if stated_root else True
+    def _is_assigned_split(self, label: str) -> bool:
+        """Return whether the label of a dataset is a split that the table assigns, and not one that videos come from."""
+        return (
+            SPLIT_PATTERN.fullmatch(label) is not None
+            and label not in self._known_labels["dataset"]
+            and not self._names_repeat_across_datasets
+        )
 
     def _divide(self, candidates: Candidates, cell: GroupCell) -> dict[str | None, Candidates]:
         """Return the candidates that each label in the cell's column fits, and under None those that none fits."""
@@ -183,18 +177,26 @@ class GroupFilter:
 
     @cached_property
     def _stated_labels(self) -> dict[str, set[str]]:
-        """The labels that occur in each column of the table."""
+        """The deciding labels that occur in each column of the table."""
         labels_by_heading = defaultdict[str, set[str]](set)
         for cell in {cell for entry in self._entries for cell in entry.context.groups}:
-            labels_by_heading[cell.heading].update(_list_cell_labels(cell))
+            labels_by_heading[cell.heading].update(self._list_deciding_labels_cached(cell))
         return labels_by_heading
 
     @cached_property
-    def _stated_folders(self) -> set[tuple[str, ...]]:
-        """The folders of the table's absolute paths, and all their parents, as labels without the common ones."""
-        names = (normalise_source_path(name) for entry in self._entries for name in entry.names.values())
-        folders = {name.rpartition("/")[0] for name in names if ABSOLUTE_PATH_PATTERN.match(name)}
-        return {labels[: length + 1] for labels in map(_list_telling_labels, folders) for length in range(len(labels))}
+    def _names_repeat_across_datasets(self) -> bool:
+        """Whether the table has one name with different datasets, as if each of them had a ``0.mp4``."""
+        datasets_by_names: dict[tuple[str, ...], list[str]] = {}
+        for entry in self._entries:
+            datasets = [fold_label(cell.text) for cell in entry.context.groups if cell.kind == "dataset"]
+            if datasets and datasets_by_names.setdefault(tuple(entry.names.values()), datasets) != datasets:
+                return True
+        return False
+
+    @cached_property
+    def _key_labels(self) -> set[str]:
+        """The labels of all folders in the source keys."""
+        return _collect_labels(self._index.key_folders)
 
     @cached_property
     def _datasets(self) -> set[str]:
@@ -215,72 +217,23 @@ class GroupFilter:
         all_labels = near_labels | self._datasets | _collect_labels(place.path_folder for place in self._index.places)
         return {"dataset": all_labels, "folder": all_labels, "person": near_labels | self._people}
 
-    @cached_property
-    def _root_endings(self) -> set[tuple[str, ...]]:
-        """Every ending of the roots of all videos, as labels."""
-        folders = {
-            folder
-            for place in self._index.places
-            for folder in (place.dataset, _strip_key_folders(place.path_folder, place.key_folder))
-        }
-        roots = set(map(_list_telling_labels, folders))
-        return {root[start:] for root in roots for start in range(len(root))}
-
-
-@lru_cache(1 << 16)
-def fold_label(text: str) -> str:
-    """Normalise the name of a group. Letter case, punctuation and leading zeros do not count, nor pandas' ``.0``."""
-    return plain(re.sub(r"(?<!\d)0+(?=\d)", "", text.removesuffix(".0")))
-
-
-def _split_labels(folder: str) -> list[str]:
-    """Return the label of each folder in a path, the outermost first."""
-    return [label for name in folder.split("/") if (label := fold_label(name))]
-
 
 def _collect_labels(folders: Iterable[str]) -> set[str]:
     """Return the labels of all folders in some paths."""
-    return {label for folder in set(folders) for label in _split_labels(folder)}
+    return {label for folder in set(folders) for label in split_labels(folder)}
 
 
 @lru_cache(1 << 16)
 def _list_cell_labels(cell: GroupCell) -> list[str]:
     """Return the labels in a cell. Only a folder may have several, and its common ones then do not count."""
-    labels = _split_labels(normalise_source_path(cell.text)) if cell.kind == "folder" else [fold_label(cell.text)]
-    return [label for label in labels if label and (len(labels) == 1 or label not in _COMMON_FOLDERS)]
+    labels = split_labels(normalise_source_path(cell.text)) if cell.kind == "folder" else [fold_label(cell.text)]
+    return [label for label in labels if label and (len(labels) == 1 or label not in COMMON_FOLDERS)]
 
 
 @lru_cache(1 << 16)
 def _list_place_labels(place: VideoPlace, kind: GroupKind) -> set[str]:
     """Return the labels of a place. The folders above the root are not taken for people, since one is the user's home."""
     return _collect_labels([place.dataset, place.key_folder, "" if kind == "person" else place.path_folder])
-
-
-def _list_root_labels(folder: str, key_folder: str) -> tuple[str, ...]:
-    """Return the labels of a folder's path, without common ones, and without as many at its end as a key's folder has."""
-    return _list_telling_labels(_strip_key_folders(folder, key_folder))
-
-
-def _strip_key_folders(folder: str, key_folder: str) -> str:
-    """Return a folder's path without as many folders at its end as the folder of a key has."""
-    return folder.rsplit("/", key_folder.count("/") + 1)[0] if key_folder else folder
-
-
-@lru_cache(1 << 16)
-def _list_telling_labels(folder: str) -> tuple[str, ...]:
-    """Return the labels of a folder's path, without the common ones."""
-    return tuple(label for label in _split_labels(folder) if label not in _COMMON_FOLDERS)
-
-
-def _list_own_roots(place: VideoPlace) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the two ways to write the root of a place as labels: by its path, and by its dataset."""
-    return _list_root_labels(place.path_folder, place.key_folder), _list_telling_labels(place.dataset)
-
-
-def _count_shared_ending(first: Sequence[str], second: Sequence[str]) -> int:
-    """Return the number of items at the end of two sequences that are equal."""
-    pairs = zip(reversed(first), reversed(second), strict=False)
-    return next((count for count, (left, right) in enumerate(pairs) if left != right), min(len(first), len(second)))
 
 
 def _mask_digits(label: str) -> str:

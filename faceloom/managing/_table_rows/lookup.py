@@ -23,7 +23,9 @@ from numpy.typing import NDArray
 from faceloom.inputs._caption_tables import crosses_splits, normalise_source_path
 from faceloom.inputs.tables import plain
 from faceloom.managing._table_rows.entries import GroupCell, UnmatchedRow, UserTableRow
-from faceloom.managing._table_rows.groups import ABSOLUTE_PATH_PATTERN, Candidates, GroupFilter, fold_label
+from faceloom.managing._table_rows.groups import Candidates, GroupFilter
+from faceloom.managing._table_rows.labels import ABSOLUTE_PATH_PATTERN, fold_label
+from faceloom.managing._table_rows.roots import PathChecker, strip_key_folders
 from faceloom.managing._table_rows.video_index import NUMBER_PATTERN, VideoIndex, loosen_name
 from faceloom.shards._format.source_identity import qualify_keys
 
@@ -173,7 +175,10 @@ class LedgerLookup:
             examples = " and ".join(map(self.show, videos[:2])) + f" and {len(videos) - 2:,} more" * (len(videos) > 2)
             doubt = f"fits {examples}; write it like one of these"
             return UnmatchedRow(entry.line, heading, name, doubt, is_ambiguous=True)
-        return UnmatchedRow(entry.line, heading, name, self._describe_near_miss(path, heading, matches))
+        if matches.excluded:
+            doubt = self._describe_exclusion(heading, *matches.excluded)
+            return UnmatchedRow(entry.line, heading, name, doubt, is_excluded=True)
+        return UnmatchedRow(entry.line, heading, name, self._describe_near_miss(path))
 
     def _choose_heading(self, entry: UserTableRow) -> tuple[str, bool]:
         """Return the heading of the name that decides what an entry means, and whether that is exactly a source key."""
@@ -208,17 +213,27 @@ class LedgerLookup:
         heading = (*exact_headings, *entry.names)[0]
         return heading, heading in key_headings and self._is_key(entry.names[heading])
 
-    def _describe_near_miss(self, name: str, heading: str, matches: _VideoMatches) -> str:
-        """Return a clause that helps the user to correct a normalised name that matches nothing, or an empty string."""
-        if matches.excluded and matches.excluded[1].heading != heading:
-            video, cell = matches.excluded
+    def _describe_exclusion(self, heading: str, video: int, cell: GroupCell) -> str:
+        """Return a clause that says why a row does not reach a video with its name, and how to match by the name alone.
+
+        Args:
+            heading: The heading of the name's column.
+            cell: The cell that excludes the video. For an absolute path, it holds the path's folder.
+        """
+        video_name = self.show(video, with_dataset=True)
+        if cell.heading != heading:
             return (
-                f"has the {cell.heading} {cell.text!r}, unlike {self.show(video, with_dataset=True)}; if it means that "
-                "video, correct the cell or rename the column"
+                f"has the {cell.heading} {cell.text!r}, unlike {video_name}; if it means that video, correct the cell, "
+                f"or rename the column {cell.heading!r} to match without it"
             )
-        if matches.excluded:
-            video_name = self.show(matches.excluded[0], with_dataset=True)
-            return f"is in another folder than {video_name}; if it means that, write it so"
+        root = strip_key_folders(cell.text, self.index.get_place(video).key_folder)
+        return (
+            f"is in another folder than {video_name}; if the files have moved, remove {f'{root}/'!r} from the paths to "
+            "match by name alone"
+        )
+
+    def _describe_near_miss(self, name: str) -> str:
+        """Return a clause that helps the user to correct a normalised name that matches nothing, or an empty string."""
         if name.rstrip("/").rpartition("/")[2].casefold() in self.index.key_folders:
             return "is a folder; list its videos instead"
         file_name = loosen_name(name.rpartition("/")[2])
@@ -282,7 +297,7 @@ class LedgerLookup:
             yield cell, candidates, is_confirmed
         if is_absolute:
             folder = name.rpartition("/")[0]
-            verdicts = {video: self._groups.check_path(folder, video) for video in candidates.videos}
+            verdicts = {video: self._paths.check(folder, video) for video in candidates.videos}
             confirmed = [video for video, verdict in verdicts.items() if verdict]
             remaining = confirmed or [video for video, verdict in verdicts.items() if verdict is None]
             yield GroupCell("folder", heading, folder), Candidates(remaining), bool(confirmed)
@@ -348,7 +363,12 @@ class LedgerLookup:
     def _groups(self) -> GroupFilter:
         """The filter for the groups that the entries state."""
         has_people = any(cell.kind == "person" for entry in self._entries for cell in entry.context.groups)
-        return GroupFilter(self._entries, self.index, self.people_by_video if has_people else {})
+        return GroupFilter(self._entries, self.index, self._paths, self.people_by_video if has_people else {})
+
+    @cached_property
+    def _paths(self) -> PathChecker:
+        """The checker for the entries' absolute paths."""
+        return PathChecker(self._entries, self.index)
 
     @cached_property
     def _names_repeat(self) -> bool:

@@ -104,6 +104,11 @@ class VideoIndex:
         return self.key_folders | {dataset.casefold() for dataset in self.datasets}
 
     @cached_property
+    def has_repeated_keys(self) -> bool:
+        """Whether several videos, indexed or not, have the same source key."""
+        return len(self._sources["source_key"].unique()) < len(self._sources)
+
+    @cached_property
     def datasets(self) -> list[str]:
         """The names of the ledger's datasets."""
         return list(map(normalise_source_path, self._sources["dataset"].unique().to_pylist()))
