@@ -55,6 +55,16 @@ class SharedReader(FrameReader):
         """The ascending indices of the key frames among the watched frames."""
         self._last_watched_index = -1
 
+    def take_over_cache(self, earlier: "SharedReader") -> None:
+        """Share the cache of a reader that is done with an earlier span of the same video, and close its decoder.
+
+        The frames of that span then stay available to both readers for as long as there is room for them.
+        """
+        self._memory = earlier._memory
+        self._kept = earlier._kept
+        self._memory.plan()
+        earlier._cursor = None
+
     def plan_span(self, sampled_indices: np.ndarray, priority_indices: Indices) -> None:
         """Plan to cache the sampled frames of a span and, if there is an export, the frames between them.
 

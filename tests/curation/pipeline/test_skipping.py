@@ -18,7 +18,7 @@ from faceloom.curation._frames.changes import ChangeFinder
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import probe
+from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
 from tests import videos
@@ -138,6 +138,20 @@ def test_a_face_that_lasts_exactly_one_window_is_kept(film, select, select_all, 
     assert len(selection.chosen) == 1
     assert samples(selection) == samples(select_all(clip)[0])
     assert skipped_s(tables) >= 2
+
+
+def test_samples_beside_skipped_spans_are_cut_from_the_cache(film, tools, talk):
+    clip = film([*talk, *scenery(6), *talk[::-1], *scenery(4)])
+    pipelines = [ClipPipeline(clip, tools, settings(), StepClock()) for _ in range(2)]
+    selection = pipelines[0].select_windows(probe(clip.path, salvage=True))
+    with patch.object(FrameReader, "_decode_frames", side_effect=AssertionError):
+        drafts = [pipelines[0].cut(chosen, StepClock()) for chosen in selection.chosen]
+    with patch.object(ClipPipeline, "_look_for_faces", return_value=None):
+        reference = pipelines[1].select_windows(probe(clip.path, salvage=True))
+    assert len({chosen.lane.part for chosen in selection.chosen}) == 2
+    assert [draft.fields for draft in drafts] == [
+        pipelines[1].cut(chosen, StepClock()).fields for chosen in reference.chosen
+    ]
 
 
 def test_a_face_at_the_limit_is_analysed(film, select, select_all, talk):
