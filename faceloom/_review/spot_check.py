@@ -29,6 +29,7 @@ from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
 from faceloom.host._plural import pluralize
 from faceloom.page.html import assemble
+from faceloom.shards._contents.looking_up import find_source_rows
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.decisions import (
     ReviewDecision,
@@ -39,6 +40,7 @@ from faceloom.shards._decisions.decisions import (
     write_decisions,
 )
 from faceloom.shards._decisions.spot_checks import SpotCheckItem, describe_spot_check, list_spot_checks
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -92,6 +94,8 @@ class SpotCheckRoutes:
         self._check_lock = asyncio.Lock()
         self._media.start()
         self._load_check()
+        source_keys = {place.source for item in self._check.items for place in item.line.places}
+        self._source_names = SourceNames.from_rows(find_source_rows(dataset, source_keys))
 
     def list_routes(self, base: str) -> list[web.RouteDef]:
         """Return the routes of the page and its API, below the URL path ``base``."""
@@ -235,7 +239,9 @@ class SpotCheckRoutes:
             return ""
         reviewer_verdict = "you skipped the last one" if item.mark == "skip" else f"you found the last one {item.mark}"
         curation_verdict = "kept it" if item.is_clip else f"rejected it: {self._get_rule_label(str(item.line.rule))}"
-        return f"{reviewer_verdict}; Faceloom {curation_verdict} ({item.line.places[0].source})"
+        place = item.line.places[0]
+        source_name = self._source_names.format_row({"dataset": place.dataset, "source_key": place.source})
+        return f"{reviewer_verdict}; Faceloom {curation_verdict} ({source_name})"
 
     def _get_rule_label(self, rule: str) -> str:
         """Return the display name of the filter with this name."""

@@ -10,6 +10,7 @@ from pathlib import Path
 import pyarrow.compute as pc
 
 from faceloom.curation._time.words import format_video_time
+from faceloom.shards._contents.looking_up import find_source_rows
 from faceloom.shards._decisions.stills import (
     STILLS_FOLDER,
     UNUSED_OUTCOME,
@@ -17,6 +18,7 @@ from faceloom.shards._decisions.stills import (
     read_stills,
     resolve_still_decisions,
 )
+from faceloom.shards._format.source_identity import SourceNames
 
 
 def find_still_attempts(dataset: Path, name: str, corpus: str | None = None) -> list[StillRow]:
@@ -47,6 +49,7 @@ def find_still_attempts(dataset: Path, name: str, corpus: str | None = None) -> 
 
 def describe_still_attempts(dataset: Path, attempts: Sequence[StillRow]) -> Iterator[str]:
     """Yield one line with the outcome of each attempt. If there is only one attempt, also yield its details."""
+    source_names = SourceNames.from_rows(find_source_rows(dataset, {row["source_key"] for row in attempts}))
     for row in attempts:
         # A photo has no time.
         time_text = "" if row["time_s"] is None else f" at {format_video_time(row['time_s'])}"
@@ -60,7 +63,7 @@ def describe_still_attempts(dataset: Path, attempts: Sequence[StillRow]) -> Iter
             )
         elif row["outcome"] == UNUSED_OUTCOME:
             outcome_text = "was not tried, because others came first; raise --stills"
-        yield f"still {row['still_id']} of {row['source_key']}{time_text}: {outcome_text}"
+        yield f"still {row['still_id']} of {source_names.format_row(row)}{time_text}: {outcome_text}"
         if len(attempts) == 1:
             details = {"file": row["file"] and dataset / STILLS_FOLDER / row["file"]}
             details |= {name: row.get(name) for name in ("person", "caption", "crop")}

@@ -5,7 +5,7 @@ rejecting rule changes. A second pass computes the change in kept footage.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 
@@ -15,6 +15,8 @@ from faceloom.audit.what_if import WhatIf, _iter_ledger_batches, _WhatIfEvaluato
 from faceloom.curation._time.sources import SOURCE_KEY_COLUMNS
 from faceloom.curation.config import reconfigured, recorded_config
 from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._contents.looking_up import find_source_rows
+from faceloom.shards._format.source_identity import format_sources
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -77,3 +79,10 @@ def make_what_if_report(
         _write_moves_csv((move for moves in evaluate_batches() for move in moves), out)
     result = evaluator.finish()
     return WhatIfReport(result, first_moves, kept_time.compute_change(clip_table, result) if kept_time else None)
+
+
+def qualify_move_sources(dataset: Path, moves: Sequence[Move]) -> list[Move]:
+    """Return the moves for printing, with ``dataset/key`` as the source wherever the key alone is ambiguous."""
+    rows = find_source_rows(dataset, {move.source for move in moves})
+    name_by_clip = dict(zip(rows["clip_id"].to_pylist(), format_sources(rows).to_pylist(), strict=True))
+    return [replace(move, source=name_by_clip.get(move.clip_id, move.source)) for move in moves]

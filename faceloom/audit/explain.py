@@ -37,7 +37,7 @@ from faceloom.errors import UserError
 from faceloom.exports._updating.differences import describe_differences
 from faceloom.host._commands import quote_path
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.looking_up import ClipFinder
+from faceloom.shards._contents.looking_up import ClipFinder, find_source_rows
 from faceloom.shards._decisions.left_out import REPLACED_REASON
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
@@ -220,7 +220,7 @@ def _resolve_name(dataset: Path, name: str) -> str:
 
 def _name_source(dataset: Path, corpus: str, source_key: str) -> str:
     """Return the name to print for a source: its key, or ``corpus/key`` if another corpus of the dataset has that key."""
-    namesakes = ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([source_key], "source_key")
+    namesakes = find_source_rows(dataset, [source_key])
     return str(format_sources(pa.table({"dataset": [corpus], "source_key": [source_key]}), namesakes)[0])
 
 

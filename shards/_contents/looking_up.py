@@ -23,6 +23,7 @@ from faceloom.shards._decisions.verdicts import get_withheld_reason, read_verdic
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.key_hashes import find_blocks, hash_blocks
 from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards._format.source_identity import NAME_COLUMNS
 from faceloom.shards._side_tables.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
@@ -118,3 +119,14 @@ def _follow_copies(copies: pa.Table, ids: set[str]) -> tuple[set[str], pa.Table]
     copy_rows = copies.filter(pc.is_in(copies["clip_id"], pa.array(ids, pa.string())))
     better_ids = set(pc.list_flatten(copy_rows["better_samples"]).to_pylist())
     return (ids, copy_rows) if better_ids <= ids else _follow_copies(copies, ids | better_ids)
+
+
+def find_source_rows(root: Path, source_keys: Collection[str]) -> pa.Table:
+    """Return the ledger rows that have one of some source keys, whatever their ``dataset``.
+
+    They show which of the keys are ambiguous, and so must be printed as ``dataset/key``.
+    """
+    schema = pa.schema(dict.fromkeys(("clip_id", *NAME_COLUMNS), pa.string()))
+    if not source_keys:
+        return schema.empty_table()
+    return ClipFinder(root, DatasetRecord.load(root), schema).find_rows(source_keys, "source_key")

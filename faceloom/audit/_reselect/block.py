@@ -237,15 +237,25 @@ def _iter_predicted_samples(
                 stretch_by_sample[sample_id].lane,
             )
             yield PredictedSample(
-                "same" if old_samples.pop(span, None) else "new", sample_id, clip.source_key, *span, measures
+                "same" if old_samples.pop(span, None) else "new",
+                sample_id,
+                clip.source_key,
+                *span,
+                measures,
+                dataset=clip.dataset,
             )
 
     for span, sample_id in old_samples.items():
         if selection is None:
-            yield PredictedSample("same", sample_id, clip.source_key, *span)
+            yield PredictedSample("same", sample_id, clip.source_key, *span, dataset=clip.dataset)
         else:
             yield PredictedSample(
-                "gone", sample_id, clip.source_key, *span, why=_explain_lost_sample(*span, selection, config)
+                "gone",
+                sample_id,
+                clip.source_key,
+                *span,
+                why=_explain_lost_sample(*span, selection, config),
+                dataset=clip.dataset,
             )
 
 

@@ -16,6 +16,7 @@ class PredictedSample:
         fate: ``new``, ``same`` or ``gone``, compared with the existing dataset.
         unseen: The measures that have no stored result for the sample, and may still reject it.
         why: The reason why a sample is gone. It is empty if other samples take its place, or if its clip was taken down.
+        dataset: The corpus that the source comes from.
     """
 
     fate: str
@@ -26,6 +27,7 @@ class PredictedSample:
     lane: int | None
     unseen: tuple[str, ...] = ()
     why: str = ""
+    dataset: str = field(kw_only=True)
 
 
 @dataclass

@@ -24,10 +24,12 @@ from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host._plural import pluralize
 from faceloom.inputs.cell_values import guarded
+from faceloom.shards._contents.looking_up import find_source_rows
+from faceloom.shards._format.source_identity import SourceNames
 from faceloom.storage._whole_files import replacement
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-_CSV_HEADER = [field.name for field in fields(PredictedSample)]
+_CSV_HEADER = [field.name for field in fields(PredictedSample) if field.name != "dataset"]
 
 
 @dataclass(frozen=True)
@@ -37,10 +39,12 @@ class SelectionReport:
     Attributes:
         found: The totals, for a single query.
         first: The first few samples that are new or gone.
+        source_names: Gives the names by which the sources of these samples are printed.
     """
 
     found: ReselectionResult
     first: list[PredictedSample]
+    source_names: SourceNames
 
     def as_json(self) -> dict[str, Any]:
         """Return the report as a JSON object. Its figures cover the clips that were selected again, and are not scaled
@@ -111,7 +115,8 @@ class SelectionReport:
         for sample in self.first:
             note = "  (open)" if sample.unseen else f": {sample.why}" if sample.why else ""
             span = f"{format_video_time(sample.t0_s)} to {format_video_time(sample.t1_s)}"
-            yield f"  {sample.fate:4} {sample.clip_id}  {sample.source_key}, {span}, lane {sample.lane}{note}"
+            source_name = self.source_names.format_row(vars(sample))
+            yield f"  {sample.fate:4} {sample.clip_id}  {source_name}, {span}, lane {sample.lane}{note}"
         if (num_omitted := totals.fates["new"] + totals.fates["gone"] - len(self.first)) and self.first:
             yield f"  and {num_omitted} more; --samples FILE lists all"
 
@@ -145,14 +150,14 @@ def report_selection(
                 if writer is not None:
                     writer.writerows(map(_make_csv_row, samples))
 
-            return SelectionReport(
-                reselect_dataset(dataset, [ReselectionQuery(config)], max_footage_s, record_samples), first_changes
-            )
+            result = reselect_dataset(dataset, [ReselectionQuery(config)], max_footage_s, record_samples)
     except OSError as error:
         raise UserError(f"cannot write --samples {out}: {error.strerror}; choose another file") from None
+    source_rows = find_source_rows(dataset, {sample.source_key for sample in first_changes})
+    return SelectionReport(result, first_changes, SourceNames.from_rows(source_rows))
 
 
 def _make_csv_row(sample: PredictedSample) -> list[object]:
     """Return the fields of a sample as CSV cells, with text escaped so that no spreadsheet runs it as a formula."""
     cells = asdict(sample) | {"unseen": " ".join(sample.unseen)}
-    return [guarded(cell) if isinstance(cell, str) else cell for cell in cells.values()]
+    return [guarded(cell) if isinstance(cell, str) else cell for cell in map(cells.get, _CSV_HEADER)]
