@@ -151,11 +151,11 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
             saved_step = _saved_step(job)
             num_failures = 1 if saved_step != previous_step else num_failures + 1
             cause, failure = _find_cause(error)
-            if failure and (failure.step, failure.message) == previous_failure:
+            if failure and (failure.step, failure.kind) == previous_failure:
                 raise CheckFailed(f"the run failed twice in the same way at the same step: {cause}") from None
             if num_failures > RESTARTS:
                 raise CheckFailed(f"the run failed {RESTARTS + 1} times without a new checkpoint: {cause}") from None
-            previous_failure = failure and (failure.step, failure.message)
+            previous_failure = failure and (failure.step, failure.kind)
             logger.warning(
                 "the run lost a rank and resumes from its last checkpoint (restart %d of %d): %s",
                 num_failures,
