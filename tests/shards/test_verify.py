@@ -326,7 +326,7 @@ def test_a_field_that_contradicts_the_schema_is_named(copy: Path, monkeypatch: p
     pose = values["pose.npy"].replace(b"'<f4'", b"'>f4'")
     # A faulty writer is the only way such a field can get into a shard with matching digests.
     monkeypatch.setattr(
-        "faceloom.shards._format.writer._check_sample", lambda fields, *_: {field.name: field.shape for field in fields}
+        "faceloom.shards._format.writer._check_sample", lambda fields, *_: {field.name: field for field in fields}
     )
     layer = write_layer(copy, 1, BASE_LAYER, [(key, values | {"pose.npy": pose}), encoded_sample(clip_key(5))])
     shards = DatasetRecord.load(copy).shards
