@@ -55,5 +55,6 @@ def test_the_commands_that_the_manual_shows_have_their_options():
         if inner := getattr(command, "commands", None):
             command = inner[words[1] if words[1] in inner else "page"]  # `audit DATASET` is short for `audit page`
         options = {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
-        unknown += [(page, words[0], word) for word in words if word.startswith("--") and word not in options]
+        flags = [word.partition("=")[0] for word in words if word.startswith("--")]
+        unknown += [(page, words[0], flag) for flag in flags if flag not in options]
     assert unknown == []

@@ -6,27 +6,27 @@ error. FaceForensics++ is such a corpus.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 import av
 
-from faceloom.host._pyav import open_input
-
 _VERSION_PATTERN = re.compile(rb"x264 - core (\d{1,4})")
 
 
-def read_x264_options(stream: av.VideoStream, open_options: Mapping[str, str]) -> dict[str, str]:
+def read_x264_options(
+    stream: av.VideoStream, open_file: Callable[[str], av.container.InputContainer]
+) -> dict[str, str]:
     """Return the decoder option that names the stream's version of x264. It is empty unless the stream may need it.
 
-    The file is opened a second time with ``open_options``, so that the stream keeps its position.
+    The file is opened a second time with ``open_file``, so that the stream keeps its position.
     """
     decoder = stream.codec_context
     path = stream.container.name
     if decoder.name != "h264" or "4:4:4" not in (decoder.profile or "") or not Path(path).is_file():
         return {}
-    with suppress(av.FFmpegError, IndexError), open_input(path, dict(open_options)) as container:
+    with suppress(av.FFmpegError, IndexError), open_file(path) as container:
         first_packet = next(container.demux(container.streams[stream.index]), None)
         if first_packet is not None and (match := _VERSION_PATTERN.search(bytes(first_packet))):
             return {"x264_build": match[1].decode()}
