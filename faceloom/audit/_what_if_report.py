@@ -15,8 +15,6 @@ from faceloom.audit.what_if import WhatIf, _iter_ledger_batches, _WhatIfEvaluato
 from faceloom.curation._time.sources import SOURCE_KEY_COLUMNS
 from faceloom.curation.config import reconfigured, recorded_config
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.looking_up import find_source_rows
-from faceloom.shards._format.source_identity import format_sources
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -29,11 +27,23 @@ class WhatIfReport:
         first: The first few moves, in the order of the ledger.
         time: The change in samples and kept footage. It is None if the dataset has only the best windows of each clip,
             because not every second was tried then.
+        first_datasets: The dataset of each clip in ``first``, by clip id. It is empty if the ledger has only one dataset.
     """
 
     result: WhatIf
     first: list[Move]
     time: KeptTimeChange | None
+    first_datasets: dict[str, str]
+
+    def list_printed_moves(self) -> list[Move]:
+        """Return the first moves, with ``dataset/key`` as their source if the ledger has several datasets.
+
+        Finding out which keys are really ambiguous would take another pass over the ledger.
+        """
+        datasets = self.first_datasets
+        return [
+            replace(move, source=f"{datasets[move.clip_id]}/{move.source}") if datasets else move for move in self.first
+        ]
 
 
 def make_what_if_report(
@@ -61,12 +71,17 @@ def make_what_if_report(
     # `_fills_shots` says that every second was tried, rather than only the best windows (frame ranges) of each clip.
     kept_time = KeptTimeAccumulator(old_config, config) if old_config._fills_shots else None
     first_moves: list[Move] = []
+    first_datasets: dict[str, str] = {}
+    dataset_names: set[str] = set()
 
     def evaluate_batches() -> Iterator[Iterator[Move]]:
         """Evaluate the ledger batch by batch, and yield the moves of each batch."""
         for batch in _iter_ledger_batches(clip_table, old_config, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
             batch_result = evaluator.add(batch)
-            first_moves.extend(islice(moves_of(batch, batch_result), limit - len(first_moves)))
+            for move in islice(moves_of(batch, batch_result), limit - len(first_moves)):
+                first_moves.append(move)
+                first_datasets[move.clip_id] = batch["dataset"][batch["clip_id"].index(move.clip_id).as_py()].as_py()
+            dataset_names.update(batch["dataset"].unique().to_pylist())
             if kept_time:
                 kept_time.add(batch)
             yield moves_of(batch, batch_result)
@@ -78,11 +93,5 @@ def make_what_if_report(
     else:
         _write_moves_csv((move for moves in evaluate_batches() for move in moves), out)
     result = evaluator.finish()
-    return WhatIfReport(result, first_moves, kept_time.compute_change(clip_table, result) if kept_time else None)
-
-
-def qualify_move_sources(dataset: Path, moves: Sequence[Move]) -> list[Move]:
-    """Return the moves for printing, with ``dataset/key`` as the source wherever the key alone is ambiguous."""
-    rows = find_source_rows(dataset, {move.source for move in moves})
-    name_by_clip = dict(zip(rows["clip_id"].to_pylist(), format_sources(rows).to_pylist(), strict=True))
-    return [replace(move, source=name_by_clip.get(move.clip_id, move.source)) for move in moves]
+    time_change = kept_time.compute_change(clip_table, result) if kept_time else None
+    return WhatIfReport(result, first_moves, time_change, first_datasets if len(dataset_names) > 1 else {})

@@ -222,7 +222,7 @@ def what_if(
     For a build, it selects the samples again from the stored analysis. Otherwise it applies the thresholds to the ledger.
     Starts from the dataset's own configuration, or from the one given with --config, and applies --set to it.
     """
-    from faceloom.audit._what_if_report import make_what_if_report, qualify_move_sources
+    from faceloom.audit._what_if_report import make_what_if_report
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.audit.moves import _move_to_json
     from faceloom.curation.config import reconfigured, recorded_config
@@ -284,7 +284,7 @@ def what_if(
         for line in ledger_report.time.format_lines() if ledger_report.time else ():
             text_console().print(line, highlight=False, soft_wrap=True)
         if ledger_report.first:
-            moves = qualify_move_sources(dataset, ledger_report.first)
+            moves = ledger_report.list_printed_moves()
             text_console().print(moves_table(moves, num_changed_clips, ledger_report.result.config), highlight=False)
     if out is not None:
         typer.echo(f"{out}: {pluralize(num_changed_clips, 'clip')}", err=as_json)
