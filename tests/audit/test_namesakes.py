@@ -21,7 +21,7 @@ def find_names(text):
 
 def test_moves_are_printed_with_the_dataset_and_keep_their_keys_in_json(dataset, run):  # noqa: F811
     command = "what-if", dataset, "--set", "motion.max_yaw_deg=5"
-    assert find_names(run(*command)[1]) == NAMES
+    assert find_names(run(*command)[1]) == {"jan/1.mp4", "feb/1.mp4", "feb/2.mp4"}
     assert find_names(run(*command, "--limit", 1)[1]) == {"jan/1.mp4"}
     assert {move["source"] for move in json.loads(run(*command, "--json")[1])["moved_clips"]} == {"1.mp4", "2.mp4"}
 
