@@ -21,6 +21,7 @@ from faceloom.curation._quality.mishaps import _is_rotated
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage._shared_reader import _MIN_SEEK_GAIN_FRAMES
 from faceloom.curation.footage.video import FrameReader, VideoError
 from faceloom.landmarks.landmarker import Face
 
@@ -41,8 +42,6 @@ _MIN_SKIPPED_S = 2.0
 """A shorter span is analysed with its surroundings, because skipping it would save less than the new start costs."""
 _MIN_SPLIT_PART_S = 6.0
 """A shorter part is skipped as a whole or not at all. Its sampling rate and shortest window may depend on its length."""
-_MIN_SEEK_GAIN_FRAMES = 30
-"""A seek must skip more than this many frames to pay off, because it opens the file again."""
 _ROTATION_CHECK_STRIDE = 8
 """One in this many looks also checks whether the image lies on its side, which hides faces from the detector."""
 
