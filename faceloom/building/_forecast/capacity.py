@@ -42,9 +42,10 @@ def count_startable_workers(sizes: PoolSizes, run: RunConfig, hardware: ClusterH
     return PoolSizes(**startable)
 
 
-def warn_of_surplus_workers(sizes: PoolSizes, run: RunConfig, hardware: ClusterHardware) -> list[str]:
-    """Return a warning for each pool that has more workers than the hardware can hold."""
-    startable = count_startable_workers(sizes, run, hardware)
+def warn_of_surplus_workers(
+    sizes: PoolSizes, startable: PoolSizes, run: RunConfig, hardware: ClusterHardware
+) -> list[str]:
+    """Return a warning for each pool that has more workers than ``startable``, which the hardware can hold."""
     warnings = []
     for name, num_wanted in asdict(sizes).items():
         if (num_startable := getattr(startable, name)) == num_wanted:

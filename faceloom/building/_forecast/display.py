@@ -129,7 +129,7 @@ def format_forecast(
     return [
         "forecast (computed, not measured; --plan --sample N measures your footage on your hardware):",
         *(f"  {name + ':':13}{text}" for name, text in rows.items()),
-        *warn_of_surplus_workers(sizes, config.run, hardware),
+        *warn_of_surplus_workers(sizes, startable, config.run, hardware),
     ]
 
 
