@@ -4,9 +4,9 @@ One check compares the shape of the head in the first and second half of the fra
 nearly blind, so new builds turn it off. The other compares face embeddings: those of the model that is configured here,
 or else the few that a build computes to cluster faces by identity.
 
-A *window* is a range of frames that can become a
-training sample. The *rigid* landmarks are those that no expression moves. A frame's *manner* is a vector that describes
-how it shows the head: the pose, the distance from the camera and the expression.
+A *window* is a range of frames that can become a training sample. The *rigid* landmarks are those that no expression
+moves. A frame's *manner* is a vector that describes how it shows the head: the pose, the distance from the camera and
+the expression.
 """
 
 from collections.abc import Mapping

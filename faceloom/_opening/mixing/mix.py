@@ -118,8 +118,8 @@ class DatasetMix(Dataset):
         return pa.RecordBatchReader.from_batches(schema, batches)
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """Read one sample, by its row number in :meth:`samples` by a clip id that exactly one of the datasets has, or
-        by ``ID@INDEX``, which is a clip id with the index of its dataset.
+        """Read one sample, by its row number in :meth:`samples`, by a clip id that exactly one of the datasets has,
+        or by ``ID@INDEX``, which is a clip id with the index of its dataset.
         """
         datasets = self._exclude_duplicates()
         matches = {}
