@@ -29,45 +29,58 @@ def captions(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Table with the columns caption, and video or clip_id: CSV, Excel, JSON or Parquet. "
-            "It replaces all captions but those of a --model or a reviewer.",
+            help="Import captions from a CSV, Excel, JSON or Parquet table that has a caption column, and a video "
+            "or clip_id column. They replace existing captions, except those written by a --model or a "
+            "reviewer.",
         ),
     ] = None,
     endpoint: Annotated[
         str | None,
         typer.Option(
             metavar="URL",
-            help="OpenAI-compatible endpoint, such as http://localhost:8000/v1. It gets four frames of each sample.",
+            help="Request captions from an OpenAI-compatible endpoint, such as http://localhost:8000/v1. Four "
+            "frames of each sample are sent to it.",
         ),
     ] = None,
     model: Annotated[
         str | None,
         typer.Option(
             metavar="MODEL",
-            help="Vision-language model: its folder, its id in the Hugging Face cache, or with --endpoint its name there.",
+            help="Vision-language model that writes the captions. Pass a folder or the id of a model in the "
+            "Hugging Face cache. With --endpoint, pass the model's name on that server.",
         ),
     ] = None,
     prompt: Annotated[
-        str | None, typer.Option(metavar="TEXT", help="Prompt for the model. Default: a caption for training.")
+        str | None,
+        typer.Option(
+            metavar="TEXT",
+            help="Prompt for the model. By default, it asks for a caption that is suitable for training.",
+        ),
     ] = None,
     key_from: Annotated[
-        str | None, typer.Option(metavar="VARIABLE", help="Environment variable with the endpoint's key.")
+        str | None, typer.Option(metavar="VARIABLE", help="Environment variable that contains the endpoint's API key.")
     ] = None,
     at_once: Annotated[int, typer.Option(min=1, help="Number of concurrent requests to the endpoint.")] = 8,
-    replace: Annotated[bool, typer.Option("--replace", help="Also replace existing captions.")] = False,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Also replace existing captions, except those written by a reviewer.")
+    ] = False,
     as_json: AsJson = False,
     max_tokens: Annotated[
         int | None,
         typer.Option(
-            min=1, help="Maximum tokens per answer, including reasoning. Default: 1024, or up to 16384 if needed."
+            min=1,
+            help="Maximum number of tokens per answer, including reasoning. By default, the limit starts at 1024 "
+            "and is raised up to 16384 if needed.",
         ),
     ] = None,
     address: RayAddress = None,
 ) -> None:
-    """Caption every sample that has none: by default, with a sentence generated from its statistics.
+    """Add captions to the samples, from a template, a table or a vision-language model.
 
-    Adds the columns caption and caption_from to the ledger. `faceloom export-clips` and the audit page use them, too.
-    A --model without --endpoint runs on Ray: one worker per GPU or, without GPUs, per node.
+    By default, each sample without a caption gets a template sentence based on its measurements. The captions appear in the
+    columns caption and caption_from of the ledger, the dataset's table of results. `faceloom export-clips` and the audit
+    page also use them. Without --endpoint, a --model runs on Ray, with one worker per GPU, or one per node if there are no
+    GPUs.
     """
     from faceloom.exports._updating.outdated import describe_old_prompts
     from faceloom.managing.captions import sources

@@ -23,18 +23,23 @@ def copies(
         typer.Argument(
             metavar="DATASET...",
             parser=locate_dataset,
-            help="Builds or datasets whose clips are compared with one another.",
+            help="Builds or datasets to search. They are also compared with one another.",
         ),
     ],
     min_similarity: Annotated[
         float,
-        typer.Option(min=-1, max=1, help="Minimum similarity at which two faces may be the same person."),
+        typer.Option(
+            min=-1,
+            max=1,
+            help="Minimum cosine similarity of two face embeddings at which they may show the same person.",
+        ),
     ] = 0.4,
     as_json: AsJson = False,
 ) -> None:
-    """Find clips that show the same footage or the same person, even if they were re-encoded, cropped or mirrored.
+    """Find duplicate footage, even if it was re-encoded, cropped or mirrored, and footage of the same person.
 
-    Adds the columns copy_of and person_group to the ledger, for `faceloom audit sql` and `faceloom shards repack`.
+    The command compares face tracks (one person in one shot). It adds the columns copy_of and person_group to the ledger,
+    the dataset's table of results. You can use them in `faceloom audit sql` and `faceloom shards repack`.
     """
     from faceloom.managing._copies.best_copies import choose_best_copies
     from faceloom.managing.relations import relate

@@ -26,21 +26,24 @@ def pairs(
         typer.Argument(
             metavar="TABLE",
             parser=local_path,
-            help="Candidates: two videos in each row, in the columns video and driving. Or the animations.parquet of "
-            "`faceloom animate --batch`.",
+            help="Table of candidate pairs, with one pair of videos per row in the columns video and driving. You "
+            "can also pass the animations.parquet that `faceloom animate --batch` writes.",
         ),
     ],
     out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", parser=local_path, help="Parquet file for the verdicts.")
+        Path,
+        typer.Option(
+            "--out", metavar="FILE", parser=local_path, help="Parquet file to write, with the result for each pair."
+        ),
     ],
     source: ConfigSource = None,
     overrides: Overrides = None,
     as_json: AsJson = False,
 ) -> None:
-    """Find pairs of videos that show the same motion on different people, which Wan-Animate 2 is trained on.
+    """Find pairs of videos that show the same motion on different people, as training data for Wan-Animate 2.
 
-    The verdicts are for `faceloom export-clips --pairs`. The same command resumes where an interrupted one ended. The exit
-    code is 1 if no pair could be measured.
+    Pass the resulting file to `faceloom export-clips --pairs`. If the command is interrupted, run it again to resume. The
+    exit code is 1 if no pair could be measured.
     """
     from faceloom.evaluation.pairing.candidates import read_candidates
     from faceloom.evaluation.pairing.config import PairsConfig

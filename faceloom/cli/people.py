@@ -27,13 +27,17 @@ _MAX_LISTED_PEOPLE = 50
 def people(
     dataset: Annotated[Path, typer.Argument(metavar="DIR", parser=locate_dataset, help="A build or a dataset.")],
     everybody: Annotated[
-        bool, typer.Option("--all", help=f"List everybody, not only the {_MAX_LISTED_PEOPLE} with most footage.")
+        bool,
+        typer.Option(
+            "--all",
+            help=f"List all people. By default, only the {_MAX_LISTED_PEOPLE} with the most footage are listed.",
+        ),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """List the people in the footage, with their ids, names and minutes, and a moment that shows each.
+    """List the people in the footage, with each one's id, name, minutes of footage, and a place where they appear.
 
-    If the dataset has changed since its faces were sorted into people, they are sorted again first.
+    If the dataset has changed since its faces were clustered by identity, they are clustered again first.
     """
     import pyarrow.compute as pc
 

@@ -1,8 +1,8 @@
-"""``faceloom review``: serve the web page on which clips are watched, dropped and captioned.
+"""``faceloom review``: serve the web page on which samples are watched, dropped and captioned.
 
 What a reviewer does is saved as *decisions*. With ``--update-export``, no page is served, and the decisions are applied
 to the *export*, the clips for another trainer. *Marks* are judgements saved from the audit page, and a *spot check* is
-a blind review of random clips.
+a blind review of random samples.
 """
 
 from pathlib import Path
@@ -20,22 +20,33 @@ commands = typer.Typer()
 @commands.command("review", epilog="Example: faceloom review talks")
 def review(
     folder: Annotated[Path, typer.Argument(metavar="DIR", parser=location, help="A build or a dataset.")],
-    port: Annotated[int, typer.Option(min=0, max=65535, help="The port to listen on; 0 takes any free one.")] = 8780,
+    port: Annotated[int, typer.Option(min=0, max=65535, help="Port to listen on. Pass 0 to use any free port.")] = 8780,
     marks: Annotated[
         list[Path] | None,
-        typer.Option(metavar="FILE", help="First turn the marks that were saved from audit.html into decisions."),
+        typer.Option(
+            metavar="FILE",
+            help="Before the review starts, import a file of marks that was saved from audit.html as review decisions.",
+        ),
     ] = None,
     update: Annotated[
-        bool, typer.Option("--update-export", help="Serve no page; only apply the decisions to the export.")
+        bool,
+        typer.Option(
+            "--update-export", help="Apply the saved decisions to the export and exit, without serving the page."
+        ),
     ] = False,
     origin: Annotated[
         str | None,
         typer.Option(
-            metavar="URL", help="Behind a web proxy: the one address at which it shows this port, with any path."
+            metavar="URL",
+            help="When running behind a web proxy, the URL at which your browser reaches this port, including any "
+            "path.",
         ),
     ] = None,
     host: Annotated[
-        str, typer.Option(metavar="IP", help="With --origin: where to listen, if the proxy is on another machine.")
+        str,
+        typer.Option(
+            metavar="IP", help="IP address to listen on, if the proxy runs on another machine. Requires --origin."
+        ),
     ] = "127.0.0.1",
     spot_check: Annotated[
         int | None,
@@ -43,13 +54,15 @@ def review(
             min=1,
             max=2000,
             metavar="N",
-            help="Instead, judge N random clips and N/2 rejected moments, blind, to measure the share that is fit.",
+            help="Run a blind spot check instead of a review. You rate N random samples and N/2 rejected moments "
+            "without seeing Faceloom's verdict, which measures the fraction of usable samples.",
         ),
     ] = None,
 ) -> None:
-    """Watch the clips in a browser as the trainer gets them; drop them, edit captions, and sort people.
+    """Review the samples in a browser: watch them, drop bad ones, edit captions, and correct who is who.
 
-    It prints the address to open. Decisions are saved at once in decisions.jsonl, and delete nothing.
+    The command prints a URL to open. If the build has an export, the page plays the exported clips, exactly as the trainer
+    will see them. Each decision is saved immediately in decisions.jsonl. No decision deletes any data.
     """
     from faceloom._review import server
 

@@ -65,36 +65,48 @@ def takedown(
         typer.Argument(
             metavar="DATASET...",
             parser=locate_dataset,
-            help="Builds or datasets to remove it from, and any of their exports and runs: folders or URLs.",
+            help="Builds or datasets to remove the footage from, as folders or URLs. You can also list exports "
+            "and training runs that were made from them.",
         ),
     ],
     sources: Annotated[
         list[str] | None,
-        typer.Option("--source", metavar="NAME", help="Remove this source, by its source key or path. Repeatable."),
+        typer.Option(
+            "--source",
+            metavar="NAME",
+            help="Remove this source video. Pass its path or its source key (its name in the dataset). Can be "
+            "repeated.",
+        ),
     ] = None,
     persons: Annotated[
         list[str] | None,
         typer.Option(
             "--person",
             metavar="NAME",
-            help="Remove this person, by a name of your list, or a name or id that `faceloom people` shows. Repeatable.",
+            help="Remove this person. Pass a name from your video list, or a name or id from `faceloom people`. "
+            "Can be repeated.",
         ),
     ] = None,
     licences: Annotated[
         list[str] | None,
-        typer.Option("--licence", metavar="NAME", help="Remove the clips with this licence. Repeatable."),
+        typer.Option("--licence", metavar="NAME", help="Remove all videos that have this licence. Can be repeated."),
     ] = None,
     same_person: Annotated[
         list[str] | None,
         typer.Option(
             "--same-person-as",
             metavar="CLIP",
-            help="Remove all clips that may show the person of this clip (id or source key), and everybody else in their "
-            "sources. Run `faceloom copies` first.",
+            help="Remove all videos that may show the same person as this one, including everybody else in them. "
+            "Pass an id or a source key. Run `faceloom copies` first.",
         ),
     ] = None,
     reason: Annotated[
-        str, typer.Option("--reason", metavar="TEXT", help="Why, for the receipt. Do not name the person in it.")
+        str,
+        typer.Option(
+            "--reason",
+            metavar="TEXT",
+            help="Reason to record in the takedown's receipt. Do not include the person's name.",
+        ),
     ] = "",
     plan: PlanOnly = False,
     as_json: AsJson = False,
@@ -103,7 +115,8 @@ def takedown(
         typer.Option(
             "--track",
             metavar="SAMPLE",
-            help="Remove the person of this sample from its shot only. Repeatable. --source NAME --plan lists the tracks.",
+            help="Remove one face track: the person in this sample, in this shot only. Pass the sample's id. To "
+            "list a video's tracks, use --source NAME --plan. Can be repeated.",
         ),
     ] = None,
     address: RayAddress = None,
@@ -111,19 +124,23 @@ def takedown(
         bool,
         typer.Option(
             "--everywhere",
-            help="Also remove it from all exports, repacks, second cuts and runs that were made from them.",
+            help="Also remove the footage from everything that was made from these datasets: exports, repacks, "
+            "builds with --reuse, and training runs.",
         ),
     ] = False,
     checked: Annotated[
         bool,
         typer.Option(
-            "--checked", help="Record that you have looked through all that could not be searched, and found nothing."
+            "--checked",
+            help="Record that you have manually checked the footage that could not be searched, and found nothing "
+            "to remove.",
         ),
     ] = False,
 ) -> None:
-    """Remove all clips and samples of a source, person, track or licence, and keep them out of later runs.
+    """Permanently delete the samples of a video, person, face track or licence, and block that footage in later runs.
 
-    Without any of these, remove from all DATASETs what was ever taken down from one of them. Start with --plan.
+    Run it with --plan first to see what would be deleted. If you do not select anything to remove, all earlier takedowns
+    of any of the listed datasets are applied to all of them.
     """
     from faceloom._takedown.derivatives.reach import TakedownReach
     from faceloom._takedown.derivatives.takedown import TakedownPlan
