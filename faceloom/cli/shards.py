@@ -249,46 +249,48 @@ def shards_export(
         typer.Argument(
             metavar="DATASET",
             parser=location,
-            help="Folder or URL of a build or a dataset. With --check: any folder or list for the trainer.",
+            help="Folder or URL of a build or a dataset. With --check, any folder of clips or list of clips in "
+            "the trainer's format.",
         ),
     ],
     trainer: Annotated[str, typer.Option("--for", metavar="TRAINER[:MODEL]", help=TRAINERS_HELP)],
     out: Annotated[
         Path | None,
         typer.Option(
-            "--out", metavar="DIR", parser=location, help="Folder or URL for the export. Needed without --check."
+            "--out", metavar="DIR", parser=location, help="Output folder or URL. Required unless you pass --check."
         ),
     ] = None,
     check: Annotated[
         bool,
         typer.Option(
             "--check",
-            help="Export nothing, but list each row of the folder DATASET that the trainer would drop, shorten, repeat or "
-            "hang on. Exits with 1 if there is one.",
+            help="Validate the training data in DATASET instead of exporting. Lists every entry that the trainer would "
+            "skip, shorten, repeat or hang on, and exits with code 1 if there are any.",
         ),
     ] = False,
     frames: Annotated[
         str | None,
         typer.Option(
             metavar="N",
-            help="Frames to train on. Shorter clips are left out. With several, such as 49,81, or with auto, each clip "
-            "has the most that fit. Default: those that the dataset was built for, or as many as fit into a whole sample; "
-            "with --check, as many as the folder was exported for, or the model usually takes.",
+            help="Number of frames per clip. Samples that are too short are excluded. If you pass several lengths, "
+            "such as 49,81, or auto, each clip gets the longest one that fits. Default: the length that the dataset "
+            "was built for, or else the longest that fits into a full-length sample. With --check, the default is the "
+            "length that the folder was exported with, or else the model's usual length.",
         ),
     ] = None,
     fps: Fps = None,
     caption: Annotated[
-        str | None, typer.Option(metavar="TEXT", help="Caption of the clips that have no label named caption.")
+        str | None, typer.Option(metavar="TEXT", help="Default caption, for samples that have no caption label.")
     ] = None,
     pairs: PairsOption = None,
-    as_json: Annotated[bool, typer.Option("--json", help="With --check: print JSON instead of text.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="With --check, print JSON instead of text.")] = False,
     address: RayAddress = None,
     headers_only: Annotated[
         bool,
         typer.Option(
             "--headers-only",
-            help="With --check: decode no video and look for no speech, and so miss repeated frames, faults of the voice "
-            "and what decord cannot read. Much faster.",
+            help="With --check, skip video decoding and speech detection. This is much faster, but it misses repeated "
+            "frames, problems with the speech, and files that the decord library cannot read.",
         ),
     ] = False,
     where: _Where = None,
@@ -302,14 +304,18 @@ def shards_export(
     voice_references: VoiceReferences = False,
     overrides: Annotated[
         list[str] | None,
-        typer.Option("--set", metavar="storage.KEY=VALUE", help="Override a setting of remote storage, as in a build."),
+        typer.Option("--set", metavar="storage.KEY=VALUE", help="Override a remote storage setting, as in a build."),
     ] = None,
     control: ControlOption = None,
     silent_share: SilentShare = None,
 ) -> None:
-    """Cut the kept clips from their sources again, as the trainers of other models read them.
+    """Export a dataset as video clips for another trainer, such as musubi-tuner or LTX-2.
 
-    The same command resumes an interrupted export. With --check, it looks for mistakes in any folder.
+    Each sample is cut from its source video again, at the size and frame rate that the trainer needs. The export also
+    contains captions, the trainer's list or configuration files, and a README with the training commands.
+
+    Run the same command again to resume an interrupted export. With --check, nothing is exported: the command validates
+    an existing training set, which need not come from Faceloom.
     """
     if check:
         export_options: dict[str, object] = {
@@ -334,11 +340,13 @@ def shards_export(
         export_options |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
         passed_options = [name for name, value in export_options.items() if value is not None]
         if passed_options:
-            raise UserError(f"--check only reads a folder; leave out {' and '.join(passed_options)}")
+            raise UserError(f"--check only reads a folder and exports nothing; remove {' and '.join(passed_options)}")
         _check_trainer_folder(local_path(str(dataset)), trainer, frames, fps, control, as_json, headers_only)
         return
     if out is None:
-        raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
+        raise UserError(
+            "--out is missing; pass an output folder for the export, or pass --check to validate an existing folder"
+        )
     from faceloom.config import load
     from faceloom.exports._job import open_export_job
     from faceloom.exports._refusing import remove_export_on_refusal
