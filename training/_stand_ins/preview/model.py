@@ -40,15 +40,15 @@ _STIFFNESS = 0.15
 """The weight of the flow's roughness penalty. With twice this value, the mouth opens less than half as far."""
 
 
-def _make_soft_box_mask(top: int, bottom: int, left: int, right: int) -> Tensor:
+def make_soft_box_mask(top: int, bottom: int, left: int, right: int) -> Tensor:
     """Return a mask of the size of a view that is 0 at the given edges, and rises to 1 within 6 px inside them."""
     y = torch.arange(VIEW_SIZE[0])[:, None]
     x = torch.arange(VIEW_SIZE[1])
     return ((y - top).minimum(bottom - y) / 6).clamp(0, 1) * ((x - left).minimum(right - x) / 6).clamp(0, 1)
 
 
-_FACE_MASK = _make_soft_box_mask(0, 63, 0, 47)
-_MOUTH_MASK = _make_soft_box_mask(30, 60, 8, 39)
+_FACE_MASK = make_soft_box_mask(0, 63, 0, 47)
+_MOUTH_MASK = make_soft_box_mask(30, 60, 8, 39)
 _OUTPUT_SCALE = torch.stack([_FACE_MASK, 2 * _FACE_MASK, _MOUTH_MASK, _MOUTH_MASK])
 """The factors for the four output channels, ``[4, *VIEW_SIZE]``. They set where each channel may act, and its unit."""
 
@@ -58,6 +58,11 @@ def pack_views(views: Tensor) -> Tensor:
     unshuffling 2×2 px.
     """
     return functional.pixel_unshuffle(functional.pad(views, (0, 0, 0, 0, 0, 1)), 2)
+
+
+def unpack_views(latents: Tensor) -> Tensor:
+    """Unpack latents ``[B, 16, h, w]`` into float32 images ``[B, 3, *VIEW_SIZE]``. This reverses :func:`pack_views`."""
+    return functional.pixel_shuffle(latents.float(), 2)[:, :3]
 
 
 class PreviewModel(nn.Module):
@@ -104,14 +109,13 @@ class PreviewModel(nn.Module):
             if noisy.shape[1:] != SHAPE:
                 return -torch.cat([*map(self._animate_sample, reference, renders)]).to(noisy)
             landmarks = self.landmark_latents(renders)
-        changes = self._predict_changes(landmarks, reference[:, 0]).flatten(0, 1)
-        portraits = functional.pixel_shuffle(reference[:, 0].float(), 2)[:, :3].repeat_interleave(
-            VIEWS_PER_SAMPLE, dim=0
-        )
+        changes, flow = self._change_views(landmarks, renders, reference[:, 0])
+        portraits = unpack_views(reference[:, 0]).repeat_interleave(VIEWS_PER_SAMPLE, dim=0)
+        images = _apply_view_changes(portraits, changes.flatten(0, 1))
 
         # The target's fourth channel is zero, so putting the flow's roughness there makes the ordinary loss penalise
         # it.
-        views = torch.cat([_apply_view_changes(portraits, changes), _measure_roughness(changes[:, :2])], dim=1)
+        views = torch.cat([images, _measure_roughness(flow.flatten(0, 1))], dim=1)
         return -functional.pixel_unshuffle(views, 2).view_as(noisy)
 
     def landmark_latents(self, renders: Tensor) -> Tensor:
@@ -126,16 +130,37 @@ class PreviewModel(nn.Module):
             quarters: The portrait at a quarter of its width and height, uint8 ``[120, 180, 3]``.
             own: The face in the full-size drawing of the portrait.
         """
-        drawings = torch.from_numpy(np.array([draw_face_view(face) for face in (own, *faces)]))
-        landmarks = self.landmark_latents(drawings[None].to(self.transformer.device))
-        portrait = torch.from_numpy(crop_face_view(quarters / np.float32(128) - 1, own.shrink(QUARTER))).permute(
-            2, 0, 1
-        )
-        changes = self._predict_changes(landmarks, pack_views(portrait)[None].to(landmarks))[0, 1:]
+        drawings, portrait = self._make_views(quarters, own, faces)
+        landmarks = self.landmark_latents(drawings)
+        changes = self._predict_changes(landmarks, pack_views(portrait).to(landmarks))[0, 1:]
         # Sharpen the cover. A regression hedges with a faint, wide one, through which closed lips would show.
         total_cover = changes[:, 2:].sum(dim=1, keepdim=True)
         changes[:, 2:] *= (2.5 * total_cover - 0.15).clamp(0, 1) / total_cover.clamp(min=1e-3)
         return changes.permute(0, 2, 3, 1).contiguous().cpu().numpy()
+
+    def _make_views(self, quarters: np.ndarray, own: DrawnFace, faces: Sequence[DrawnFace]) -> tuple[Tensor, Tensor]:
+        """Convert the arguments of :meth:`change_face` to views on the model's device.
+
+        Returns:
+            The drawings, uint8 ``[1, 1 + T, *VIEW_SIZE, 3]``, of which the first is the portrait's, and the portrait,
+            float32 ``[1, 3, *VIEW_SIZE]``.
+        """
+        device = self.transformer.device
+        drawings = torch.from_numpy(np.array([draw_face_view(face) for face in (own, *faces)]))
+        portrait = torch.from_numpy(crop_face_view(quarters / np.float32(128) - 1, own.shrink(QUARTER)))
+        return drawings[None].to(device), portrait.permute(2, 0, 1)[None].to(device)
+
+    def _change_views(
+        self,
+        landmarks: Tensor,
+        renders: Tensor | None,  # noqa: ARG002
+        portrait: Tensor,
+    ) -> tuple[Tensor, Tensor]:
+        """Return the changes ``[B, T, 4, *VIEW_SIZE]`` of the views in training, and the flow whose roughness is
+        penalised.
+        """
+        changes = self._predict_changes(landmarks, portrait)
+        return changes, changes[:, :, :2]
 
     def _predict_changes(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
         """Predict the changes ``[B, T, 4, *VIEW_SIZE]`` of the portrait's view for each drawing.

@@ -9,7 +9,7 @@ numbers x + iy, in pixels. A :class:`DrawnFace` places a view in an image: the p
 import cv2
 import numpy as np
 
-from faceloom.training._stand_ins.preview.views import DrawnFace
+from faceloom.training._stand_ins.preview.views import VIEW_SIZE, DrawnFace
 
 MOUTH_COLOURS = np.array([[45, 12, 14], [215, 185, 168]], np.float32)
 """The RGB colours of the dark of the mouth and of teeth. Skin always comes from the portrait, so its colour need not
@@ -34,21 +34,23 @@ def move_portrait(portrait: np.ndarray, portrait_face: DrawnFace, face: DrawnFac
     Args:
         portrait_face: Where the face lies in the portrait.
         face: Where it should lie in the result.
-        change: The predicted flow and cover of the view, ``[*VIEW_SIZE, 4]``.
+        change: The predicted flow and cover of the view, ``[h, w, 4]``. It may be finer than the view, and reach below
+            it. The flow is always in pixels of the view.
     """
     height, width = portrait.shape[:2]
+    change_matrix = face.subdivide(change.shape[1] / VIEW_SIZE[1]).matrix
 
     # Find where in the portrait each pixel of the result comes from. Convert the flow to px of the portrait, place it
     # at the new face, and add the head's motion.
     flow = portrait_face.scale * (change[..., 0] + 1j * change[..., 1])
-    source_offsets = cv2.warpAffine(np.dstack([flow.real, flow.imag]), face.matrix, (width, height))
+    source_offsets = cv2.warpAffine(np.dstack([flow.real, flow.imag]), change_matrix, (width, height))
     source_offsets += cv2.resize(_compute_head_offsets(portrait_face, face, height, width), (width, height))
     x = source_offsets[..., 0] + np.arange(width, dtype="f")
     y = source_offsets[..., 1] + np.arange(height, dtype="f")[:, None]
     frame = cv2.remap(portrait, x, y, cv2.INTER_CUBIC, borderMode=cv2.BORDER_REPLICATE)
 
     # Paint the mouth, only within the bounding box of the cover. ``mouth`` shares its memory with ``frame``.
-    cover = cv2.warpAffine(change[..., 2:].copy(), face.matrix, (width, height))
+    cover = cv2.warpAffine(change[..., 2:].copy(), change_matrix, (width, height))
     left, top, box_width, box_height = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))
     mouth, cover = (image[top : top + box_height, left : left + box_width] for image in (frame, cover))
     mouth[:] = np.rint(mouth * (1 - cover[..., :1] - cover[..., 1:]) + cover @ MOUTH_COLOURS).clip(0, 255)

@@ -67,6 +67,11 @@ class DrawnFace(NamedTuple):
         """
         return self._replace(scale=self.scale / factor, origin=(self.origin - (factor - 1) * (0.5 + 0.5j)) / factor)
 
+    def subdivide(self, factor: float) -> "DrawnFace":
+        """Return the face with a view that covers the same area with ``factor`` times as many pixels along each side."""
+        origin = self.origin + self.scale * (1 / factor - 1) * (0.5 + 0.5j)
+        return self._replace(scale=self.scale / factor, origin=origin)
+
     @property
     def matrix(self) -> np.ndarray:
         """The affine map ``[2, 3]`` from the view to the drawing."""
