@@ -64,6 +64,9 @@ class ScratchConfig(Section):
     """The schedule's ``snr_shift_scale``. With more noise, the model has to use its inputs sooner."""
     preview: bool = Field(False, exclude_if=lambda preview: not preview)
     """The model of ``--config preview``, which moves the portrait's own pixels, and learns only how lips and eyes move."""
+    warp: bool = Field(False, exclude_if=lambda warp: not warp)
+    """With ``preview``, train the demo's warp model instead. A geometric warp moves its lips, and only the strength of that
+    warp is learned, so this model cannot show whether a dataset teaches lip motion."""
 
 
 class ModelConfig(Section):
@@ -469,7 +472,8 @@ class TrainConfig(Section):
                 stage.landmarks == "rendered" and not stage.landmark_dropout for stage in self.stages
             ),
         }
-        if (self.model.scratch.preview or self.data._is_for_preview) and not all(requirements.values()):
+        is_preview = self.model.scratch.preview or self.model.scratch.warp or self.data._is_for_preview
+        if is_preview and not all(requirements.values()):
             unmet_requirements = ", ".join(requirement for requirement, is_met in requirements.items() if not is_met)
             raise ValueError(f"the preview needs {unmet_requirements}, as in --config preview")
         return self

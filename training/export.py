@@ -47,7 +47,7 @@ from faceloom.training._lora.base import check_base_model, find_base_model, is_b
 from faceloom.training._lora.files import read_adapter, write_adapter
 from faceloom.training._lora.layers import merge_adapter
 from faceloom.training._model_tensors import iter_model_tensors
-from faceloom.training._stand_ins.preview import PREVIEW_NOTE
+from faceloom.training._stand_ins.preview import get_preview_note
 from faceloom.training._steering.towers import find_run_towers
 from faceloom.training.batches._towers import TowerIdentity, describe_towers, serialise_towers
 from faceloom.training.checkpoint import Checkpoint, _compute_crc32c, latest_checkpoint, read_checkpoint
@@ -157,7 +157,11 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     # if the run mixed datasets.
     towers = find_run_towers(run)
     record |= serialise_towers(towers)
-    notes: tuple[str, ...] = (f"note: {PREVIEW_NOTE}",) if config.model.scratch.preview else ()
+    notes: tuple[str, ...] = ()
+    if config.model.scratch.preview:
+        # The record carries the note too, for those who get only the folder.
+        record["note"] = get_preview_note(config.model.scratch.warp)
+        notes += (f"note: {record['note']}",)
     if len({tower.fingerprint for tower in towers}) > 1:
         notes += (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
 

@@ -56,7 +56,7 @@ from faceloom.training._lora.base import (
 )
 from faceloom.training._lora.layers import add_adapter, check_trainable
 from faceloom.training._saving import _SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space, count_checkpoint_bytes
-from faceloom.training._stand_ins.preview import PREVIEW_NOTE
+from faceloom.training._stand_ins.preview import get_preview_note
 from faceloom.training._steering.course import claim_run_folder, resolve_loss_weight, restore_activation_settings
 from faceloom.training._steering.known import find_run_record
 from faceloom.training._steering.split import resolve_run_split
@@ -283,7 +283,7 @@ class _TrainingRun:
         ):
             # Print the run's notes. Most of them matter only if steps are left to train.
             if config.model.scratch.preview:
-                metrics.say(f"note: {PREVIEW_NOTE}")
+                metrics.say(f"note: {get_preview_note(config.model.scratch.warp)}")
             for line in self._split_notes:
                 metrics.say(line)
             if world.rank == 0 and position.step < total_steps:

@@ -27,7 +27,7 @@ from torch import Tensor, nn
 from faceloom.errors import UserError
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.training._stand_ins.preview.guider import PreviewGuider
-from faceloom.training._stand_ins.preview.model import PreviewModel
+from faceloom.training._stand_ins.preview.warp import WarpGuider, assemble_preview
 from faceloom.training.config import SCRATCH, CodecConfig, ModelConfig
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE
 from faceloom.training.encoding.vae import fetch_vae, load_vae, read_config
@@ -186,8 +186,8 @@ def build_model(
         with torch.device(device):
             face = FaceProjector(transformer_kwargs["text_embed_dim"], transformer_kwargs["max_text_seq_length"])
         guider_module = _build_guider(config, codec, grid, device) if guider else None
-        model_class: Any = PreviewModel if isinstance(guider_module, PreviewGuider) else PortraitModel
-        model: PortraitModel = model_class(transformer, face, guider_module)
+        assemble: Any = assemble_preview if isinstance(guider_module, PreviewGuider) else PortraitModel
+        model: PortraitModel = assemble(transformer, face, guider_module)
     if config.init == SCRATCH:
         # As after conversion from CogVideoX: landmarks have no effect until a stage learns to read them.
         nn.init.zeros_(transformer.patch_embed.proj.weight[:, CHANNELS : 2 * CHANNELS].data)
@@ -264,7 +264,7 @@ def _make_transformer_kwargs(config: ModelConfig, pipeline: Path | None, grid: t
     if config.init == SCRATCH:
         # The excluded settings are not arguments of the transformer. `portrait_config` then sets the 48 input channels
         # and checks the number of face tokens, which diffusers calls `max_text_seq_length`.
-        scratch_kwargs = config.scratch.model_dump(exclude={"guider_channels", "snr_shift", "preview"})
+        scratch_kwargs = config.scratch.model_dump(exclude={"guider_channels", "snr_shift", "preview", "warp"})
         scratch_kwargs |= {
             "max_text_seq_length": scratch_kwargs.pop("face_tokens"),
             "sample_height": grid[0],
@@ -372,15 +372,22 @@ def _build_stand_in(
     """
     folder = Path(source)
     stored_config = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
-    is_stored = stored_config.get("_class_name") in (PixelsGuider.__name__, PreviewGuider.__name__)
+    stored_class = stored_config.get("_class_name")
+    is_stored = stored_class in (PixelsGuider.__name__, PreviewGuider.__name__, WarpGuider.__name__)
     is_preview = config.scratch.preview
-    if is_stored and is_preview != (stored_config["_class_name"] == PreviewGuider.__name__):
+    preview_class = WarpGuider if config.scratch.warp else PreviewGuider
+    if is_stored and is_preview == (stored_class == PixelsGuider.__name__):
         raise UserError(
             f"model.init: only --config preview trains a preview, and no other model; {source} does not fit"
         )
+    if is_stored and is_preview and stored_class != preview_class.__name__:
+        raise UserError(
+            f"model.init: the preview and the demo's warp model cannot start from each other's weights; to start from "
+            f"{source}, pass --set model.scratch.warp={str(not config.scratch.warp).lower()}"
+        )
     channels = stored_config.get("channels", 0) if is_stored else config.scratch.guider_channels
     with torch.device(device):
-        guider = PreviewGuider(channels) if is_preview else PixelsGuider(grid, channels)
+        guider = preview_class(channels) if is_preview else PixelsGuider(grid, channels)
     if device == "cpu" and is_stored:
         weights = Weights(folder)
         check_fit(source, weights.shapes, _get_shapes(guider.state_dict()))
